@@ -1,9 +1,9 @@
-//! The state of bridges, which is all in the topology and so survives a failover, and the removal of those that are done.
+//! Reads the state of bridges, and decides when to remove them. The state is all topology, so it survives a failover.
 //!
-//! A bridge exchange is auto-delete. Before a client's unbind, its queue gets a *marker*: a binding that keeps the bridge alive
-//! and is not passed to the upstream. A bridge *drains* when it has only markers, or is *closed* by a binding to itself because
-//! its proxy was deleted. Its link then empties and deletes the upstream's queue, and the bridge is deleted last. New bindings go
-//! to another bridge meanwhile.
+//! A bridge exchange is auto-delete. Before a client's unbind, its queue gets a *marker*: a binding that keeps the
+//! bridge alive and is not passed to the upstream. A bridge *drains* when it has only markers, or is *closed* by a
+//! binding to itself because its proxy was deleted. Its link then empties and deletes the upstream's queue, and the
+//! bridge is deleted last. New bindings go to another bridge meanwhile.
 
 use understudy_core::{BRIDGE_ID, Core, ExchangeDescription, bridge_name, bridged_name, decode_arguments};
 use understudy_protocol::{Method, exchange, queue};
@@ -18,37 +18,37 @@ pub const MARKER: &str = "x-bridge-drain";
 #[non_exhaustive]
 pub struct Inlet {
     pub name: ShortStr,
-    /// It has a binding, and so a link and a queue at the upstream.
+    /// The bridge has a binding, and therefore a link and a queue at the upstream.
     pub is_open: bool,
-    /// Its last binding may go, and no marker keeps it.
+    /// The bridge is open and has no marker, so removing its last binding would delete it.
     pub needs_marker: bool,
     /// The bridge's ID, if a client has removed one of its bindings.
     pub unbound: Option<i64>,
 }
 
-/// What is due for a bridge queue that was unbound, or whose proxy is gone.
+/// The next cleanup step for a bridge queue that was unbound, or whose proxy is gone.
 #[non_exhaustive]
 pub enum Tidying {
-    /// It is empty, and its link has to stop.
+    /// The queue is empty, and its link must stop before it can be deleted.
     StopLink,
     Send(Vec<Method>),
 }
 
 impl Inlet {
-    /// `local` is the queue of the client's `bind`, or its bridge. `None` if the proxy's name is too long.
+    /// `local` is the queue in the client's `bind`, or that queue's bridge. `None` if the proxy's name is too long.
     pub fn find(core: &Core, vhost: &ShortStr, bind: &queue::Bind, local: &ShortStr) -> Option<Self> {
         let is_closed =
             |name: &ShortStr| core.bindings_to(vhost, &Destination::Exchange(name.clone())).iter().any(closes);
         let mut bindings = bindings_of(core, vhost, local);
         bindings.retain(|it| bridged_name(&it.source).as_ref() == Some(&bind.exchange));
-        // Two clients that bind at the same moment can open two bridges.
+        // Concurrent binds can open two bridges. Prefer the one that has this routing key.
         bindings.sort_by_key(|it| it.routing_key != bind.routing_key);
         if let Some(open) = bindings.iter().find(|it| !is_marker(it) && !is_closed(&it.source)) {
             let needs_marker = !bindings.iter().any(|it| it.source == open.source && is_marker(it));
             let unbound = core.describe_exchange(vhost, &open.source).filter(|_| !needs_marker).map(|it| id_of(&it));
             return Some(Self { name: open.source.clone(), is_open: true, needs_marker, unbound });
         }
-        // The link of a deleted queue of the same name may still be publishing to that queue's bridge.
+        // Hash the queue's ID too: the link of a deleted queue with this name may still publish to its old bridge.
         let id = core.find_queue(vhost, local).map_or(0, |id| id.0.0);
         let first = fingerprint(&[bind.queue.as_bytes(), &id.to_be_bytes()].concat());
         let mut names = (0..=u64::MAX).map_while(|later| bridge_name(&bind.exchange, first.wrapping_add(later)));
@@ -57,7 +57,7 @@ impl Inlet {
     }
 }
 
-/// Distinguishes a bridge exchange from earlier ones of its name.
+/// The ID that distinguishes a bridge exchange from earlier ones with the same name.
 pub fn id_of(bridge: &ExchangeDescription) -> i64 {
     decode_arguments(&bridge.spec.arguments).and_then(|it| it.get(BRIDGE_ID)?.as_int()).unwrap_or_default()
 }
@@ -70,7 +70,7 @@ pub(crate) fn closes(binding: &Binding) -> bool {
     matches!(&binding.destination, Destination::Exchange(name) if *name == binding.source)
 }
 
-/// `bindings` are those of one bridge exchange.
+/// Whether the bridge exchange with these bindings is draining.
 pub fn drains(bindings: &[Binding]) -> bool {
     bindings.iter().any(closes) || !bindings.is_empty() && bindings.iter().all(is_marker)
 }
@@ -85,7 +85,7 @@ fn is_abandoned(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> bool {
         .is_some_and(|it| core.queue_proxy(vhost, &it).is_none() && core.find_queue(vhost, &it).is_none())
 }
 
-/// `None` if it is in use, or deleted.
+/// Returns the next cleanup step for a bridge queue, or `None` if it is in use or already deleted.
 pub fn tidy_queue(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> Option<Tidying> {
     let figures = core.queue_figures(core.find_queue(vhost, bridge)?)?;
     let bindings = bindings_of(core, vhost, bridge);
@@ -97,13 +97,13 @@ pub fn tidy_queue(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> Option<Ti
         let arguments = decode_arguments(&arguments).unwrap_or_default();
         Method::from(queue::Unbind { queue: bridge.clone(), exchange, routing_key, arguments })
     };
-    // Unbinding from a bridge exchange would delete that, and the messages that its upstream has collected.
+    // Stay bound to bridge exchanges: an unbind would delete one, and the messages collected at its upstream.
     let is_due = |it: &Binding| bridged_name(&it.source).is_none() && is_abandoned(core, vhost, bridge);
     let methods: Vec<_> = bindings.into_iter().filter(is_due).map(unbind).collect();
     (!methods.is_empty()).then_some(Tidying::Send(methods))
 }
 
-/// Whether a bridge exchange still has this ID and still drains. A client may have bound or replaced it since the plan.
+/// Whether a bridge exchange still has this ID and is draining. A client may have bound or replaced it since the plan.
 pub fn is_drained(bridge: &ExchangeDescription, id: i64, bindings: impl Iterator<Item = Binding>) -> bool {
     id_of(bridge) == id && drains(&Vec::from_iter(bindings.filter(|it| it.source == bridge.spec.name)))
 }

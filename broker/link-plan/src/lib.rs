@@ -1,7 +1,8 @@
 //! Decides which shovels, federation links and bridges should run, from a primary's parameters, policies and topology.
 //!
-//! This crate has no socket, clock or runtime. [`plan`] reads the core through [`Inspect`], a slice at a time, and returns
-//! a [`Plan`]. The broker commits the plan's changes to the records of [`own_queue`], then starts and stops links to match.
+//! This crate has no socket, clock or runtime. [`plan()`] reads the core through [`Inspect`], a slice at a time, and
+//! returns a [`Plan`]. The broker commits the plan's changes to the [`own_queue`] records, starts and stops links to
+//! match, and removes the [`bridges`] that have drained.
 
 pub mod bridges;
 pub mod own_queue;
@@ -18,19 +19,19 @@ pub use self::planner::{bridge_queue, is_deleting, plan, record_bridge_queue, ru
 
 /// Read access to the primary's state, which may change between two calls.
 pub trait Inspect: Sync {
-    /// `None` if this replica is not the primary.
+    /// Runs `read` on the core. Returns `None` if this replica is not the primary.
     fn inspect<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Core) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send;
 }
 
-/// A hash that is the same in every process and release.
+/// A hash that is stable across processes and releases. Stored names depend on it.
 pub fn fingerprint(name: &[u8]) -> u64 {
     Sha256::digest(name).first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-/// Null if it is not JSON.
+/// Parses a parameter's value. Returns null if it is not JSON.
 pub fn value_of(parameter: &ParameterSpec) -> Value {
     serde_json::from_str(&parameter.value).unwrap_or_default()
 }
@@ -75,7 +76,7 @@ mod tests {
         core.set_cluster_version(4);
         core.promote(&mut Outputs::default());
         let core = Mutex::new(core);
-        // The links that run, the links that are stopped, the leftovers, the changes of records and the warnings.
+        // Counts running links, stopped links, leftovers, record changes and warnings.
         let counts = |it: &Plan| {
             let running = it.links.values().filter(|link| link.setup.spec.is_ok()).count();
             [running, it.links.len() - running, it.leftovers.len(), it.record_changes.len(), it.warnings.len()]

@@ -1,7 +1,7 @@
-//! The stored record of a queue that a link has declared at its source.
+//! The stored record of a link's *own queue*: the queue that the link declares at its source.
 //!
-//! It is committed before the queue is declared, and deleted after the queue is. It holds the link's definition, so that any primary
-//! can drain and delete the queue after the shovel, upstream or policy is gone.
+//! The record is committed before the queue is declared, and deleted after the queue. It holds the link's definition,
+//! so that any primary can drain and delete the queue after the shovel, upstream or policy is gone.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,10 +13,10 @@ use understudy_record::{LogId, ParameterSpec, ShortStr};
 use crate::plan::{Setup, incoming};
 use crate::{fingerprint, value_of};
 
-/// Of the internal parameters that hold the records.
+/// The component of the internal parameters that hold the records.
 pub(crate) const COMPONENT: &str = "understudy.link-queue";
 
-/// The record is the link's definition with this field added. A release that lists it as a parameter thus redacts its URIs.
+/// A record is the link's definition plus this field. Version 0.1.1 lists it as a parameter, and so redacts its URIs.
 const FIELD: &str = "link";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -27,7 +27,7 @@ pub struct OwnQueue {
     value: String,
 }
 
-/// What the definition of the shovel or upstream does not say. Names are bytes, because they need not be UTF-8.
+/// The facts that the shovel's or upstream's definition lacks. Names are bytes, because they need not be UTF-8.
 #[derive(Deserialize, Serialize)]
 struct Details {
     vhost: Vec<u8>,
@@ -69,7 +69,7 @@ impl OwnQueue {
         &self.key
     }
 
-    /// The link as it was, with its bindings if it is a shovel. `None` if the definition is invalid.
+    /// Reconstructs the link, with its bindings if it is a shovel. `None` if the definition is invalid.
     pub(crate) fn link(&self) -> Option<(Setup, Vec<Binding>)> {
         let mut definition: Value = serde_json::from_str(&self.value).ok()?;
         let details = Details::deserialize(definition.as_object_mut()?.remove(FIELD)?).ok()?;
@@ -80,13 +80,13 @@ impl OwnQueue {
             return Some((setup, shovel.binding.into_iter().collect()));
         };
         let (upstream, _) = Upstream::parse(&definition).ok()?;
-        // A link that is removed does not declare the exchange, and so needs no type.
+        // A link that is being removed does not declare the exchange, so it needs no type.
         let tap = Tap { exchange: remote.clone(), exchange_type: None, uses_own_exchange: bridge.is_none() };
         let spec = upstream.exchange_link(tap, queue, self.id.name.clone());
         Some((Setup { bridge, ..incoming(upstream, spec) }, Vec::new()))
     }
 
-    /// `log` is this cluster's. A restored or promoted copy leaves the queue alone.
+    /// Stores the record with `log`, this cluster's log ID, as its owner. A restored or promoted copy leaves the queue.
     pub(crate) fn store(&self, log: LogId) -> AdminCommand {
         set(self.key.clone(), self.value.clone(), log)
     }
@@ -124,7 +124,7 @@ mod tests {
 
     use super::*;
 
-    /// Later releases must read this text.
+    /// This text is a stored format, which later releases must read.
     #[test]
     fn a_stored_record_names_its_link_and_is_written_again_unchanged() {
         let value = r#"{"link":{"bridge":null,"name":[120],"queue":[113],"upstream":[[117],[114]],"vhost":[47]},"uri":"amqp://u:p@h"}"#;

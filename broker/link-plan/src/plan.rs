@@ -16,17 +16,17 @@ pub(crate) const PAUSED: &str =
 #[non_exhaustive]
 pub struct Plan {
     pub links: BTreeMap<LinkId, Wanted>,
-    /// The virtual hosts that are in another set, or on their way. Their links' queues stay for that set.
+    /// The virtual hosts that another set owns or is taking over. Their links' queues are kept for that set.
     pub unserved: BTreeSet<ShortStr>,
-    /// The bridge queues that are unbound, or have to be, each after its virtual host.
+    /// The bridge queues that are unbound or whose proxy is gone, as pairs of virtual host and name.
     pub unused_bridges: Vec<(ShortStr, ShortStr)>,
-    /// The bridge exchanges whose first binding is still to be made, by their IDs, each after its virtual host.
+    /// The bridge exchanges that have no binding yet, by ID, as pairs of virtual host and name.
     pub unbound_bridges: BTreeMap<i64, (ShortStr, ShortStr)>,
-    /// The former links whose queues are recorded and no longer wanted, by the keys of the records.
+    /// Former links whose recorded queues are no longer wanted, by record key.
     pub leftovers: BTreeMap<ShortStr, (LinkId, Wanted)>,
-    /// These must be committed before the links start.
+    /// Changes to the [`own_queue`] records. They must be committed before the links start.
     pub record_changes: Vec<AdminCommand>,
-    /// For the log.
+    /// Messages for the caller to log.
     pub warnings: Vec<String>,
 }
 
@@ -34,9 +34,9 @@ pub struct Plan {
 #[non_exhaustive]
 pub struct Wanted {
     pub setup: Setup,
-    /// These change without a restart.
+    /// The bindings of the link's own queue. They can change without restarting the link.
     pub bindings: Vec<Binding>,
-    /// Its bridge exchange is only left to be drained.
+    /// The link only drains its own queue, and then ends.
     pub drains: bool,
     pub record: Option<OwnQueue>,
 }
@@ -44,13 +44,13 @@ pub struct Wanted {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Setup {
-    /// Of the source and of the destination.
+    /// The URIs of the source and of the destination.
     pub uris: [Vec<Uri>; 2],
-    /// The error says why it does not run.
+    /// The error says why the link does not run.
     pub spec: Result<LinkSpec, &'static str>,
-    /// Whether its own queue at the source is deleted with it.
+    /// Whether the link's own queue at the source is deleted with the link.
     pub cleans_up: bool,
-    /// The ID of the bridge exchange that it fills.
+    /// The ID of the bridge exchange that the link fills.
     pub bridge: Option<i64>,
 }
 
@@ -62,7 +62,7 @@ impl Plan {
             && self.leftovers.is_empty())
     }
 
-    /// Compares the `stored` records of queues with those of the planned links.
+    /// Compares the `stored` queue records with the planned links, to find the record changes and the leftovers.
     pub(crate) fn add_records(&mut self, stored: Vec<ParameterSpec>, log: LogId) {
         let records = self.links.values().filter_map(|link| link.record.as_ref());
         let mut missing: BTreeMap<_, _> = records.map(|record| (record.key(), record)).collect();
@@ -82,10 +82,10 @@ impl Plan {
             let (id, is_unbound) =
                 (record.id().clone(), setup.bridge.is_some_and(|it| self.unbound_bridges.contains_key(&it)));
             if parameter.owner != log {
-                // The queue is the original's until the link is resumed, which records it again.
+                // This cluster is a copy. The queue belongs to the original until the link is resumed and records it.
                 let link = self.links.get(&id).map(|link| &link.setup);
                 if link.is_some_and(|link| link.own_queue() == setup.own_queue()) {
-                    // It was resumed with another address, which may lead to the same queue.
+                    // The link was resumed with another address, which may lead to the same queue.
                     self.record_changes.push(record.store(log));
                 } else if link.is_none_or(|link| link.spec != Err(PAUSED)) {
                     self.warnings.push(format!(
@@ -106,7 +106,7 @@ impl Plan {
 }
 
 impl Wanted {
-    /// A link that only drains and deletes its own queue.
+    /// A link that only drains its own queue, and deletes it if [`Setup::cleans_up`].
     pub fn draining(setup: Setup, bindings: Vec<Binding>) -> Self {
         Self { setup, bindings, drains: true, record: None }
     }

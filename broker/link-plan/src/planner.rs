@@ -17,29 +17,29 @@ use crate::own_queue::{self, OwnQueue};
 use crate::plan::{PAUSED, Plan, Setup, Wanted, incoming, outgoing};
 use crate::{Inspect, bridges, fingerprint, value_of};
 
-/// Queues or exchanges that are described in one turn of the core thread.
+/// The number of queues or exchanges that one inspection describes.
 const OBJECTS_PER_SLICE: usize = 256;
 
-/// Leaves room for the suffix of a link's exchange.
+/// Longer queue names are cut here and get a hash. This leaves room for that and for the suffix of a link's exchange.
 const MAX_QUEUE_NAME_BYTES: usize = 232;
 
 const SPREAD: &str = "its vhost is spread over several sets, where no shovel or federation runs; define it in a vhost that is not spread";
 
 const NO_TARGET: &str = "its proxy queue has no upstream; restore the policy and the upstream, declare a local queue of the proxy's name, or delete the bridge";
 
-/// Where the messages of a bridge queue go.
+/// The destination of a bridge queue's messages.
 enum Outlet {
     Upstream(String),
     /// A local queue has replaced the proxy.
     Local,
-    /// The name is no longer that of a proxy.
+    /// Neither a proxy nor a local queue has the name any more.
     None,
 }
 
-/// The names of upstreams, each with the fields that replace its own.
+/// Upstream names, each with the fields that override the upstream's own.
 type Members = Vec<(String, Map<String, Value>)>;
 
-/// PCRE spellings are tried second, so that a stored pattern keeps its meaning.
+/// Tries the `regex` crate's syntax before PCRE, so that a stored pattern keeps its meaning.
 fn upstream_pattern(text: &str) -> Option<Regex> {
     let build = |text: &str| RegexBuilder::new(text).size_limit(1 << 20).build().ok();
     build(text).or_else(|| build(&PatternKind::Name.to_stored(text)))
@@ -52,15 +52,15 @@ struct Planner<'a, I> {
     vhost: &'a ShortStr,
     parameters: Vec<&'a ParameterSpec>,
     is_spread: bool,
-    /// Thousands of queues can have the same pattern.
+    /// A cache, because thousands of queues can have the same pattern.
     upstreams_by_pattern: RefCell<BTreeMap<String, Members>>,
     previous: &'a Plan,
     plan: &'a mut Plan,
 }
 
-/// `None` if this replica is not the primary.
+/// Plans all links. `log` is this cluster's log ID. Returns `None` if this replica is not the primary.
 pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<Plan> {
-    // The records first: a bridge's is written after its exchange, which is then seen too.
+    // Read the records first. A bridge's record is written after its exchange, so the exchange is then seen too.
     let records = state.inspect(|core| core.internal_parameters(&ShortStr::from_static(own_queue::COMPONENT))).await?;
     let read = |core: &Core| (core.parameters(), core.vhosts_of_bridges(), unserved(core));
     let (parameters, of_bridges, unserved_before) = state.inspect(read).await?;
@@ -85,10 +85,10 @@ pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<P
             planner.add_federation().await?;
         }
     }
-    // A virtual host that has left meanwhile looks as if its queues and exchanges had been deleted.
+    // Read this again: a virtual host that moved away meanwhile looks as if its objects had been deleted.
     plan.unserved.extend(state.inspect(unserved).await?);
     plan.add_records(records, log);
-    // The upstream's queue of a bridge has the bridge's bindings, which the link must know to remove them.
+    // A bridge's upstream queue has the bridge's bindings, which the link must know in order to remove them.
     for (id, link) in plan.leftovers.values_mut().filter(|(id, _)| id.kind == LinkKind::Bridge) {
         let (vhost, name) = (id.vhost.clone(), id.name.clone());
         let bindings = state.inspect(move |core| core.bindings(&vhost)).await?;
@@ -98,7 +98,8 @@ pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<P
     Some(plan)
 }
 
-/// A move's pause does not count: it can end without a record, and then nothing would plan again. The links retry meanwhile.
+/// Whether this set runs the virtual host's links (rule 11). They keep retrying during a move's pause, because the
+/// pause can end without a record, and then nothing would trigger a new plan.
 pub fn runs_links(core: &Core, vhost: &ShortStr) -> bool {
     core.serves(vhost) || core.placement(vhost).is_some_and(|it| matches!(it.role, VhostRole::Sending { .. }))
 }
@@ -111,14 +112,14 @@ pub fn is_deleting(core: &Core, vhost: &ShortStr) -> bool {
     core.placement(vhost).is_some_and(|it| it.role == VhostRole::Deleting)
 }
 
-/// The upstream's queue for a bridge exchange. A bridge that is created again gets another one, because the link of its
-/// predecessor may still be about to delete the old one.
+/// The name of a bridge exchange's queue at the upstream. A recreated bridge gets a new name, because its predecessor's
+/// link may still be about to delete the old queue.
 pub fn bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> ShortStr {
     let (id, proxy) = (bridges::id_of(bridge), bridged_name(&bridge.spec.name).unwrap_or_default());
     own_queue_name("proxy", upstream, &bridge.vhost, &format!("{id:016x}:{proxy}"))
 }
 
-/// The command that records [`bridge_queue`]. `None` if the upstream keeps its queues.
+/// The command that records [`bridge_queue`]. `None` if the upstream is configured to keep its queues.
 pub fn record_bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> Option<AdminCommand> {
     let (id, setup) = bridge_link(upstream, bridge)?;
     Some(OwnQueue::of(&id, &setup, value_of(upstream))?.store(upstream.owner))
@@ -139,7 +140,7 @@ fn bridge_link(parameter: &ParameterSpec, bridge: &ExchangeDescription) -> Optio
     Some((id, Setup { bridge: Some(bridges::id_of(bridge)), ..incoming(upstream, spec) }))
 }
 
-/// The name of a link's queue at its source. It is the same after a failover, and differs between clusters of one name.
+/// The name of a link's queue at its source. It survives a failover, and differs between clusters with the same name.
 fn own_queue_name(kind: &str, parameter: &ParameterSpec, vhost: &ShortStr, object: &str) -> ShortStr {
     let mut name = format!("{kind}: {:012x}:{vhost}:{}:{object}", parameter.origin.0 >> 80, parameter.name);
     if name.len() > MAX_QUEUE_NAME_BYTES {
@@ -205,7 +206,7 @@ impl<'a, I: Inspect> Planner<'a, I> {
         Some(())
     }
 
-    /// `proxy`: the upstream of the proxy that it is a bridge for.
+    /// `proxy` is the name of the proxy's upstream, if the exchange is a bridge.
     fn add_exchange(
         &mut self,
         exchange: &ExchangeDescription,
@@ -223,7 +224,7 @@ impl<'a, I: Inspect> Planner<'a, I> {
             let selected = bindings.iter().filter(|it| !bridges::closes(it) && (drains || !bridges::is_marker(it)));
             self.add(id, parameter, setup, selected.map(for_link).collect(), drains);
         }
-        // Nothing can be published to an internal exchange, and those of other clusters' links are internal.
+        // Internal exchanges accept no publishes. They include the exchanges that other clusters' links declare.
         if exchange.spec.internal || bridged_name(name).is_some() || name.as_bytes() == b"amq.failover" {
             return;
         }
@@ -232,7 +233,7 @@ impl<'a, I: Inspect> Planner<'a, I> {
             let remote = upstream.exchange_for(name).clone();
             let id = self.id(LinkKind::Exchange, name, Some((parameter, &remote)));
             let queue = own_queue_name("federation", parameter, self.vhost, &format!("{remote} -> {name}"));
-            // Other types need arguments, or a plugin.
+            // The `x-` types need arguments or a plugin, so the link does not declare them at the upstream.
             let kind = Some(exchange.spec.kind.name()).filter(|kind| !kind.starts_with("x-"));
             let tap = Tap { exchange: remote, exchange_type: kind.map(ShortStr::from_static), uses_own_exchange: true };
             let spec = upstream.exchange_link(tap, queue, name.clone());
@@ -261,7 +262,7 @@ impl<'a, I: Inspect> Planner<'a, I> {
                 let here = Upstream::parse(&json!({"uri": "amqp://", "trust-user-id": true})).ok();
                 here.map(|(here, _)| (own_id.clone(), outgoing(here, name.clone(), proxy)))
             }
-            // Only the link that was running knows the upstream.
+            // Only the previous plan still knows the upstream.
             Outlet::None => {
                 let next = self.previous.links.range(&own_id..).next();
                 let same = next.filter(|(id, _)| LinkId { upstream: None, ..LinkId::clone(id) } == own_id);
@@ -277,7 +278,7 @@ impl<'a, I: Inspect> Planner<'a, I> {
 
     fn add_queue(&mut self, queue: &QueueDescription) {
         let name = &queue.spec.name;
-        // Federating the queue of another cluster's link would take that link's name to a third cluster.
+        // Do not federate the queue of another cluster's link, which would spread its name to a third cluster.
         let is_of_link =
             ["amq.", "federation: ", "proxy: ", "shovel: "].iter().any(|it| name.as_bytes().starts_with(it.as_bytes()));
         if queue.spec.exclusive || is_of_link {
@@ -316,7 +317,7 @@ impl<'a, I: Inspect> Planner<'a, I> {
         members.into_iter().filter_map(|(name, fields)| self.upstream(&name, fields)).collect()
     }
 
-    /// The parameter has the `replaced` fields too.
+    /// Finds an upstream by name, and applies the `replaced` fields to both it and the returned parameter.
     fn upstream(&self, name: &str, replaced: Map<String, Value>) -> Option<(ParameterSpec, Upstream)> {
         let parameter = self.named(UPSTREAM, name)?;
         let mut value = value_of(parameter);

@@ -1,4 +1,4 @@
-//! Logs the changes made through `Control.Administer`, without password hashes, patterns or values.
+//! Writes the audit log of administrative changes, without password hashes, patterns or values.
 
 use std::net::SocketAddr;
 
@@ -6,14 +6,14 @@ use understudy_core::{AdminCommand, LimitOf};
 use understudy_net::listen::canonical;
 use understudy_node::AdminOutcomes;
 
-/// The target that log pipelines select the audit entries by.
+/// The documented target by which log pipelines select audit entries. It differs from the module's path.
 const LOG_TARGET: &str = "understudy_broker::peers::audit";
 
 pub(super) struct Audit {
-    /// The name that the caller gave. Its certificate shows only that it may administer the cluster.
+    /// The name that the caller gave. A gRPC caller's certificate proves only that it may administer the cluster.
     user: String,
     client: String,
-    /// One for each command. `None` for exchanges, queues and bindings, which are only counted.
+    /// A description of each command. `None` for exchanges, queues and bindings, which are only counted.
     changes: Vec<Option<String>>,
 }
 
@@ -23,7 +23,7 @@ impl Audit {
         Self { user, client, changes: commands.iter().map(describe).collect() }
     }
 
-    /// Without `outcomes`, any of the changes may have been applied.
+    /// Logs the commands that changed something. Without `outcomes`, logs all of them with an unknown outcome.
     pub(super) fn log(self, outcomes: Option<&AdminOutcomes>) {
         let Self { user, client, changes } = self;
         let outcome = if outcomes.is_some() { "applied" } else { "unknown" };

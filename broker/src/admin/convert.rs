@@ -1,5 +1,4 @@
-//! Administrative changes and definitions as they stand on the wire, to the core's own and back. What a caller says wrong is an
-//! error that names it.
+//! Converts administrative changes from their gRPC form to core commands, and outcomes back. Errors name the problem.
 
 use bytes::Bytes;
 use tonic::Status;
@@ -14,10 +13,10 @@ use understudy_record::{
 use super::parameters;
 use crate::auth::check_hash;
 
-/// Changes in one request: some milliseconds of the core thread.
+/// The limit on changes in one request. This many take a few milliseconds of the core thread.
 const MAX_CHANGES: usize = 1000;
 
-/// As much as one gRPC request can carry. An import over HTTP could otherwise exceed the size of a record.
+/// The size limit of a gRPC request. An import over HTTP could otherwise exceed the maximum size of a record.
 const MAX_ARGUMENT_BYTES: usize = 4 << 20;
 
 pub(crate) fn check_change_count(changes: &[wire::AdminChange]) -> Result<(), Status> {
@@ -182,7 +181,7 @@ pub(super) fn warning(command: &AdminCommand) -> String {
     }
 }
 
-/// One outcome per change. `checked` has the [`warning`] of each change that went to the core, and the error of each other.
+/// Returns one outcome per change. `checked` has the [`warning`] of each change that reached the core, or its error.
 pub(super) fn outcomes(checked: Vec<Result<String, String>>, outcomes: AdminOutcomes) -> wire::AdministerReply {
     use wire::admin_outcome::Kind;
     let mut outcomes = outcomes.into_iter();

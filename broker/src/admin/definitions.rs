@@ -6,10 +6,9 @@ use understudy_record::{ExchangeSpec, HashAlgorithm, Permission, PolicySpec, Que
 
 use super::parameters;
 
-/// Of each kind, in one message of a stream: far below what a message may have.
+/// The limit on definitions of each kind in one stream message. It keeps a message far below gRPC's size limit.
 const DEFINITIONS_PER_MESSAGE: usize = 500;
 
-/// In messages of a bounded size.
 pub(crate) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
     let Definitions {
         vhosts,
@@ -56,7 +55,7 @@ pub(crate) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
     messages
 }
 
-/// The exchanges, queues and bindings of `whole`, in messages of a bounded size.
+/// Splits the exchanges, queues and bindings of `whole` into messages of a bounded size.
 pub(crate) fn topology_messages(whole: wire::Definitions) -> Vec<wire::Definitions> {
     let mut messages = vec![wire::Definitions::default()];
     fill(&mut messages, whole.exchanges.into_iter(), |message| &mut message.exchanges);
@@ -65,7 +64,7 @@ pub(crate) fn topology_messages(whole: wire::Definitions) -> Vec<wire::Definitio
     messages
 }
 
-/// As many messages more as it takes, one kind in each.
+/// Appends `items` to the list that `of` selects, adding messages as needed. The next kind starts a new message.
 fn fill<T>(
     messages: &mut Vec<wire::Definitions>,
     items: impl Iterator<Item = T>,

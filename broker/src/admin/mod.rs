@@ -1,7 +1,7 @@
-//! Administrative changes to this cluster, whichever protocol carried them. Only a primary accepts them.
+//! Administrative changes to this cluster, from any protocol. Only a primary accepts them.
 //!
-//! A change is converted from its wire form (`convert`), validated (`validation`, `parameters`), applied by the core, and
-//! logged (`audit`).
+//! A change is converted from its wire form (`convert`), validated (`validation`, `parameters`), applied by the core,
+//! and logged (`audit`).
 
 mod audit;
 mod convert;
@@ -23,7 +23,7 @@ pub(crate) use self::convert::{check_change_count, command as command_from_wire}
 pub(crate) use self::definitions::{definitions as definitions_to_wire, topology_messages};
 use crate::handle::{CoreHandle, RequestError};
 
-/// A commit that takes longer is held, or waits for a disk that has stalled.
+/// If a commit takes longer than this, confirms are held or a disk has stalled.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Clone)]
@@ -31,9 +31,9 @@ pub(crate) struct LocalNode {
     core: CoreHandle,
 }
 
-/// Who asks for a change, for the log.
+/// The originator of a change, for the audit log.
 pub(crate) struct Caller {
-    /// The name that it gave.
+    /// The user name that the caller gave.
     pub(crate) user: String,
     pub(crate) client: Option<SocketAddr>,
 }
@@ -59,7 +59,7 @@ impl LocalNode {
         self.shared().log_id().ok_or_else(|| Status::failed_precondition("the primary has not started yet"))
     }
 
-    /// Validates, applies and logs the changes in this cluster. Returns one outcome for each, once they are committed.
+    /// Validates, applies and logs the changes in this cluster. Returns one outcome per change, after the commit.
     pub(crate) async fn administer(
         &self,
         caller: &Caller,
@@ -68,7 +68,7 @@ impl LocalNode {
         self.administer_as(caller, changes, std::convert::identity).await
     }
 
-    /// Like [`Self::administer`], but the core gets the `substitute` of each command.
+    /// Like [`Self::administer`], but passes each command through `substitute`. The audit log shows the original.
     pub(crate) async fn administer_as(
         &self,
         caller: &Caller,
@@ -86,7 +86,7 @@ impl LocalNode {
         let commands: Vec<_> = changes.into_iter().flatten().collect();
         let (audit, core) = (Audit::new(caller.user.clone(), caller.client, &commands), self.core.clone());
         let commands = commands.into_iter().map(substitute).collect();
-        // A task of its own, so that a change is logged even if the caller disconnects.
+        // Spawn a task, so that the change is logged even if the caller disconnects.
         let task = tokio::spawn(async move {
             let outcomes = core.administer(commands).await;
             if !matches!(outcomes, Err(RequestError::Refused(_))) {
@@ -105,12 +105,12 @@ impl LocalNode {
     ) -> Result<PolicyChangeCost, Status> {
         match validation::check_costs(user, [convert::command(change.clone())].into_iter()).await.pop() {
             Some(Ok(command)) => self.inspect(move |core| core.policy_change_cost(&command)).await,
-            // It will be refused.
+            // The change is invalid, and will be refused.
             _ => Ok(PolicyChangeCost::Independent),
         }
     }
 
-    /// For each change of a policy, why it would stall this cluster, or an empty text. Changes nothing.
+    /// Returns, for each policy change, why it would stall this cluster, or an empty string. Changes nothing.
     pub(crate) async fn check_policies(
         &self,
         user: &str,
@@ -125,7 +125,7 @@ impl LocalNode {
         Ok(refusals)
     }
 
-    /// Carries out the broker's own commands and waits for their commit. Returns the refusals.
+    /// Applies the broker's own commands, without validation, and waits for their commit. Returns the refusals.
     pub(crate) async fn run(&self, commands: Vec<AdminCommand>) -> Result<Vec<String>, Status> {
         if commands.is_empty() {
             return Ok(Vec::new());
@@ -134,13 +134,13 @@ impl LocalNode {
         Ok(outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.to_string())).collect())
     }
 
-    /// Waits until all earlier commands have run, even those whose callers have gone, and the log so far is confirmable.
+    /// Waits until all earlier commands have run, even abandoned ones, and the log so far is confirmable (rule 3).
     pub(crate) async fn await_earlier_changes(&self) -> Result<(), Status> {
         let answer = tokio::time::timeout(COMMIT_TIMEOUT, self.core.administer(Vec::new()));
         Ok(answer.await.map_err(|_| self.cannot_commit())?.map(drop)?)
     }
 
-    /// `topology`: with exchanges, queues and bindings.
+    /// With `topology`, the result includes exchanges, queues and bindings.
     pub(crate) async fn definitions(&self, topology: bool) -> Result<Definitions, Status> {
         Ok(self.core.ask(|reply| ControlEvent::ReadDefinitions { topology, reply }).await?)
     }
@@ -152,12 +152,12 @@ impl LocalNode {
     ) -> Result<T, Status> {
         match self.core.inspect(read).await {
             Some(value) => Ok(value),
-            // The refusal of a command names the primary.
+            // Send an empty request to get a refusal that names the primary.
             None => self.await_earlier_changes().await.and_then(|()| Err(RequestError::PrimaryChanged.into())),
         }
     }
 
-    /// Like [`Self::inspect`], but returns once no failover can undo what `read` saw. Also returns the epoch.
+    /// Like [`Self::inspect`], but waits until no failover can undo what `read` saw (rule 3). Also returns the epoch.
     pub(crate) async fn committed<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Core) -> T + Send + 'static,

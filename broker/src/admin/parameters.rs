@@ -1,4 +1,4 @@
-//! Prepares changes of runtime parameters for the core, which does not interpret their values, and redacts stored ones.
+//! Prepares changes to runtime parameters for the core, which does not interpret them, and redacts stored values.
 
 use serde_json::Value;
 use understudy_core::{AdminCommand, is_internal_component};
@@ -7,10 +7,10 @@ use understudy_link_plan::value_of;
 use understudy_proto as wire;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
-/// The owner of a parameter in a change that asks for its links to be resumed, until [`complete`] replaces it.
+/// A placeholder owner, which marks a change that resumes a parameter's links. [`complete`] replaces it.
 pub(super) const RESUME: LogId = LogId(1);
 
-/// Validates the value, and completes it from the `stored` parameters. `log` is this cluster's.
+/// Validates the value, restores redacted passwords from `stored`, and sets the owner. `log` is this cluster's log ID.
 pub(super) fn complete(
     command: &mut AdminCommand,
     stored: &[(ShortStr, ParameterSpec)],
@@ -28,7 +28,7 @@ pub(super) fn complete(
         of == vhost && it.component == parameter.component && it.name == parameter.name
     };
     let stored = stored.iter().find(|(of, it)| is_same(of, it)).map(|(_, it)| it);
-    // An import of the same definitions must not start the links of a restored copy.
+    // Keep the stored owner, so that importing the same definitions does not start the links of a restored copy.
     let owner = stored.filter(|_| parameter.owner != RESUME).map_or(log, |it| it.owner);
     (parameter.owner, parameter.origin) = (owner, log);
     links::check(&parameter.component.to_text(), &value)?;
@@ -37,7 +37,7 @@ pub(super) fn complete(
     Ok(())
 }
 
-/// The parts of a parameter that have no effect.
+/// Describes the parts of a parameter that have no effect.
 pub(super) fn warning(parameter: &ParameterSpec) -> String {
     links::check(&parameter.component.to_text(), &value_of(parameter)).unwrap_or_default().join("; ")
 }

@@ -1,7 +1,7 @@
-//! Checks and completes administrators' changes before the core gets them.
+//! Validates and completes administrators' changes before the core gets them.
 //!
-//! The broker's own commands do not pass here. A group's catalog must reach every set whole, even with a pattern or a hash that an
-//! earlier release accepted and this one would refuse.
+//! The broker's own commands bypass this module. A group's catalog must reach every set unchanged, even if it has a
+//! pattern or a hash that was stored before 0.2.0 and would now be refused.
 
 use std::sync::LazyLock;
 
@@ -12,10 +12,10 @@ use understudy_record::{ShortStr, UserSpec, VhostSpec};
 
 use crate::auth::check_hash_cost;
 
-/// Each change, or why it is refused.
+/// Each change, or the reason why it is refused.
 pub(super) type Changes = Vec<Result<AdminCommand, String>>;
 
-/// Compiling a pattern can take tens of megabytes for a moment.
+/// Patterns are compiled one at a time, because each can briefly take tens of megabytes.
 static COMPILER: LazyLock<Turns> = LazyLock::new(|| Turns::new(1));
 
 /// Refuses patterns and password hashes that exceed a limit, and translates the patterns into the stored syntax.
@@ -37,7 +37,7 @@ pub(super) fn concerns_vhost(change: &AdminCommand) -> bool {
     matches!(change, AdminCommand::AddVhost(_) | AdminCommand::DeleteVhost { .. })
 }
 
-/// Refuses to delete a protected virtual host. Adding one that exists may protect it, and never ends its protection.
+/// Refuses to delete a protected virtual host. Adding an existing one can enable its protection, but never removes it.
 pub(super) fn apply_protection(core: &Core, changes: Changes) -> Changes {
     let stored = |name: &ShortStr| {
         let selection = DefinitionSelection::new(DefinitionKind::Vhosts, Some(name.clone()), None);

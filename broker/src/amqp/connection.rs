@@ -1,8 +1,8 @@
-//! The task of one client's connection. It feeds the socket's bytes to the protocol state machine, passes the resulting
+//! The task of one client connection. It feeds the socket's bytes to the protocol state machine, passes the resulting
 //! commands to the core thread in batches, and writes the core's replies.
 //!
 //! Backpressure works in both directions: the socket is not read while the core's inbox is full, and the core stops
-//! delivering while the socket is full. [`FlowControl`] makes these decisions.
+//! delivering while the socket is full. [`FlowControl`] decides when to read and when to encode.
 
 mod declaring;
 mod in_process;
@@ -38,17 +38,17 @@ use crate::links::Socket;
 use crate::peers::RELAY_LOST;
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, wire};
 
-/// Outbox entries taken in one go.
+/// The maximum number of outbox entries in one batch.
 const OUTBOX_BATCH: usize = 64;
 
-/// Messages that have begun to come and are not whole, on all channels of a connection: each costs up to a mebibyte before its
-/// parts go to the log. A client that sends one message after the other has one.
+/// The memory limit for incomplete messages, on all channels of a connection together. Each message takes up to 1 MiB
+/// before its parts go to the log. A client that sends messages in sequence has only one incomplete message.
 const MAX_ASSEMBLING_BYTES: usize = 64 << 20;
 
-/// Bytes that are read between two checks of [`MAX_ASSEMBLING_BYTES`].
+/// The number of bytes to read between two checks of [`MAX_ASSEMBLING_BYTES`].
 const ASSEMBLING_CHECK_BYTES: usize = 256 << 10;
 
-/// Between two probes of a blocked connection. The second write to a closed socket fails; a relay adds up to two more.
+/// The time between probes of a blocked connection. The second write to a closed socket fails; a relay adds up to two.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Connection {
@@ -61,27 +61,27 @@ pub(super) struct Connection {
     traffic: Traffic,
     outbox: Outbox,
     inbox: mpsc::UnboundedReceiver<Outgoing>,
-    /// A large message is on its way out; what stands behind it waits in `held`.
+    /// The large message that is being sent. Later output waits in `held`.
     streaming: Option<Streaming>,
     held: VecDeque<Outgoing>,
-    /// The core knows this connection.
+    /// Whether the core knows this connection.
     registered: bool,
-    /// The right to be open.
+    /// This connection's permit under `--max-connections`.
     place: Option<OwnedSemaphorePermit>,
-    /// Who has logged in.
+    /// Empty until the login succeeds.
     user: String,
     account: Account,
     proof: Proof,
     mechanism: Mechanism,
-    /// Set if the login named a session.
+    /// The deadline for `session.attach`, if the login named an existing session.
     attach_by: Option<Instant>,
-    /// It comes from a link or a proxy, and needs no login.
+    /// Whether a link or a proxy in this process opened the connection, which then needs no login.
     is_in_process: bool,
     /// The virtual host that the client wants to open, if a proxy has to serve it.
     proxied: Option<ShortStr>,
-    /// Its entry in the management API.
+    /// The connection's entry in the management API.
     listing: Option<Registration>,
-    /// The client has sent `connection.close`, and the answer waits for a commit.
+    /// The client has sent `connection.close`, and the reply waits for a commit.
     closing: bool,
     ended: bool,
 }
@@ -133,10 +133,10 @@ impl Connection {
         let upload = self.outbox.upload.clone();
         let mut buffer = ReadBuffer::default();
         let mut outgoing = Vec::new();
-        // TLS may hold back what it was given.
+        // TLS may buffer bytes that it has accepted.
         let mut unflushed = false;
         let mut untaken = Untaken::default();
-        // Octets since unfinished messages were looked at.
+        // Bytes read since the size of incomplete messages was last checked.
         let mut unchecked_bytes = 0;
         let mut next_probe = None;
         while !(self.protocol.is_closed() && self.protocol.output().is_empty()) {
@@ -160,9 +160,9 @@ impl Connection {
                     let Ok(permit) = permit else { return self.end().await };
                     let commands = self.take_commands(sendable);
                     permit.send(ClientEvent::Commands { id: self.id, commands });
-                    self.drain_events().await; // what stood behind a publish that had to wait
+                    self.drain_events().await; // events behind a held publish
                 }
-                // While a large message goes out too, since its connection may be closed meanwhile.
+                // Also receive while a large message is being sent, because the core may close the connection.
                 count = self.inbox.recv_many(&mut outgoing, OUTBOX_BATCH), if may_encode || streams => {
                     if count == 0 { return self.end().await }
                     self.take_all(&mut outgoing).await;
@@ -215,7 +215,7 @@ impl Connection {
                     }
                     let now = self.now();
                     if !may_read {
-                        self.protocol.handle_unread(now); // it is this side that does not listen
+                        self.protocol.handle_unread(now); // the silence is not the client's fault
                     }
                     self.protocol.handle_timeout(now);
                     self.close_if_expired();
@@ -247,7 +247,7 @@ impl Connection {
         self.flow_control.admission(&shared.flow.borrow(), shared.workers_may_publish())
     }
 
-    /// Takes the next decision, and sends its notice.
+    /// Makes the next flow control decision, and sends `connection.blocked` or `connection.unblocked` if it says so.
     fn control_flow(&mut self, is_upload_full: bool) -> Decision {
         let shared = self.amqp.core.shared();
         let output_bytes = self.protocol.output().remaining();
@@ -258,7 +258,7 @@ impl Connection {
             admission,
             is_open: self.protocol.is_open(),
             is_over: self.closing || self.protocol.is_closed(),
-            // It looks at every channel, and matters only during a block.
+            // This check visits every channel, and matters only while publishers are blocked.
             is_amid_publish: admission == Admission::Blocked && self.protocol.is_amid_publish(),
             is_declaring: self.declaring.is_waiting(),
             is_upload_full,
@@ -275,7 +275,7 @@ impl Connection {
         decision
     }
 
-    /// The protocol's own memory, for a client that begins messages and does not end them.
+    /// Closes the connection if its incomplete messages use too much memory.
     fn bound_assembling(&mut self) {
         let held = self.protocol.assembling_bytes();
         if held > MAX_ASSEMBLING_BYTES {
@@ -284,8 +284,8 @@ impl Connection {
         }
     }
 
-    /// What has been read, up to a publish that must wait. What stands behind it, a close included, stays where it is: else
-    /// whoever publishes and closes at once would never have to wait.
+    /// Handles protocol events up to a held publish or a waiting declaration. Later events wait too, even a close.
+    /// Otherwise a client could evade a block by publishing and closing at once.
     async fn drain_events(&mut self) {
         while !(self.declaring.is_waiting() || self.flow_control.holds_publish(|| self.admission()))
             && let Some(event) = self.protocol.poll_event()
@@ -340,7 +340,7 @@ impl Connection {
         self.flow_control.push(channel, command);
     }
 
-    /// The first `count` of the commands.
+    /// Removes up to `count` commands for the core, and updates the upload accounting and the metrics.
     fn take_commands(&mut self, count: usize) -> Vec<(ChannelId, Command)> {
         let taken = self.flow_control.take(count, self.admission());
         self.outbox.upload.add_queued(taken.len());
@@ -348,7 +348,7 @@ impl Connection {
         taken
     }
 
-    /// What has been read goes to the core before something that must come after it.
+    /// Sends all commands that have been read to the core, even held ones, ahead of an event that must follow them.
     async fn hand_over(&mut self) {
         let commands = self.take_commands(usize::MAX);
         if !commands.is_empty() {
@@ -359,7 +359,7 @@ impl Connection {
     async fn handle_ended(&mut self, end: &End) {
         match end {
             End::ByPeer { .. } => tracing::debug!(peer = %self.peer, "closed by the client"),
-            // That has been told already, or counted.
+            // The refusal has already been logged or counted.
             End::AuthenticationRefused => tracing::debug!(peer = %self.peer, "{end}"),
             end if self.user.is_empty() => {
                 self.amqp.early_failures.log(&self.peer, &format!("connection ended before login: {end}"))
@@ -372,7 +372,7 @@ impl Connection {
         }
         self.hand_over().await;
         match end {
-            // The proxy's client has not failed, and waits for no commit.
+            // The proxy closed the connection, but its client has not failed. Nothing waits for a commit.
             End::ByPeer { .. } if is_forced && self.is_of_proxy() => {
                 self.deregister().await;
                 self.protocol.connection_closed();
@@ -386,7 +386,8 @@ impl Connection {
         }
     }
 
-    /// If the backup that proxies the client has gone, the requeues must not count against delivery limits. A session resumes.
+    /// If the backup that proxied this client has gone, closes the connection administratively, so that the requeues do
+    /// not count against delivery limits. A session is left to resume.
     async fn note_io_error(&mut self, error: &std::io::Error) {
         if error.kind() == RELAY_LOST && self.peer.via.is_some() && self.registered && !self.traffic.is_session() {
             let reason = "the backup that proxied this connection has gone".to_owned();
@@ -403,7 +404,7 @@ impl Connection {
 
     async fn end(&mut self) {
         if self.registered {
-            // Acknowledgements that were read count, though nothing can be written any more; publishes that had to wait do not.
+            // Acknowledgements that were read take effect, although no reply can be written. Held publishes do not.
             let commands = self.take_commands(self.flow_control.sendable(self.admission()));
             if !commands.is_empty() {
                 _ = self.amqp.clients.send(ClientEvent::Commands { id: self.id, commands }).await;

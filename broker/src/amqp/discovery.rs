@@ -1,5 +1,5 @@
-//! What this broker tells clients about its cluster: in the AMQP handshake, and to watchers
-//! ([`understudy_protocol::discovery`]). Every broker answers watchers itself, so they do not depend on the primary.
+//! Describes the cluster to clients, in the AMQP handshake and to watchers ([`understudy_protocol::discovery`]). Every
+//! broker answers watchers itself, so they do not depend on the primary.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::peers::AddressBook;
 
 const SESSIONS_SINCE: ClusterVersion = ClusterVersion(4);
 
-/// Watchers that are admitted even if `--max-connections` is lower. Each costs a socket and a task.
+/// The limit on watchers if `--max-connections` is lower than this. Each costs a socket and a task.
 const MIN_WATCHERS: usize = 1024;
 
 pub(crate) struct Discovery {
@@ -32,12 +32,12 @@ pub(crate) struct Discovery {
     group: watch::Receiver<Option<Arc<View>>>,
     /// The server properties that never change.
     properties: FieldTable,
-    /// The encoded announcements for the unencrypted and the TLS listener, which all watchers share.
+    /// The encoded announcements for the plain and the TLS listener, which all watchers share.
     encoded: watch::Sender<[Bytes; 2]>,
     watchers: Semaphore,
 }
 
-/// The part of the node's status that clients are told.
+/// The part of the node's status that is announced to clients.
 #[derive(PartialEq)]
 struct Snapshot {
     log_id: Option<LogId>,
@@ -46,13 +46,12 @@ struct Snapshot {
     accepts_clients: bool,
     sessions: bool,
     replicas: Vec<ReplicaName>,
-    /// Of the replicas, as far as they are known.
+    /// The replicas' IP addresses, where known.
     ips: Vec<IpAddr>,
     group: Option<Arc<View>>,
 }
 
 impl Discovery {
-    /// Starts the task that follows the node's status.
     pub(crate) fn start(
         config: Arc<Config>,
         shared: Arc<Shared>,
@@ -75,18 +74,18 @@ impl Discovery {
         discovery
     }
 
-    /// For `connection.start`.
+    /// The server properties for `connection.start`.
     pub(super) fn server_properties(&self, tls: bool) -> FieldTable {
         self.announcement(&self.snapshot(), tls).server_properties
     }
 
-    /// For `connection.open-ok`.
+    /// The host list for `connection.open-ok`.
     pub(super) fn known_hosts(&self, tls: bool) -> Vec<String> {
         self.hosts(&self.snapshot(), tls)
     }
 
-    /// Serves a client that has sent the watch header, until it sends anything else, hangs up or stops reading. If there are
-    /// too many watchers, it gets one announcement. Otherwise it gives up `socket`, its place among the clients.
+    /// Serves a watcher until it sends anything after its header, disconnects or stops reading. An admitted watcher
+    /// releases `socket`, its permit among the clients. A watcher above the limit gets one announcement and is closed.
     pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -147,7 +146,7 @@ impl Discovery {
         };
         let log_id = self.shared.log_id();
         let status = self.shared.status.borrow();
-        // Not the route's name, which may come from a Lease of another epoch than the status has.
+        // Use the status, because the client route may name the primary of a Lease from another epoch.
         let primary = match &status.role {
             RoleStatus::Primary { .. } if is_here => Some(status.me.name.clone()),
             RoleStatus::Backup { primary: Some(primary), .. } => Some(primary.name.clone()),
@@ -188,7 +187,7 @@ impl Discovery {
         if let Some(group) = &snapshot.group {
             server_properties = server_properties.with("group", group.server_property());
         }
-        // DNS caches a replaced pod's old address for longer than a rolling update takes to make it the primary.
+        // Add IP addresses: in a rolling update, a replaced pod can be the primary while DNS caches its old address.
         let by_ip = snapshot.ips.iter().filter_map(|ip| known_hosts.at(*ip, tls)).map(|address| address.to_string());
         Announcement {
             cluster: match self.config.namespace() {
@@ -207,7 +206,7 @@ impl Discovery {
         }
     }
 
-    /// The primary comes first, even if it is about to be removed from the replicas.
+    /// Lists the primary first, even if it is about to be removed from the replicas.
     fn hosts(&self, Snapshot { primary, replicas, .. }: &Snapshot, tls: bool) -> Vec<String> {
         let backups = replicas.iter().filter(|replica| primary.as_ref() != Some(replica));
         primary.iter().chain(backups).filter_map(|replica| self.config.known_hosts.of(replica, tls)).collect()

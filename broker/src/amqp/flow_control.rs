@@ -1,24 +1,24 @@
-//! Decides when a connection reads from its socket, passes commands to the core and encodes replies. It does no I/O.
+//! Decides when a connection reads its socket, passes commands to the core and encodes replies. It does no I/O.
 //!
 //! While publishers must wait, a connection is read until it publishes. The commands before its first publish take
 //! effect. The publish and everything after it are held, and nothing more is read, so at most one read is held.
 //! Deliveries continue, and a connection that never publishes is not affected.
 //!
-//! A *worker* publishes in response to deliveries. It earns credit with each delivery, and may spend that during a disk
-//! alarm if the primary allows it, because its acknowledgements are what frees the disk.
+//! A *worker* publishes in response to deliveries. It earns credit with each delivery, and may spend the credit during
+//! a disk alarm if the primary allows it, because its acknowledgements free disk space.
 
 use understudy_core::{ChannelId, Command, EffectKind};
 use understudy_node::Flow;
 
 use super::gets::Gets;
 
-/// Encoded bytes waiting for the socket, above which no more replies and deliveries are encoded.
+/// Replies and deliveries are not encoded while this many encoded bytes wait for the socket.
 const OUTPUT_BYTES: usize = 256 << 10;
 
-/// Unsent bytes above which the client is not read. Deliveries stop much earlier, so these are replies that it ignores.
+/// The client is not read above this many unsent bytes. Deliveries stop much earlier, so these are unread replies.
 const OVERFULL_BYTES: usize = 16 << 20;
 
-/// Enough for a result, a follow-up task and a monitoring event or two.
+/// Publishes earned per delivery: enough for a result, a follow-up task and one or two monitoring events.
 const CREDIT_PER_DELIVERY: usize = 4;
 
 /// Enough for a prefetch of 1,024.
@@ -29,11 +29,11 @@ const MAX_CREDIT: usize = 4096;
 pub(super) enum Admission {
     #[default]
     Open,
-    /// Briefly, and without telling the client.
+    /// Publishes wait briefly, and the client is not notified.
     Paused,
-    /// Until an alarm ends or enough replicas are in sync.
+    /// Publishes wait until an alarm ends or enough replicas are in sync.
     Blocked,
-    /// A worker with credit, while other publishers are blocked.
+    /// The connection is a worker with credit, and may publish although others are blocked.
     Exempt,
 }
 
@@ -43,17 +43,17 @@ pub(super) struct Conditions {
     pub(super) admission: Admission,
     /// The handshake is complete, and neither side has sent `connection.close`.
     pub(super) is_open: bool,
-    /// Nothing more can come from the client.
+    /// The client has sent `connection.close`, or the connection is closed.
     pub(super) is_over: bool,
     /// Part of a message has been read. The rest may be large.
     pub(super) is_amid_publish: bool,
     /// A declaration waits for the other sets of a group.
     pub(super) is_declaring: bool,
-    /// Too much of what the client has sent is not committed yet.
+    /// Too much of the client's input is uncommitted, or is still queued or deferred in the core.
     pub(super) is_upload_full: bool,
-    /// Encoded, and waiting for the socket.
+    /// Encoded bytes that wait for the socket.
     pub(super) output_bytes: usize,
-    /// On their way to the client, including `output_bytes`.
+    /// All bytes on their way to the client, including `output_bytes`.
     pub(super) unsent_bytes: usize,
 }
 
@@ -64,9 +64,9 @@ pub(super) struct Decision {
     pub(super) sendable: usize,
     pub(super) may_read: bool,
     pub(super) may_encode: bool,
-    /// Whether the send timeout runs. A client that this side does not read may be stuck in a write, unable to read.
+    /// Whether the send timeout runs. A throttled client may be stuck in a write, and so unable to read.
     pub(super) expects_client_to_read: bool,
-    /// Whether heartbeats probe the socket. The end of a blocked client's stream is behind the data that is not read.
+    /// Whether to probe the socket with heartbeats. A blocked client's disconnect is hidden behind its unread data.
     pub(super) probes: bool,
     pub(super) notice: Option<Notice>,
     pub(super) wake: Wake,
@@ -83,19 +83,19 @@ pub(super) enum Notice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wake {
     Never,
-    /// An idle publisher is told of a block, which explains a missing confirm.
+    /// An idle publisher is notified of a block, which explains a missing confirm.
     WhenBlocked,
     OnChange,
 }
 
 #[derive(Default)]
 pub(super) struct FlowControl {
-    /// Read, and not passed to the core yet.
+    /// Commands that have been read, and not yet passed to the core.
     commands: Vec<(ChannelId, Command)>,
     /// The position of the first publish in `commands`.
     first_publish: Option<usize>,
     gets: Gets,
-    /// The publishes that a worker has earned.
+    /// The number of publishes that a worker has earned.
     credit: usize,
     /// The client has published, or begun to. Only publishers get a [`Notice`].
     is_publisher: bool,
@@ -113,7 +113,7 @@ impl FlowControl {
         }
     }
 
-    /// The caller must send the decision's notice.
+    /// The caller must send the decision's [`Notice`], if it has one.
     pub(super) fn decide(&mut self, now: Conditions) -> Decision {
         let is_blocked = now.admission == Admission::Blocked;
         let is_stopped_amid_publish = is_blocked && now.is_amid_publish;

@@ -1,21 +1,20 @@
-//! How many messages a client has asked for (`basic.get`) and not taken. One that asks for thousands in one breath and reads
-//! none of them would have them all in memory; consumers are bounded by what waits for their socket, gets by this.
+//! Limits a connection's outstanding `basic.get` requests. A client that sends thousands and reads no replies would
+//! otherwise hold all those messages in memory. Deliveries to consumers are limited by their unsent bytes instead.
 
 use std::collections::HashMap;
 
 use understudy_core::{ChannelId, Command, EffectKind, SessionEffect};
 use understudy_record::OutcomeKind;
 
-/// Gets that are not answered yet, or whose answers wait to be written: each may bring a mebibyte. Those beyond wait for
-/// their turn, and what stands behind them too.
+/// The limit on gets whose replies have not been encoded yet. Each reply can take 1 MiB. A get above the limit waits,
+/// and so do the commands after it.
 pub(super) const MAX_GETS: usize = 64;
 
-/// Of one connection.
 #[derive(Default)]
 pub(super) struct Gets {
-    /// Read, and not handed to the core yet.
+    /// The number of gets that have been read, and not yet passed to the core.
     waiting: usize,
-    /// At the core, or answered and not written. A channel that closes takes its own with it.
+    /// By channel, the gets that were passed to the core and whose replies have not been encoded.
     unanswered: HashMap<ChannelId, usize>,
 }
 
@@ -24,7 +23,7 @@ impl Gets {
         self.waiting += usize::from(matches!(command, Command::BasicGet { .. }));
     }
 
-    /// How many of the commands may be handed over, as far as gets are concerned.
+    /// The number of leading commands that can go to the core without exceeding [`MAX_GETS`].
     pub(super) fn sendable(&self, commands: &[(ChannelId, Command)]) -> usize {
         if self.waiting == 0 {
             return commands.len();
@@ -72,7 +71,7 @@ impl Gets {
         }
     }
 
-    /// The channel is closed: what it asked for is not answered.
+    /// Drops the count of a closed channel, whose gets will not be answered.
     pub(super) fn forget(&mut self, channel: ChannelId) {
         self.unanswered.remove(&channel);
     }
@@ -127,7 +126,7 @@ mod tests {
                 gets.forget(CHANNEL);
             }
             assert_eq!(gets.sendable(&[get()]), 1);
-            // An answer that was on its way is none of the next channel's.
+            // A late reply must not count for the next channel with this number.
             gets.note_answered(CHANNEL, &EffectKind::BasicGetEmpty);
             gets.note_sent(&[get()]);
             assert_eq!(gets.unanswered.values().sum::<usize>(), 1);

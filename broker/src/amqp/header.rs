@@ -1,4 +1,4 @@
-//! Tells watchers from AMQP clients by their protocol header, without taking it away from an AMQP client.
+//! Distinguishes watchers from AMQP clients by the protocol header, which an AMQP connection can then read again.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use understudy_protocol::discovery::WATCH_HEADER;
 
-/// A connection that is silent for this long is an AMQP client, to which the usual timeouts apply. A watcher whose header
-/// arrives later is refused like any unknown protocol, and tries again.
+/// A connection that is silent for this long is treated as an AMQP client, with the usual timeouts. A watcher whose
+/// header arrives later is refused like any unknown protocol, and retries.
 const HEADER_WAIT: Duration = Duration::from_millis(250);
 
-/// A stream whose first octets have been read, and are read again.
+/// A stream that replays the header bytes that were already read from it.
 pub(super) struct Peeked<S> {
     header: [u8; WATCH_HEADER.len()],
     unread: Range<usize>,
@@ -21,7 +21,7 @@ pub(super) struct Peeked<S> {
 }
 
 impl<S: AsyncRead + Unpin> Peeked<S> {
-    /// Reads only while the octets could be a watch header. After an error or the end of the stream, the next read ends too.
+    /// Reads only while the bytes could be a watch header. An error or the end of the stream is left to the next read.
     pub(super) async fn new(mut stream: S) -> Self {
         let (mut header, mut length) = ([0; WATCH_HEADER.len()], 0);
         let read = async {
@@ -40,7 +40,7 @@ impl<S: AsyncRead + Unpin> Peeked<S> {
         self.header[self.unread.clone()] == WATCH_HEADER
     }
 
-    /// The stream after the header.
+    /// Returns the stream without the header.
     pub(super) fn into_inner(self) -> S {
         self.stream
     }

@@ -1,5 +1,5 @@
-//! A large message on its way to a client: its parts are read from the log one by one, each while the one before is being
-//! written to the socket. A client that does not read costs the two parts that stand here and in the output.
+//! Streams a large message to a client. Each part is read from the log while the previous one is written to the socket,
+//! so a client that does not read holds two parts in memory: one here and one in the output buffer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,26 +11,26 @@ use understudy_journal::{LogReader, ReadError};
 use understudy_protocol::ChannelId;
 use understudy_record::{Body, PartRef};
 
-/// Between two looks whether a part is in the log yet, or what happened to a log that was cut.
+/// The time between attempts to read a part that is not written yet, or whose read failed temporarily.
 const PAUSE: Duration = Duration::from_millis(2);
 
 const REPEAT_WARNING: Duration = Duration::from_secs(60);
 
 pub(super) struct Streaming {
     pub(super) channel: ChannelId,
-    /// As long as somebody holds the list, checkpoints keep its parts, whatever became of the message.
+    /// Checkpoints keep the parts while this list is referenced, even if the message has been removed.
     parts: Arc<[PartRef]>,
-    /// What comes after the last part; taken when it is given.
+    /// The bytes after the last part. `None` once they have been returned.
     last: Option<Body>,
-    /// The next to be read.
+    /// The position in `parts` of the next part to return.
     next: usize,
     reading: Option<JoinHandle<Result<Body, ReadError>>>,
     reader: LogReader,
-    /// When to log that the piece that is asked for has not come.
+    /// When to warn that the requested piece has not arrived.
     warn_at: Option<Instant>,
 }
 
-/// Why a part cannot be had: the log is damaged, or the disk fails.
+/// A part cannot be read because the log is damaged or the disk has failed.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read record {}, a part of a large message: {reason}", part.index)]
 pub(super) struct Unreadable {
@@ -43,12 +43,12 @@ impl Streaming {
         Self { channel, parts, last: Some(last), next: 0, reading: None, reader, warn_at: None }
     }
 
-    /// The last piece has been given.
+    /// Whether the last piece has been returned.
     pub(super) fn is_over(&self) -> bool {
         self.last.is_none()
     }
 
-    /// The next piece of the body. Nothing is lost if the future is dropped.
+    /// Returns the next piece of the body. Cancel-safe.
     pub(super) async fn next_piece(&mut self) -> Result<Body, Unreadable> {
         loop {
             let warn_at = *self.warn_at.get_or_insert_with(|| Instant::now() + LONG_WAIT);
@@ -78,16 +78,16 @@ impl Streaming {
                 Ok(Ok(body)) if body.len() == part.bytes as usize => {
                     self.next += 1;
                     if let Some(&part) = self.parts.get(self.next).filter(|part| self.is_written(part)) {
-                        self.begin(part); // one ahead
+                        self.begin(part); // read ahead
                     }
                     return Ok(body);
                 }
                 Ok(Ok(body)) => {
                     return Err(unreadable(format!("it has {} bytes instead of {}", body.len(), part.bytes)));
                 }
-                // Too many open files: that passes.
+                // A temporary failure, such as too many open files.
                 Ok(Err(ReadError::Failed(failure))) if failure.is_passing() => tokio::time::sleep(PAUSE).await,
-                // The role is changing, and the connection about to be closed.
+                // The replica's role is changing, and the connection is about to be closed.
                 Ok(Err(ReadError::Changed)) => tokio::time::sleep(PAUSE).await,
                 Ok(Err(error)) => return Err(unreadable(error.to_string())),
                 Err(error) => return Err(unreadable(error.to_string())),
@@ -95,7 +95,7 @@ impl Streaming {
         }
     }
 
-    /// Begins to read it, once it is in the log: what came in a moment ago may still be on its way there.
+    /// Starts reading the part once it is in the local log. A part that has just arrived may not be written yet.
     async fn read(&mut self, part: PartRef) {
         if self.reading.is_none() {
             while !self.is_written(&part) {

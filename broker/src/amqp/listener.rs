@@ -1,4 +1,4 @@
-//! Accepts AMQP clients, terminates TLS, and routes each client: to this broker if it is the primary, otherwise to the primary.
+//! Accepts AMQP clients and terminates TLS. The primary serves each client, and a backup proxies or refuses it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use crate::auth::Peer;
 use crate::config::BackupConnections;
 use crate::peers::{RelayPool, RelayRoute, relay};
 
-/// How long a client that arrives while no primary is known is kept waiting: an election takes less, and a client that
-/// waits here reconnects once instead of in a loop.
+/// How long a new client waits for a primary. An election takes less, so a client that waits here reconnects once
+/// instead of in a loop.
 pub(crate) const PRIMARY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Between two tries to relay a client, unless the primary changes meanwhile.
+/// The time between attempts to proxy a client, unless the primary changes sooner.
 pub(crate) const RELAY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Connections that are not open yet, or not any more, beside those that may be open: each costs a task and buffers.
+/// Sockets allowed beyond `--max-connections`, for opening and closing connections. Each costs a task and buffers.
 const MAX_UNOPENED: usize = 4096;
 
-/// After a failed accept (out of file descriptors, mostly) the next try waits for some to be closed.
+/// The wait after a failed accept. The usual cause is a lack of file descriptors, and some may be closed meanwhile.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Where a client that connects here belongs.
+/// The state that the plain and the TLS listener share.
 pub(crate) struct ClientListener {
     amqp: Arc<Amqp>,
     relays: RelayPool,
@@ -39,7 +39,6 @@ pub(crate) struct ClientListener {
     sockets: Arc<Semaphore>,
 }
 
-/// TLS at the door.
 pub(crate) struct Encryption {
     acceptor: tls::Acceptor,
     metrics: AmqpsMetrics,
@@ -57,7 +56,7 @@ impl ClientListener {
         Arc::new(Self { amqp, relays, sockets })
     }
 
-    /// Takes clients in, over TLS if `encryption` is given.
+    /// Accepts clients, over TLS if `encryption` is given.
     pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener, encryption: Option<Encryption>) {
         let encryption = encryption.map(Arc::new);
         loop {
@@ -122,7 +121,7 @@ impl ClientListener {
         }
     }
 
-    /// A client waits here while there is no primary, or none that answers, for as long as an election may take.
+    /// Serves, proxies or refuses the client. Waits for up to [`PRIMARY_TIMEOUT`] while no primary is reachable.
     async fn receive<S>(&self, mut stream: S, peer: Peer)
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -154,7 +153,7 @@ impl ClientListener {
                     };
                     match Box::pin(relay(stream, route, peer.to_relay(self.amqp.config.name.as_str()), opened)).await {
                         Ok(()) => return,
-                        // Nothing was read from the client yet: it may go another route.
+                        // The relay has consumed none of the client's bytes, so another attempt is safe.
                         Err((unread, reason)) if tokio::time::Instant::now() < deadline => {
                             tracing::debug!(%peer, "cannot proxy a client to {name}, retrying: {reason}");
                             stream = unread;

@@ -38,7 +38,6 @@ use crate::links::{self, Unbinds};
 use crate::metrics::Metrics;
 use crate::peers::{AddressBook, RelayTarget, Relayed};
 
-/// What the AMQP server is built from.
 pub(crate) struct Parts {
     pub(crate) config: Arc<Config>,
     pub(crate) started: Instant,
@@ -58,21 +57,21 @@ pub(crate) struct Amqp {
     core: CoreHandle,
     /// The core thread's inbox for clients' commands.
     clients: mpsc::Sender<ClientEvent>,
-    /// For large messages, which are never in memory as a whole.
+    /// Reads the parts of large messages, which are never in memory as a whole.
     reader: LogReader,
     auth: Arc<Authenticator>,
     group: Arc<Group>,
     metrics: Arc<Metrics>,
-    /// The list in the management API.
+    /// The connection list of the management API.
     connections: Arc<Connections>,
     server: ServerConfig,
     discovery: Arc<Discovery>,
-    /// Connections that end before their login.
+    /// Logs connections that end before their login.
     early_failures: FailureLog,
     /// One permit for each connection that may be open.
     places: Arc<Semaphore>,
     next_connection: AtomicU64,
-    /// Bytes of large messages that have been received and are not committed.
+    /// The uncommitted bytes of large messages, on all connections together.
     uploads: Arc<AtomicUsize>,
     unbinds: Arc<Unbinds>,
 }
@@ -112,7 +111,7 @@ impl Amqp {
         }
     }
 
-    /// What the handshake offers to this client.
+    /// The limits, mechanisms and server properties that the handshake offers to this client.
     fn server_for(&self, peer: &Peer) -> ServerConfig {
         let mechanisms = self.config.clients.mechanisms.on(peer.tls, peer.certificate_name.is_some());
         let server_properties = self.discovery.server_properties(peer.tls);

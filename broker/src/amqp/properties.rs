@@ -5,9 +5,9 @@ use understudy_record::ShortStr;
 
 use crate::config::Config;
 
-/// Product and version that clients are told. Some choose by them what to ask for: kombu, and so Celery, raises a worker's
-/// prefetch by a `basic.qos` that reaches consumers which are there already only at a RabbitMQ of 3.3 or later; NServiceBus
-/// refuses one before 3.10. It is the last whose quorum queues have no delivery limit unless they are given one, as here.
+/// The product and version announced to clients, some of which choose features by them. Kombu (Celery) needs RabbitMQ
+/// 3.3 or later to raise the prefetch of existing consumers with `basic.qos`, and NServiceBus refuses versions before
+/// 3.10. This is the last version whose quorum queues have no default delivery limit, like this broker's.
 pub(crate) const BEHAVES_AS: (&str, &str) = ("RabbitMQ", "3.13.7");
 
 pub(super) fn server_config(config: &Config) -> ServerConfig {
@@ -38,7 +38,7 @@ pub(super) fn server_config(config: &Config) -> ServerConfig {
     properties.insert(short("version"), long(version));
     properties.insert(short("understudy_version"), long(env!("CARGO_PKG_VERSION")));
     if config.users == crate::config::Users::OpenGuest {
-        // A gateway must not offer this login beyond loopback either.
+        // Tells gateways to restrict the guest login to loopback, as the broker does.
         properties.insert(short("open_guest"), FieldValue::Bool(true));
     }
     properties.insert(short("max_message_size"), FieldValue::I64(config.max_message_size.cast_signed()));

@@ -22,13 +22,13 @@ use super::socket::part;
 use crate::links::{Socket, dial};
 use crate::peers::RELAY_LOST;
 
-/// Marks a proxy's connection to its upstream. That does not proxy it again, so proxies cannot form a cycle.
+/// Marks a proxy's connection to its upstream. The upstream does not proxy it again, so proxies cannot form a cycle.
 pub(super) const PROXY_CAPABILITY: &str = "understudy.proxy";
 
-/// The brokers are not read while this much waits for the client, nor the client while this much waits for a broker.
+/// The brokers are not read while this many bytes wait for the client, and vice versa.
 const OUTPUT_BYTES: usize = 1 << 20;
 
-/// A client that does not read is still read itself, because it may be blocked in a write, until this much and one message wait.
+/// A client that does not read may be stuck in a write, so it is read until this much plus one message is unsent.
 const OVERFULL_BYTES: u64 = 16 << 20;
 
 /// How long a connection that has ended may take to write its last bytes.
@@ -38,12 +38,12 @@ struct Driver {
     amqp: Arc<Amqp>,
     proxy: Proxy,
     client: Socket,
-    /// In the order of [`Proxy::brokers`].
+    /// The sockets to the brokers, in the order of [`Proxy::brokers`].
     sockets: Vec<Socket>,
     upstreams: Vec<(Arc<Upstream>, BrokerId)>,
     routes: Routes,
     timer: Timer,
-    /// When the client is given up, if it does not read or its connection has ended.
+    /// When to drop a client that does not read, or whose connection has ended.
     deadline: Option<Instant>,
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn serve(
             break;
         }
         poll_fn(|context| driver.poll_progress(context)).await;
-        // Without a close, the brokers do not count the client's deliveries against their limits.
+        // Drop the sockets without `connection.close`, so that the requeues do not count against delivery limits.
         if is_relayed && driver.client.error() == Some(RELAY_LOST) {
             return;
         }
@@ -96,7 +96,7 @@ pub(super) async fn serve(
     part(&mut reading, &mut writing).await;
 }
 
-/// The capabilities of a connection that is made for `client`. It is a link's only if the client is one.
+/// The capabilities of a connection made for `client`. They include the link capability only if the client has it.
 fn capabilities_for(client: &ServerConnection, config: &ClientConfig) -> FieldTable {
     let own = config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
     if client.client_capability(LINK_CAPABILITY) { own.with(LINK_CAPABILITY, true) } else { own }
@@ -125,7 +125,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Each client has its own connection to each upstream that it uses. Nothing else happens while one is dialled.
+    /// Returns this client's own connection to the upstream, dialling it if necessary. The proxy stalls while it dials.
     async fn connect(&mut self, name: &str, upstream: Arc<Upstream>) -> Result<BrokerId, Refusal> {
         if let Some((_, broker)) = self.upstreams.iter().find(|(known, _)| known.uris == upstream.uris) {
             return Ok(*broker);

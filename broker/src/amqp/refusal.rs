@@ -8,7 +8,7 @@ use understudy_protocol::{End, Event, MethodId, ReplyCode, ServerConfig, ServerC
 
 use super::socket::{part, sleep_until, write_all_of};
 
-/// Completes the handshake, and closes with `text`, which names the primary.
+/// Runs the handshake up to `connection.open`, then closes with `text`, which names the primary.
 pub(super) async fn refuse<S>(stream: S, config: ServerConfig, started: Instant, text: &str)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin,

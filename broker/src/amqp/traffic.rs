@@ -1,5 +1,5 @@
-//! What one connection adds to the broker's counters: messages that its client publishes, gets and has confirmed, and now and
-//! then how long a confirm took. Costs no allocation, no lock and no shared counter a message: what a batch brings is added at its end.
+//! Counts one connection's publishes, confirms and deliveries for the broker's metrics, and samples confirm latency.
+//! The shared counters are updated once per batch, so a message normally costs no allocation, lock or atomic operation.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use crate::metrics::Metrics;
 
 pub(super) struct Traffic {
     metrics: Arc<Metrics>,
-    /// By the channel's number; those in confirm mode.
+    /// The channels in confirm mode, indexed by channel number.
     confirming: Vec<Option<Box<Confirming>>>,
     since: Counts,
     session: Option<Box<SessionPublishes>>,
 }
 
-/// A session's client makes the confirms, so all its publishes count as confirmed once they may be, unless they were refused.
+/// A session's client generates the confirms, so every publish that is not refused counts once it is confirmable.
 #[derive(Default)]
 struct SessionPublishes {
-    /// The number of the last command, counted as the core does.
+    /// The sequence number of the last command, counted in the same way as in the core.
     sequence: u64,
     unconfirmed: VecDeque<u64>,
     timed: Option<(u64, Instant)>,
@@ -64,7 +64,7 @@ impl SessionPublishes {
     }
 }
 
-/// Since the last addition.
+/// Counts that have not been added to the metrics yet.
 #[derive(Default)]
 struct Counts {
     published: u64,
@@ -76,11 +76,11 @@ struct Counts {
 #[derive(Default)]
 struct Confirming {
     published: u64,
-    /// All up to here are settled.
+    /// All publishes up to this number are settled.
     floor: u64,
-    /// Beyond the one after it, settled out of turn: no more than the client has unconfirmed.
+    /// Publishes above `floor + 1` that were settled out of order. Bounded by the client's window of publishes.
     early: BTreeSet<u64>,
-    /// One publish at a time is timed.
+    /// The publish whose confirm latency is being measured.
     timed: Option<(u64, Instant)>,
 }
 
@@ -94,7 +94,6 @@ impl Traffic {
         self.session.is_some()
     }
 
-    /// A command that was read.
     pub(super) fn note_read(&mut self, channel: ChannelId, command: &Command) {
         self.session.iter_mut().for_each(|session| session.note_read(command));
         match command {
@@ -119,7 +118,6 @@ impl Traffic {
         }
     }
 
-    /// An answer on its way to the client.
     pub(super) fn note_sent(&mut self, channel: ChannelId, effect: &EffectKind) {
         match effect {
             EffectKind::BasicDeliver { .. } | EffectKind::BasicGetOk { .. } => self.since.delivered += 1,
@@ -163,7 +161,7 @@ impl Traffic {
         self.confirming.get_mut(usize::from(channel.0))?.as_deref_mut()
     }
 
-    /// At the end of what was read, or is sent, in one go.
+    /// Adds the pending counts to the metrics. Call it after each batch of commands or effects.
     pub(super) fn add_up(&mut self) {
         let Counts { published, confirmed, delivered } = std::mem::take(&mut self.since);
         let counters = [&self.metrics.published, &self.metrics.confirmed, &self.metrics.delivered];
@@ -176,14 +174,14 @@ impl Traffic {
 }
 
 impl Confirming {
-    /// How many have not been settled before.
+    /// Returns the number of newly settled publishes.
     fn settle(&mut self, number: u64, multiple: bool) -> u64 {
         if !multiple && number != self.floor + 1 {
             return u64::from(number > self.floor && self.early.insert(number));
         }
         let mut new = number.saturating_sub(self.floor);
         self.floor = self.floor.max(number);
-        // Those up to here were settled before, and those right behind it are not out of turn any more.
+        // Do not count early settlements twice, and advance the floor over those that are now contiguous.
         while let Some(first) = self.early.first().copied().filter(|first| *first <= self.floor + 1) {
             self.early.pop_first();
             if first <= number {
@@ -218,12 +216,12 @@ mod tests {
         assert_eq!((confirming.floor, confirming.early.len()), (999, 0));
     }
 
-    /// Whatever comes in which order, each counts once, and what is kept are the gaps' other sides.
+    /// In any order, each publish counts once, and `early` holds exactly the settled numbers above the floor.
     #[test]
     fn any_order_counts_each_once() {
         let mut confirming = Confirming::default();
         let mut settled = BTreeSet::new();
-        // 1 to 100 in an order that jumps, every tenth with all before it.
+        // Settle 1 to 100 in a scattered order, every tenth with `multiple`.
         for step in 1..=100_u64 {
             let number = step * 37 % 101;
             let multiple = step % 10 == 0;

@@ -25,7 +25,7 @@ use self::tokens::Tokens;
 use crate::config::{Config, Mechanisms};
 use crate::metrics::Metrics;
 
-/// `docs/logging.md` promises that this target covers logins.
+/// The log target of logins. `docs/logging.md` lists them under `understudy_broker::amqp`.
 const LOG_TARGET: &str = "understudy_broker::amqp::login";
 
 pub(crate) struct Authenticator {
@@ -37,7 +37,7 @@ pub(crate) struct Authenticator {
     refused_logins: prometheus::IntCounter,
 }
 
-/// Who has logged in.
+/// A successful login.
 pub(crate) struct Admitted {
     pub(crate) user: String,
     pub(crate) account: Account,
@@ -46,7 +46,7 @@ pub(crate) struct Admitted {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Proof {
-    /// A password or a client certificate, which is checked only at the login.
+    /// A password or a client certificate, which is checked only at login and does not expire.
     Lasting,
     Token {
         expires: Option<Instant>,
@@ -67,7 +67,7 @@ impl Proof {
 }
 
 impl Authenticator {
-    /// Reads the users file, and starts to reload it and to fetch the keys of token issuers.
+    /// Reads the users file, and starts the tasks that reload it and fetch the keys of token issuers.
     pub(crate) fn start(config: &Config, shared: &Shared, metrics: &Metrics) -> anyhow::Result<Self> {
         let passwords = Arc::new(Passwords::read(&config.users, shared.login.subscribe())?);
         tokio::spawn(passwords.clone().keep_up());
@@ -81,7 +81,7 @@ impl Authenticator {
         })
     }
 
-    /// Checks the password or token of an HTTP client, under the rules for AMQP logins. Returns the user's name and account.
+    /// Checks an HTTP client's password or token under the rules for AMQP logins. Returns the user's name and account.
     pub(crate) async fn verify_http(&self, client: &Client, user: &str, password: &[u8]) -> Option<(String, Account)> {
         let peer = Peer::of_http(client);
         let refused = |reason: &str| Refused { user: user.to_owned(), reason: reason.to_owned() };
@@ -105,7 +105,7 @@ impl Authenticator {
         self.throttle.refuse(peer, user, reason).await;
     }
 
-    /// Like [`Self::refuse`] for a login without readable credentials, which the metric does not count.
+    /// Like [`Self::refuse`], for a login without readable credentials. The metric does not count those.
     pub(crate) async fn refuse_malformed(&self, peer: &Peer, reason: &str) {
         self.throttle.refuse(peer, "", reason).await;
     }
@@ -114,7 +114,7 @@ impl Authenticator {
         self.passwords.account_of(user) == Some(Account::Elsewhere)
     }
 
-    /// A password that has to be hashed waits for its turn. Returns `None` if that takes as long as a handshake may.
+    /// Checks a password or a token. Returns `None` if the wait for a hashing slot exceeds the handshake timeout.
     pub(crate) async fn verify(
         &self,
         peer: &Peer,
@@ -130,7 +130,7 @@ impl Authenticator {
             passwords.verify(&user, &password)
         } else {
             let turn = tokio::time::timeout(self.hashing_timeout, self.throttle.turn(peer)).await.ok()?;
-            // The thread keeps the turn, because it continues if the client disconnects.
+            // The thread holds the slot, because hashing continues if the client disconnects.
             tokio::task::spawn_blocking(move || (passwords.verify(&user, &password), turn).0).await.unwrap_or(None)
         };
         let reason = match is_token {
@@ -157,11 +157,11 @@ impl Authenticator {
             Some(_) => "has a password; tokens are only for users without one",
             None => "does not exist; create it without a password",
         };
-        // The log shortens its `user` field, and a ServiceAccount's name can be long.
+        // Repeat the name, because the log truncates its `user` field and a ServiceAccount's name can be long.
         Err(Refused { reason: format!("the token's user {user:?} {reason}"), user })
     }
 
-    /// The user that the credentials name, if it exists and logs in with a password. The password is not checked.
+    /// Returns the user that the credentials name, if it exists and has a password. Does not check the password.
     pub(crate) fn password_user(&self, sasl::Credentials { user, password }: &sasl::Credentials) -> Option<Admitted> {
         let user =
             std::str::from_utf8(user).ok().filter(|_| !(sasl::is_token(password) && self.tokens.is_enabled()))?;

@@ -1,6 +1,6 @@
-//! Who may log in: the users of the file, one a line with the password as an argon2id hash; those that the log has; and, where
-//! there is no file, `guest` with the password `guest`, until a record names it. A name in the file is the file's alone.
-//! Passwords are never kept.
+//! Verifies passwords, and never stores them. A name is looked up in the users file (Argon2 hashes), then among the
+//! stored users of the replicated log. Without a users file, `guest` can log in with the password `guest` until a
+//! record names that user.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,22 +17,21 @@ use understudy_record::{HashAlgorithm, ShortStr};
 use super::users_file::{UsersError, UsersFile};
 use crate::config::Users;
 
-/// Logins that were verified are remembered, so that a storm of reconnects costs no storm of argon2. A keyed digest is
-/// kept, with a key that lives as long as the process.
+/// The size of the cache of verified logins, which keeps mass reconnects from repeating the Argon2 work. The cache
+/// holds keyed digests, and the key is random for each process.
 const REMEMBERED: usize = 4096;
 
-/// The memory of a stored Argon2 hash, which is RFC 9106's recommendation for small machines, and the memory of all its passes.
+/// The memory limit for a stored Argon2 hash (RFC 9106's advice for small machines), and for memory times passes.
 const MAX_HASH_KIB: u64 = 64 << 10;
 const MAX_HASH_PASSES_KIB: u64 = 16 * MAX_HASH_KIB;
 
-/// Before the digest, in RabbitMQ's hashes.
+/// The length of the salt that precedes the digest in RabbitMQ's hashes.
 const SALT_BYTES: usize = 4;
 
 pub(crate) struct Passwords {
-    /// Of the file, if there is one.
     file: Option<UsersFile>,
     open_guest: bool,
-    /// Of the log.
+    /// The stored users, from the replicated log.
     login: watch::Receiver<Arc<Login>>,
     key: [u8; 32],
     verified: Mutex<HashMap<[u8; 32], ()>>,
@@ -47,19 +46,19 @@ impl Passwords {
         Ok(Self { open_guest: file.is_none(), file, login, key: rand::random(), verified: Mutex::default() })
     }
 
-    /// Takes up what changes in the file, for as long as the process lives.
+    /// Reloads the users file for as long as the process runs.
     pub(crate) async fn keep_up(self: Arc<Self>) {
         if let Some(file) = &self.file {
             file.keep_up().await;
         }
     }
 
-    /// Of the file.
+    /// The user's hash in the users file.
     fn hash_of(&self, name: &str) -> Option<String> {
         self.file.as_ref()?.users().get(name).cloned()
     }
 
-    /// Where the user is known from, if it is, for one whose name somebody else has proved.
+    /// Returns where the user is defined, without checking a password. `Account::Elsewhere` means the users file.
     pub(crate) fn account_of(&self, user: &str) -> Option<Account> {
         if self.hash_of(user).is_some() {
             return Some(Account::Elsewhere);
@@ -77,14 +76,14 @@ impl Passwords {
         ShortStr::try_from(user).is_ok_and(|name| login.users.get(&name).is_some_and(|hash| !hash.text.is_empty()))
     }
 
-    /// Why no password works for this stored user, if an earlier release accepted a hash that is too expensive.
+    /// Explains why no password works for a stored user whose hash, accepted before 0.2.0, is too expensive.
     pub(crate) fn unusable_hash(&self, user: &str) -> Option<String> {
         let login = self.login.borrow();
         let hash = login.users.get(&ShortStr::try_from(user).ok()?).filter(|_| self.hash_of(user).is_none())?;
         check_hash_cost(&hash.text).err().map(|why| format!("the user has {why}"))
     }
 
-    /// Whether [`Self::verify`] takes no time: it has been found right before, or nothing has to be hashed by argon2.
+    /// Whether [`Self::verify`] will return quickly, because the login is cached or needs no Argon2 hash.
     pub(crate) fn is_quick(&self, user: &[u8], password: &[u8]) -> bool {
         let Ok(name) = std::str::from_utf8(user) else { return true };
         let is_remembered = |hash: &str| self.remembered().contains_key(&self.digest(hash, password));
@@ -98,8 +97,8 @@ impl Passwords {
         }
     }
 
-    /// Where the user is known from, if it is and this is its password. Takes tens of milliseconds the first time: not for an
-    /// async task's own thread.
+    /// Returns where the user is defined, if the password is correct. Unless [`Self::is_quick`], this takes tens of
+    /// milliseconds, and must run on a blocking thread.
     pub(crate) fn verify(&self, user: &[u8], password: &[u8]) -> Option<Account> {
         let name = std::str::from_utf8(user).ok()?;
         if let Some(hash) = self.hash_of(name) {
@@ -107,7 +106,7 @@ impl Passwords {
         }
         let login = self.login.borrow().clone();
         if let Some(hash) = ShortStr::try_from(name).ok().and_then(|name| login.users.get(&name)) {
-            // Where a hash was brought from elsewhere, an empty password may have one: nobody logs in by it.
+            // An imported hash may be that of an empty password, which is never accepted.
             return (!password.is_empty() && self.is_right(hash, password)).then_some(Account::Recorded);
         }
         let open_guest = self.open_guest && login.has_open_guest;
@@ -153,16 +152,16 @@ impl Passwords {
     }
 }
 
-/// RabbitMQ's: the base 64 of a salt and the digest of salt and password.
+/// Checks a hash in RabbitMQ's format: Base64 of the salt followed by the digest of the salt and the password.
 fn is_salted<D: Digest>(hash: &str, password: &[u8]) -> bool {
     let Ok(bytes) = STANDARD.decode(hash) else { return false };
     let Some((salt, digest)) = bytes.split_at_checked(SALT_BYTES) else { return false };
     let found = D::new().chain_update(salt).chain_update(password).finalize();
-    // In a time that says nothing of where they differ.
+    // Compare in constant time.
     digest.len() == found.len() && digest.iter().zip(&found).fold(0, |differ, (one, other)| differ | (one ^ other)) == 0
 }
 
-/// Anybody can make the broker compute a user's hash by trying to log in.
+/// Limits the cost of a hash, because anyone can make the broker compute it by trying to log in.
 ///
 /// # Errors
 /// If it is an Argon2 hash that takes too much memory or time.
@@ -180,10 +179,10 @@ pub(crate) fn check_hash_cost(hash: &str) -> Result<(), String> {
     ))
 }
 
-/// Whether a password could be verified against it.
+/// Checks the format of a hash.
 ///
 /// # Errors
-/// Why it could not.
+/// If the hash is malformed for its algorithm.
 pub(crate) fn check_hash(hash: &understudy_record::PasswordHash) -> Result<(), String> {
     let of_octets = |octets: usize| match STANDARD.decode(&hash.text) {
         Ok(bytes) if bytes.len() == SALT_BYTES + octets => Ok(()),
@@ -191,7 +190,7 @@ pub(crate) fn check_hash(hash: &understudy_record::PasswordHash) -> Result<(), S
         Err(error) => Err(format!("a password hash that is not valid Base64: {error}")),
     };
     match hash.algorithm {
-        _ if hash.text.is_empty() => Ok(()), // nobody's
+        _ if hash.text.is_empty() => Ok(()), // a user without a password
         HashAlgorithm::Argon2id => match PasswordHash::new(&hash.text) {
             Ok(parsed) if parsed.algorithm.as_str().starts_with("argon2") => Ok(()),
             Ok(parsed) => Err(format!("a password hash that uses {} instead of Argon2", parsed.algorithm)),
@@ -241,7 +240,7 @@ mod tests {
         assert_eq!(passwords.remembered().len(), 1);
     }
 
-    /// The hashes are RabbitMQ 3.10.8's, of `secret`, of an empty password, and of `guest`.
+    /// RabbitMQ 3.10.8 produced these hashes, of `secret`, an empty password and `guest`.
     #[test]
     fn users_of_the_log_log_in_by_their_hashes_and_a_name_in_the_file_is_the_files() {
         let argon2 = hash("secret");

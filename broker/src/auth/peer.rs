@@ -1,4 +1,4 @@
-//! Who is at the other end of a client's connection, as far as the connection itself says.
+//! The client's address and TLS identity, which are known before it logs in.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -8,14 +8,14 @@ use understudy_proto as wire;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
-    /// Where it is, and through whom, for people.
+    /// The client's address and the backup that proxies it, for display.
     address: String,
-    /// `None`: a relaying replica did not say.
+    /// `None` for an in-process connection, or if the proxying backup sent no valid address.
     pub(crate) socket: Option<SocketAddr>,
-    /// The relaying replica.
+    /// The backup that proxies this client.
     pub(crate) via: Option<String>,
     pub(crate) tls: bool,
-    /// Of a certificate that was verified.
+    /// The name in the client's verified certificate.
     pub(crate) certificate_name: Option<String>,
 }
 
@@ -32,8 +32,8 @@ impl Peer {
         Self { tls: true, certificate_name, ..Self::plain(address) }
     }
 
-    /// The first message of a relay. It comes over the replicas' mutual TLS, so what it says of the client was found out by a
-    /// replica; no client can say it.
+    /// Reads the first message of a relay. The message arrives over the replicas' mutual TLS, so a replica has
+    /// established these facts and a client cannot forge them.
     pub(crate) fn relayed(first: &wire::RelayBytes) -> Self {
         Self {
             address: format!("{} (via {})", first.client, first.via),

@@ -1,5 +1,5 @@
-//! What throttle may cost: a refused one is answered late, passwords are hashed a few at a time so that nobody else is held up,
-//! and who fails again and again fills no log and stands in a line of its own.
+//! Limits the cost of logins. Refusals are delayed, and only a few passwords are hashed at once. An address that fails
+//! repeatedly has its log entries suppressed, and waits in a separate queue so that it cannot delay other clients.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,15 +10,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{LOG_TARGET, Peer};
 
-/// Failures of one address that are told, in each [`WINDOW`].
+/// The number of failures logged per address in each [`WINDOW`].
 const LOGGED_PER_WINDOW: u32 = 5;
 
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Addresses that are counted apart; those beyond share one count.
+/// The number of addresses that are counted separately. Further addresses share one count.
 const MAX_ADDRESSES: usize = 1024;
 
-/// Counts failures by address, and says which of them are to be logged.
+/// Counts failures by address, and limits how many are logged.
 #[derive(Default)]
 pub(crate) struct FailureLog(Mutex<HashMap<Option<IpAddr>, Count>>);
 
@@ -27,19 +27,19 @@ struct Count {
     failures: u32,
 }
 
-/// What to write down about a failure.
+/// Whether and how to log a failure.
 #[derive(Debug, PartialEq, Eq)]
 enum Logging {
     Log,
-    /// The last for now: what follows is counted.
+    /// The last entry in this window. Further failures are only counted.
     LogAsLast,
-    /// So many were not told before.
+    /// The first entry after a window in which this many failures were not logged.
     LogAfter(u32),
     Skip,
 }
 
 impl Logging {
-    /// What to say behind it; `None`: nothing is to be logged.
+    /// The suffix of the log message, or `None` to log nothing.
     fn remark(self) -> Option<String> {
         match self {
             Self::Log => Some(String::new()),
@@ -51,7 +51,7 @@ impl Logging {
 }
 
 impl FailureLog {
-    /// Writes down what came to nothing, within bounds.
+    /// Logs a failed connection, unless its address has exceeded the limit.
     pub(crate) fn log(&self, peer: &Peer, what: &str) {
         if let Some(remark) = self.note(peer.ip(), Instant::now()).remark() {
             tracing::info!(target: LOG_TARGET, %peer, "{what}{remark}");
@@ -78,7 +78,7 @@ impl FailureLog {
         }
     }
 
-    /// It has failed so often that it is not told any more.
+    /// Whether the address has reached [`LOGGED_PER_WINDOW`] failures in its current window.
     fn fails_often(&self, ip: Option<IpAddr>, now: Instant) -> bool {
         let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let fails = |count: &Count| count.failures >= LOGGED_PER_WINDOW && now.duration_since(count.since) < WINDOW;
@@ -86,21 +86,21 @@ impl FailureLog {
     }
 }
 
-/// Passwords that are checked at once, however many processors there are. Each takes up to 64 MiB.
+/// The limit on concurrent password checks, regardless of the number of processors. Each takes up to 64 MiB.
 const MAX_HASHES: usize = 4;
 
-/// Characters of a name that is refused.
+/// The number of characters of a refused user name that are logged.
 const SHOWN_NAME: usize = 64;
 
 pub(crate) struct Throttle {
     failures: FailureLog,
     delay: Duration,
-    /// A hash takes tens of milliseconds of a processor, and 19 MiB.
+    /// The hashing slots. A hash with the default parameters takes tens of milliseconds of CPU time and 19 MiB.
     hashing: Arc<Semaphore>,
     repeat_offenders: Arc<Semaphore>,
 }
 
-/// The right to hash one password.
+/// A slot for hashing one password.
 pub(super) struct HashingTurn {
     _own: Option<OwnedSemaphorePermit>,
     _turn: Option<OwnedSemaphorePermit>,
@@ -117,7 +117,7 @@ impl Throttle {
         }
     }
 
-    /// First come, first served; but of those that have failed often at most one is in the line.
+    /// Waits for a slot in arrival order. Of all logins from addresses that fail often, only one competes at a time.
     pub(super) async fn turn(&self, peer: &Peer) -> HashingTurn {
         let own = match self.failures.fails_often(peer.ip(), Instant::now()) {
             true => self.repeat_offenders.clone().acquire_owned().await.ok(),
@@ -126,10 +126,10 @@ impl Throttle {
         HashingTurn { _own: own, _turn: self.hashing.clone().acquire_owned().await.ok() }
     }
 
-    /// Writes it down, within bounds, and waits for as long as the answer has to.
+    /// Logs the refusal, subject to the limit per address, and waits for the login failure delay.
     pub(super) async fn refuse(&self, peer: &Peer, user: &str, reason: &str) {
         if let Some(remark) = self.failures.note(peer.ip(), Instant::now()).remark() {
-            // A stranger's words: escaped, and not at their length.
+            // The name is untrusted, so truncate and escape it.
             let user: String = user.chars().take(SHOWN_NAME).collect();
             tracing::warn!(target: LOG_TARGET, %peer, ?user, "login refused: {reason}{remark}");
         }
@@ -166,7 +166,7 @@ mod tests {
         });
         assert_eq!(logged.count(), MAX_ADDRESSES + LOGGED_PER_WINDOW as usize);
         assert!(failures.0.lock().unwrap().len() <= MAX_ADDRESSES + 1);
-        // A minute later they are forgotten.
+        // The counts expire after a minute.
         failures.note(ip(1), start + WINDOW);
         assert_eq!(failures.0.lock().unwrap().len(), 1);
     }
@@ -182,7 +182,7 @@ mod tests {
         assert!(!failures.fails_often(ip(1), start + WINDOW));
     }
 
-    /// Ten wrong guesses at once from one address, and then somebody else: only one of the ten is before him.
+    /// Of ten concurrent guesses from one address, only one is served before another client's login.
     #[tokio::test]
     async fn who_fails_often_is_no_queue_for_others() {
         let throttle = Throttle { hashing: Semaphore::new(1).into(), ..Throttle::new(Duration::ZERO) };

@@ -1,5 +1,5 @@
-//! The file of users, one a line: `name:hash`. It is looked at every few seconds, by content, as the kubelet swaps it; what has
-//! changed counts for those who log in from then on, if it makes sense, and what was there before goes on if it does not.
+//! The users file, with one `name:hash` per line. It is read again every few seconds and compared by content, because
+//! the kubelet replaces the file. Changes apply to new logins. An invalid file leaves the previous users in effect.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 /// Between two looks at the file.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// Users in the file at most; it is one cluster's, not a directory.
+/// The limit on users in the file, which is meant for one cluster and not as a user directory.
 const MAX_USERS: usize = 10_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -32,12 +32,12 @@ pub(super) struct UsersFile {
 
 impl UsersFile {
     /// # Errors
-    /// If it cannot be read, or makes no sense, now.
+    /// If the file is unreadable, invalid or has no users.
     pub(super) fn read(path: &Path) -> Result<Self, UsersError> {
         Ok(Self { path: path.to_owned(), current: watch::Sender::new(Arc::new(read(path)?)) })
     }
 
-    /// Names and hashes.
+    /// The password hashes by user name.
     pub(super) fn users(&self) -> Arc<HashMap<String, String>> {
         self.current.borrow().clone()
     }

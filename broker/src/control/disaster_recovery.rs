@@ -15,7 +15,7 @@ use crate::links::Links;
 use crate::metrics::ReplicationBytes;
 use crate::peers::{Dialer, Download, convert};
 
-/// Blocks of a backup file that may wait for the caller. Each has about 1 MiB at most.
+/// The number of backup file blocks buffered for the caller. Each has at most about 1 MiB.
 const WAITING_PARTS: usize = 4;
 
 pub(crate) struct DisasterRecoveryService {

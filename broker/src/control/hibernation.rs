@@ -10,7 +10,7 @@ pub(crate) struct HibernationService(pub(crate) CoreHandle);
 
 #[tonic::async_trait]
 impl wire::hibernation_server::Hibernation for HibernationService {
-    /// A later SIGTERM goes through the same queue, so it cannot overtake the notice.
+    /// A later SIGTERM goes through the same event queue, so it cannot overtake the notice.
     async fn prepare(
         &self,
         _: Request<wire::PrepareHibernationRequest>,

@@ -1,4 +1,4 @@
-//! The `Control` service: what the operator and the command line see and ask for.
+//! The gRPC services for the operator and the CLI. `Control` serves status, switchover, fencing and administration.
 
 mod disaster_recovery;
 mod hibernation;
@@ -26,13 +26,13 @@ use crate::handle::{CoreHandle, RequestError};
 use crate::peers::{AddressBook, RELAY_STREAMS, convert};
 use understudy_node::{ControlEvent, Event, LeaseEvent, RoleStatus};
 
-/// Between two statuses at least, however fast things change: a watcher needs no more.
+/// The minimum time between two status messages, however fast the status changes.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
-/// The same while only positions and counts change.
+/// The maximum time between status messages while only positions and counts change.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a hand-over may take before its caller is told that it did not happen.
+/// How long the caller of a switchover waits for the Lease to change. The switchover may still complete afterwards.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
@@ -79,7 +79,7 @@ impl wire::control_server::Control for ControlService {
                 let mut due = sent_at + interval;
                 while let Ok(changed) = tokio::time::timeout_at(due.into(), watch.changed()).await {
                     if changed.is_err() {
-                        return; // the broker ends
+                        return; // the broker is shutting down
                     }
                     if watch.borrow().without_progress() != sent {
                         break;
@@ -92,7 +92,7 @@ impl wire::control_server::Control for ControlService {
     }
 
     async fn promote(&self, _: Request<wire::PromoteRequest>) -> Result<Response<wire::PromoteReply>, Status> {
-        // Only the Lease makes a primary; the caller's word is a reason to read it now.
+        // Only the Lease makes a primary (rule 1). The request merely prompts this replica to read it now.
         self.read_lease().await?;
         Ok(Response::new(wire::PromoteReply {}))
     }
@@ -105,7 +105,7 @@ impl wire::control_server::Control for ControlService {
         }
         self.read_lease().await?;
         if let Some(primary) = primary {
-            let event = ControlEvent::Follow(Epoch(request.epoch), primary); // of use where there is no Lease
+            let event = ControlEvent::Follow(Epoch(request.epoch), primary); // if there is no Lease (rule 7)
             self.core.send(Event::Control(event)).await?;
         }
         Ok(Response::new(wire::FollowReply {}))
@@ -137,14 +137,14 @@ impl wire::control_server::Control for ControlService {
     async fn fence(&self, request: Request<wire::FenceRequest>) -> Result<Response<wire::FenceReply>, Status> {
         let (directory, fenced) = (self.data_dir.clone(), request.into_inner().fenced);
         let core = self.core.clone();
-        // A task of its own: a caller who waits no longer has ordered it all the same, and half of it is not to be done.
+        // Spawn a task, so that the marker and the restart both happen even if the caller stops waiting.
         let carried_out = tokio::spawn(async move {
             let marked = tokio::task::spawn_blocking(move || Mark::Fenced.set(&directory, fenced)).await;
             let marked = marked.map_err(|error| Status::internal(error.to_string()))?;
             marked.map_err(|error| {
                 Status::internal(format!("cannot update the fencing marker in the data directory: {error}"))
             })?;
-            // Not whether the mark has changed: an earlier order may have written it and come no further.
+            // Compare with the role, not the marker: an earlier request may have written the marker without restarting.
             if fenced == (core.shared().status.borrow().role == RoleStatus::Fenced) {
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! Connects to the broker that a URI names, with the credentials that it names.
+//! Connects to the broker that a URI names, with the credentials that the URI contains or refers to.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use understudy_protocol::ClientConfig;
 use super::Host;
 use super::Socket;
 
-/// For the DNS lookup, TCP and TLS together.
+/// The timeout for reading credentials, the DNS lookup, and the TCP and TLS handshakes together.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The files of one subdirectory of `--link-credentials-dir`.
@@ -31,7 +31,7 @@ struct Credentials {
     key: Option<String>,
 }
 
-/// `vhost` is the link's own, and `name` its name in the other broker's list of connections. An error has no credentials.
+/// `vhost` is the default for a local URI, and `name` is the connection's display name. Errors contain no credentials.
 pub(crate) async fn dial(host: &Host, uri: &Uri, vhost: &str, name: &str) -> Result<(Socket, ClientConfig), String> {
     let mut config = ClientConfig::default();
     config.client_properties = config.client_properties.with("connection_name", name);

@@ -17,16 +17,16 @@ use understudy_link_plan::{Setup, Wanted};
 
 pub(super) struct Entry {
     setup: Setup,
-    /// The key of the record of its own queue.
+    /// The key of the stored record of the link's own queue.
     record: Option<ShortStr>,
     control: watch::Sender<Control>,
     status: watch::Receiver<Status>,
-    /// `None` if it does not run, or no longer.
+    /// `None` if the link has not started, or has ended.
     task: Option<JoinHandle<bool>>,
-    /// It has reached its limit, or removed its own queue.
+    /// The link has reached its message limit, or removed its own queue.
     is_complete: bool,
     since: SystemTime,
-    /// A bridge's earlier lists of bindings, each with the keys that its successor has removed.
+    /// A bridge's earlier binding lists, each with the routing keys that the next list removed.
     superseded: Vec<(Weak<Vec<Binding>>, Vec<ShortStr>)>,
 }
 
@@ -46,13 +46,13 @@ impl Entry {
         }
     }
 
-    /// The same link, not running, and told to remove its own queue.
+    /// Returns an entry for the same link that is not running, and will remove its own queue when started.
     pub(super) fn for_removal(&self) -> Self {
         let wanted = Wanted::draining(self.setup.clone(), self.bindings());
         Self { record: self.record.clone(), ..Self::new(&wanted) }
     }
 
-    /// The task returns whether it is complete.
+    /// Starts the link's task, which returns whether the link is complete.
     pub(super) fn spawn<F>(&mut self, task: impl FnOnce(watch::Receiver<Control>, watch::Sender<Status>) -> F)
     where
         F: Future<Output = bool> + Send + 'static,
@@ -62,12 +62,11 @@ impl Entry {
         self.task = Some(tokio::spawn(task(self.control.subscribe(), reporter)));
     }
 
-    /// Says why the link does not run.
     pub(super) fn set_problem(&mut self, problem: String) {
         self.status = watch::channel(Status { problem: Some(problem), ..Status::default() }).1;
     }
 
-    /// Returns `true` once, when the task has ended.
+    /// Returns `true` exactly once, after the task has ended.
     pub(super) fn poll_end(&mut self) -> bool {
         let outcome = self.task.take_if(|task| task.is_finished()).and_then(FutureExt::now_or_never);
         outcome.map(|outcome| self.is_complete = matches!(outcome, Ok(true))).is_some()
@@ -97,17 +96,17 @@ impl Entry {
         self.control.borrow().stop.is_some()
     }
 
-    /// Whether it has been told to remove its own queue.
+    /// Whether the link has been told to remove its own queue.
     pub(super) fn is_leaving(&self) -> bool {
         self.control.borrow().removal.is_some()
     }
 
-    /// Whether it is removing its own queue now.
+    /// Whether the link is removing its own queue now.
     pub(super) fn is_removing(&self) -> bool {
         self.has_task() && !self.is_stopped() && self.is_leaving()
     }
 
-    /// Whether it was stopped before it had removed its own queue.
+    /// Whether the link was stopped before it had removed its own queue.
     pub(super) fn has_given_up(&self) -> bool {
         self.is_leaving() && self.control.borrow().stop == Some(false) && !self.is_complete
     }
@@ -143,9 +142,9 @@ impl Entry {
         }
     }
 
-    /// The bindings of a bridge that its link may still remove at the upstream.
+    /// The bindings of a bridge whose removal at the upstream may still be in progress.
     pub(super) fn unbinds(&self) -> impl Iterator<Item = Unbind> {
-        // A task that skips a list still has an earlier one.
+        // A task can skip a list while it holds an earlier one, so every list after a held one is unfinished.
         let unfinished = self.superseded.iter().skip_while(|(list, _)| list.strong_count() == 0);
         unfinished.flat_map(|(_, keys)| keys).filter_map(|key| Some((self.setup.bridge?, key.clone())))
     }

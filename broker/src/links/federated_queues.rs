@@ -1,4 +1,4 @@
-//! Tells the links of federated queues how many messages to take: what the consumers have room for, within the queue's limits.
+//! Decides how many messages the links of federated queues may take: what consumers can accept, within queue limits.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use understudy_record::ShortStr;
 
 use super::Host;
 
-/// The intervals for which a link keeps its part of a queue's room that cannot be divided evenly. Enough for a distant upstream to answer.
+/// The remainder of a queue's room rotates among its links after this many intervals, so distant upstreams can answer.
 const TURN: u64 = 10;
 
 /// A virtual host, and the name of a queue in it.
 type Queue = (ShortStr, ShortStr);
 
-/// A link of a federated queue, before the queue is read.
+/// The state of a federated queue's link, sampled before the queue is inspected.
 pub(super) struct Puller {
     pub(super) id: LinkId,
     pub(super) prefetch: u16,
@@ -29,7 +29,7 @@ pub(super) struct FederatedQueues {
 }
 
 impl FederatedQueues {
-    /// Returns how many messages each link may move in all. Call it once per interval, with the links in the order of their IDs.
+    /// Returns how many messages each link may move in total. Call it once per interval, with `links` in ID order.
     pub(super) async fn allowances(&mut self, host: &Host, links: &[Puller]) -> Option<Vec<(LinkId, u64)>> {
         let queue_of = |link: &Puller| (link.id.vhost.clone(), link.id.name.clone());
         let groups: Vec<_> = links.chunk_by(|one, other| queue_of(one) == queue_of(other)).collect();
@@ -48,7 +48,7 @@ impl FederatedQueues {
             self.demands.insert(queue, demand);
             let count = group.len() as u64;
             for (turn, link) in (self.intervals / TURN..).zip(group) {
-                // Each link may take the whole demand, because only one upstream may have messages.
+                // Each link may take the whole demand, because perhaps only one upstream has messages.
                 let share = wanted.min(room / count + u64::from(turn % count < room % count));
                 let share = if ready < link.prefetch.into() { share } else { 0 };
                 allowances.push((link.id.clone(), link.forwarded.saturating_add(share)));
@@ -58,8 +58,8 @@ impl FederatedQueues {
     }
 }
 
-/// With the room within the queue's limits. `None` without a consumer. Other clusters' links have a negative priority, and do not
-/// count.
+/// Returns the queue's demand, and the room left within its limits. `None` if it has no consumer. Links from other
+/// clusters have a negative priority, and do not count as consumers.
 fn read(core: &Core, (vhost, name): &Queue) -> Option<(Reading, u64)> {
     let queue = core.queue_figures(core.find_queue(vhost, name)?)?;
     let credit_of = |it: ConsumerDescription| match it.prefetch {

@@ -1,7 +1,7 @@
 //! Runs the links that pull messages into this set's fragments, and tells them how many to take.
 //!
-//! A queue has one link per other set, but only while clients here consume from it or that set is draining. Two inspections per
-//! interval read the demand and the room of those queues. Unused queues cost nothing.
+//! A queue has one link per other set, but only while local clients consume from it or that set is draining. Two
+//! inspections per interval read the demand and the free room of those queues. Unused queues cost nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,19 +21,19 @@ use super::task::{Address, Control, Task};
 /// How often the demand is read. An idle consumer waits up to this long for a message from another set.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// Links that pull at a time. If more are wanted, they take turns.
+/// The limit on links that pull at the same time. If more are wanted, they take turns.
 const MAX_PULLING: usize = 2000;
 
 /// How long a link stays connected after it was last wanted, and the length of a turn.
 const LINGER: Duration = Duration::from_secs(10);
 
-/// How long a link stays down after its fragment has refused a message. Each attempt adds to the messages' delivery counts.
+/// How long a link stays down after its fragment has refused a message. Each attempt raises the delivery counts.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(3);
 
 pub(super) struct Fragments {
     host: Arc<Host>,
     metrics: LinkMetrics,
-    /// By the local queue and the other set.
+    /// The links, by local queue and source set.
     entries: Mutex<BTreeMap<(QueueId, ShortStr), Entry>>,
 }
 
@@ -45,7 +45,7 @@ struct Entry {
     since: SystemTime,
     wanted_at: Instant,
     ended_at: Option<Instant>,
-    /// What it had moved before the demand was last read.
+    /// The number of messages that the link had moved before the demand was last read.
     forwarded: u64,
 }
 
@@ -56,7 +56,7 @@ struct Fragment {
     name: ShortStr,
 }
 
-/// One link's share of an interval.
+/// The number of messages that one link may pull in an interval.
 struct Pull<'a> {
     into: &'a Fragment,
     from: &'a ShortStr,
@@ -89,18 +89,18 @@ impl Fragments {
         self.entries().values().find(|entry| entry.id == *id).map(Entry::stop).is_some()
     }
 
-    /// The sources requeue what the links had taken.
+    /// Drops all links. The sources requeue the messages in flight.
     pub(super) fn clear(&self) {
         self.entries().clear();
     }
 
-    /// Returns if this replica cannot run links.
+    /// Runs until this replica can no longer run links.
     pub(super) async fn supervise(&self) -> Option<()> {
         let (mut index, mut demands) = (self.host.core.shared().links.subscribe(), BTreeMap::<QueueId, Demand>::new());
         let (mut read_for, mut is_receiving, mut all) = (None, false, Vec::new());
         let started = Instant::now();
         loop {
-            // A link would only keep messages from the other sets while it cannot publish them.
+            // While publishers are blocked, a link could not publish, and would only withhold messages from other sets.
             let is_blocked = self.host.core.blocks_publishers();
             let sources = |state| if is_blocked { Vec::new() } else { self.other_sets(state) };
             let [active, draining] = [SetState::Active, SetState::Draining].map(sources);
@@ -185,7 +185,7 @@ impl Fragments {
 }
 
 impl Entry {
-    /// A link that has ended without being told to has had a message refused.
+    /// Whether the entry can be dropped. A link that ended by itself had a message refused, and pauses first.
     fn is_over(&mut self, now: Instant) -> bool {
         let is_stopped = self.control.borrow().stop.is_some();
         self.control.is_closed() && (is_stopped || now >= *self.ended_at.get_or_insert(now) + REFUSAL_PAUSE)
@@ -201,7 +201,7 @@ impl Entry {
     }
 }
 
-/// A draining set pulls nothing.
+/// Whether this set pulls messages for the virtual host. A draining set does not.
 fn receives(core: &Core, vhost: &ShortStr) -> bool {
     core.placement(vhost).is_some_and(|placement| placement.role == VhostRole::Spread)
 }
@@ -214,7 +214,7 @@ fn fragment(core: &Core, id: QueueId) -> Option<Fragment> {
     })
 }
 
-/// Whether any virtual host may receive messages and, with `lists_queues`, the queues of those.
+/// Returns whether any virtual host may receive messages and, with `lists_queues`, the queues of those virtual hosts.
 fn read_topology(core: &Core, lists_queues: bool) -> (bool, Vec<Fragment>) {
     let mut vhosts = core.vhost_names();
     vhosts.retain(|vhost| receives(core, vhost));
@@ -226,7 +226,7 @@ fn read_demands(core: &Core) -> Vec<(Fragment, FragmentDemand)> {
     core.fragment_demands().into_iter().filter_map(|demand| Some((fragment(core, demand.queue)?, demand))).collect()
 }
 
-/// Keeps the items whose turn it is.
+/// Keeps at most [`MAX_PULLING`] items, and selects the next ones after every [`LINGER`].
 fn take_turns<T>(items: &mut Vec<T>, elapsed: Duration) {
     if items.len() > MAX_PULLING {
         let first = (elapsed.as_secs() / LINGER.as_secs()) as usize * MAX_PULLING % items.len();

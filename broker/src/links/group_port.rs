@@ -1,4 +1,4 @@
-//! The connections of a fragment's link. The one to another set is a byte stream over that set's group port.
+//! The connections of links between fragments. A connection to another set is a byte stream over its group port.
 
 use std::io;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use understudy_protocol::ClientConfig;
 use super::Host;
 use super::Socket;
 
-/// For finding the set's primary and starting the call.
+/// The timeout for finding the set's primary and starting the call.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Either end gives up after two intervals of silence. The source then requeues what the link had taken.
+/// Either end disconnects after two silent intervals. The source then requeues the messages in flight.
 const HEARTBEAT_SECONDS: u16 = 2;
 
-/// The most bytes in one gRPC message.
+/// The maximum number of bytes in one gRPC message.
 const PIECE_BYTES: usize = 64 << 10;
 
 pub(crate) struct FragmentService(Arc<Host>);
@@ -53,7 +53,7 @@ impl Fragments for FragmentService {
     }
 }
 
-/// Opens a pull connection to the primary of `set`, or to this broker.
+/// Opens a pull connection to the primary of `set`, or to this broker if `set` is `None`.
 pub(super) async fn dial(host: &Host, set: Option<&str>, vhost: String) -> Result<(Socket, ClientConfig), String> {
     let config = ClientConfig { virtual_host: vhost, heartbeat_seconds: 0, ..ClientConfig::default() };
     let Some(set) = set else {

@@ -1,7 +1,7 @@
 //! Runs shovels and federation links on the primary.
 //!
-//! [`understudy_link_plan`] decides which links should run. `supervisor` has `running` start and stop them, and `task` gives
-//! each [`understudy_link::Link`] its sockets. `fragments` supervises the links between the fragments of a queue.
+//! [`understudy_link_plan`] decides which links should run. `supervisor` requests plans, `running` starts and stops
+//! links to match, and `task` drives each [`understudy_link::Link`]. `fragments` supervises links between fragments.
 
 mod dial;
 mod entry;
@@ -33,15 +33,15 @@ pub(crate) use self::unbinds::Unbinds;
 use crate::group::Group;
 use crate::handle::CoreHandle;
 
-/// Opens AMQP connections to this broker over a pipe in memory. They are logged in already, with full access.
+/// Opens AMQP connections to this broker over an in-memory pipe. They need no login, and have full access.
 pub(crate) trait LocalBroker: Send + Sync {
     fn connect_link(self: Arc<Self>) -> DuplexStream;
 
-    /// For a link between the fragments of a queue. The connection is neither listed nor limited.
+    /// Connects a link between fragments. The connection is not listed, and does not count against limits.
     fn connect_pull(self: Arc<Self>) -> DuplexStream;
 }
 
-/// What links need from the process that they run in.
+/// The parts of the broker process that links use.
 pub(crate) struct Host {
     pub(crate) core: CoreHandle,
     pub(crate) group: Arc<Group>,

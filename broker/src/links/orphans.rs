@@ -1,4 +1,4 @@
-//! Finds the links that cannot drain their own queue, because one of their ends in this cluster has been deleted.
+//! Finds the links that cannot drain their own queue, because their local source or destination has been deleted.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,14 @@ use understudy_link_plan::{is_deleting, runs_links};
 #[derive(PartialEq)]
 pub(super) struct Removing {
     id: LinkId,
-    /// The ID of the bridge exchange that it fills.
+    /// The ID of the bridge exchange that the link fills.
     bridge: Option<i64>,
     source: Vec<Uri>,
 }
 
 pub(super) struct Orphan {
     link: Removing,
-    /// Otherwise its queue has been deleted with the source's virtual host.
+    /// `false` if the link's queue was deleted together with the source's virtual host.
     has_source: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Sends a few methods to a broker, on a connection of their own.
+//! Sends a few AMQP methods to a broker, on a dedicated connection.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -12,10 +12,10 @@ use understudy_record::ShortStr;
 use super::Host;
 use super::dial;
 
-/// For the handshake and all methods, each of which may wait for a commit.
+/// The timeout for the AMQP handshake and all methods, each of which may wait for a commit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// `vhost` is that of the link.
+/// `vhost` is the link's virtual host, which is the default for a local URI.
 pub(super) async fn send(host: &Host, uri: &Uri, vhost: &ShortStr, methods: Vec<Method>) -> Result<(), RequestFailure> {
     let (mut socket, config) =
         dial(host, uri, &vhost.to_text(), "removal of a link").await.map_err(RequestFailure::Failed)?;

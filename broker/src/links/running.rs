@@ -1,4 +1,4 @@
-//! The links that run, and how they follow a plan.
+//! Tracks the running links, and reconciles them with a plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,29 +15,29 @@ use super::same_source::is_same_source;
 use super::task::{Address, Task};
 use understudy_link_plan::{Plan, Wanted};
 
-/// Links that run at a time. Each has two connections.
+/// The limit on running links. Each has two connections.
 const MAX_LINKS: usize = 2000;
 
 pub(super) struct Running {
     host: Arc<Host>,
     metrics: LinkMetrics,
     entries: BTreeMap<LinkId, Entry>,
-    /// The links that remove their queue from a source that another has replaced.
+    /// Links that remove their own queue from a former source, after the link's source was changed.
     predecessors: BTreeMap<LinkId, Predecessor>,
 }
 
 struct Predecessor {
     entry: Entry,
-    /// The source of the link that has replaced it.
+    /// The source URIs of the replacement link.
     successor: Vec<Uri>,
 }
 
-/// What the caller of [`Running::reconcile`] has to delete.
+/// The objects that the caller of [`Running::reconcile`] must delete.
 #[derive(Default)]
 pub(super) struct Finished {
-    /// The shovels that have reached their limit.
+    /// The shovels that have reached their message limit.
     pub(super) shovels: Vec<LinkId>,
-    /// The keys of the records whose queues are deleted, or given up.
+    /// The keys of the records whose queues have been deleted or abandoned.
     pub(super) records: Vec<ShortStr>,
 }
 
@@ -50,7 +50,7 @@ impl Running {
         self.entries.is_empty() && self.predecessors.is_empty()
     }
 
-    /// Without the predecessors.
+    /// The current links, without the predecessors.
     pub(super) fn entries(&self) -> &BTreeMap<LinkId, Entry> {
         &self.entries
     }
@@ -59,7 +59,7 @@ impl Running {
         self.entries.iter().chain(self.predecessors.iter().map(|(id, it)| (id, &it.entry)))
     }
 
-    /// The link and its predecessor.
+    /// Returns the link with this ID, and its predecessor.
     pub(super) fn of(&self, id: &LinkId) -> impl Iterator<Item = &Entry> {
         self.entries.get(id).into_iter().chain(self.predecessors.get(id).map(|it| &it.entry))
     }
@@ -70,14 +70,14 @@ impl Running {
         all.map(|(id, entry)| entry.report(id)).collect()
     }
 
-    /// The sources requeue what the links had taken. Their queues stay, for the next primary.
+    /// Drops all links. The sources requeue the messages in flight, and the links' queues stay for the next primary.
     pub(super) fn clear(&mut self) {
         self.entries.clear();
         self.predecessors.clear();
         self.metrics.set_states(&[]);
     }
 
-    /// A changed link starts when its earlier task has ended.
+    /// Starts, updates and stops links to match the plan. A changed link starts only after its previous task has ended.
     pub(super) fn reconcile(&mut self, plan: &Plan, is_new: bool) -> Finished {
         let mut finished = Finished::default();
         for (id, mut entry) in std::mem::take(&mut self.entries) {
@@ -93,7 +93,7 @@ impl Running {
                 warn_if_given_up(id, entry);
                 finished.records.extend(entry.record().cloned());
             }
-            // A link with yet another source may be using the queue again.
+            // If the source has changed again, the current link may be using this queue.
             let is_valid = plan.links.get(id).is_none_or(|it| it.setup.uris[0] == *successor);
             is_valid && !plan.unserved.contains(&id.vhost) && entry.has_task()
         });
@@ -111,7 +111,7 @@ impl Running {
         finished
     }
 
-    /// Treats each recorded queue that no link takes care of as if its link had been running until now.
+    /// Adopts each recorded queue that no link is responsible for, as if its link had been running until now.
     fn adopt(&mut self, plan: &Plan, finished: &mut Finished) {
         if plan.leftovers.is_empty() {
             return;
@@ -153,9 +153,9 @@ impl Running {
         }
     }
 
-    /// Has the link drain and delete its own queue. One that does not run is started for that.
+    /// Makes the link drain and delete its own queue, and starts it for that if necessary.
     fn remove(&self, id: &LinkId, entry: &mut Entry) {
-        // One that is stopping has its record adopted afterwards.
+        // If the link is stopping, its record is adopted once it has ended.
         if entry.is_complete() || entry.is_leaving() || entry.is_stopped() && entry.has_task() {
             return;
         }
@@ -166,7 +166,7 @@ impl Running {
         }
     }
 
-    /// Drains and deletes the link's own queue at its old source, if `successor` turns out to be another.
+    /// Drains and deletes the link's own queue at its old source, if `successor` turns out to be a different source.
     fn leave_source(&mut self, id: &LinkId, old: &Entry, successor: Vec<Uri>) {
         let Ok(spec) = old.setup().spec.clone() else { return };
         let (host, metrics, link, uris, new) =
@@ -216,7 +216,7 @@ impl Running {
     }
 }
 
-/// Notes the end of the link's task. Returns whether the entry is still needed.
+/// Records in `finished` what an ended task leaves to delete. Returns whether the entry is still needed.
 fn tend(id: &LinkId, entry: &mut Entry, plan: &Plan, finished: &mut Finished) -> bool {
     let is_current = !entry.is_stopped() && plan.links.get(id).is_some_and(|it| it.setup == *entry.setup());
     if entry.poll_end() && entry.is_complete() && is_current && id.kind == LinkKind::Shovel {
@@ -227,7 +227,7 @@ fn tend(id: &LinkId, entry: &mut Entry, plan: &Plan, finished: &mut Finished) ->
     if !is_needed && is_removal {
         warn_if_given_up(id, entry);
     }
-    // The link that replaces one that was stopped for it may have another source.
+    // Keep the record if a new link has the same queue name, because that link may have a different source.
     let is_replaced = plan.links.get(id).is_some_and(|it| it.setup.own_queue() == entry.setup().own_queue());
     if !is_needed && (entry.is_complete() || entry.is_leaving() && !is_replaced) {
         finished.records.extend(entry.record().cloned());

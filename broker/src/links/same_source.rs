@@ -1,5 +1,5 @@
-//! Finds out whether a link's old and new URIs lead to the same virtual host of the same cluster. Neither addresses nor cluster
-//! names tell that, so it declares a queue through the one, and looks for it through the other.
+//! Determines whether a link's old and new URIs lead to the same virtual host of the same cluster. Addresses and
+//! cluster names cannot rule that out, so it declares a probe queue through one URI and looks for it through the other.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ const ATTEMPTS: usize = 30;
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The queue must be missing this often, because a declaration takes a moment to reach all nodes of a RabbitMQ cluster.
+/// The probe must be missing this many times, because a declaration takes a moment to reach all RabbitMQ nodes.
 const MISSES: usize = 3;
 
-/// Removes the queue if its deletion fails. Longer than an attempt can take.
+/// The probe's `x-expires`, which removes it if its deletion fails. It is longer than an attempt can take.
 const EXPIRES_MS: i32 = 300_000;
 
-/// The start of the link's queue name that the other queue shares, so that the same permissions apply.
+/// The probe's name starts with this many bytes of the link's queue name, so that the same permissions apply.
 const SHARED_BYTES: usize = 200;
 
-/// The error is that of the last attempt.
+/// If all attempts fail, returns the last error.
 pub(super) async fn is_same_source(
     host: &Host,
     vhost: &ShortStr,
@@ -37,7 +37,7 @@ pub(super) async fn is_same_source(
         return Ok(true);
     }
     let own = own_queue.to_text();
-    // The same in every attempt, so that the next one deletes the queue of one that was interrupted.
+    // The name is deterministic, so that the next attempt deletes the probe of an interrupted one.
     let hash = fingerprint(format!("{own} {old:?}").as_bytes());
     let name = format!("{} {hash:016x}", &own[..own.floor_char_boundary(SHARED_BYTES)]);
     let name = ShortStr::try_from(name.as_str()).unwrap_or_default();
@@ -69,7 +69,7 @@ async fn compare(host: &Host, vhost: &ShortStr, name: &ShortStr, old: &Uri, new:
             }
         }
     }
-    // Its absence from the new source means something only if the old one still has it.
+    // The probe's absence from the new source is evidence only if the old source still has it.
     let delete = queue::Delete { queue: name.clone(), ..Default::default() };
     send(host, old, vhost, vec![look.into(), delete.into()]).await?;
     outcome

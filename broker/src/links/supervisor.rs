@@ -26,16 +26,16 @@ use super::running::Running;
 use understudy_link_plan::bridges::{self, Tidying};
 use understudy_link_plan::{Plan, own_queue, plan};
 
-/// How often changed settings and the demand of federated queues are looked at.
+/// How often changed settings and the demand of federated queues are checked.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// After planning, the next plan waits this many times as long as that took, which bounds its share of the core thread.
+/// The next plan waits this many times as long as the last one took, which bounds planning's share of the core thread.
 const PLANNING_PAUSE: u32 = 10;
 
-/// Bridges that are removed in one interval. Each removal waits for a commit.
+/// The limit on bridge removals of each kind per interval. Each removal waits for a commit.
 const REMOVALS_PER_INTERVAL: usize = 16;
 
-/// Between two attempts to delete a bridge, or a finished shovel from a group's catalog.
+/// The time between attempts to delete a bridge, or to delete a finished shovel from a group's catalog.
 const DELETION_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// A bridge exchange that has had no binding for this long is left over from a `queue.bind` that failed.
@@ -49,7 +49,7 @@ pub(crate) struct Links {
     host: Arc<Host>,
     running: Mutex<Running>,
     fragments: Fragments,
-    /// Held while links run, and by a pause.
+    /// Held by the supervisor while links run, and by the caller of [`Self::pause`] while they must not.
     turn: tokio::sync::Mutex<()>,
     pause_requested: Notify,
 }
@@ -68,7 +68,7 @@ impl Links {
         reports.into_iter().chain(self.fragments.reports()).collect()
     }
 
-    /// Not for the links between the fragments of a queue.
+    /// Does not find the links between the fragments of a queue.
     pub(crate) fn report(&self, id: &LinkId) -> Option<LinkReport> {
         self.running().of(id).next().map(|entry| entry.report(id))
     }
@@ -79,9 +79,10 @@ impl Links {
         stopped > 0 || self.fragments.restart(id)
     }
 
-    /// Lets the links finish the messages in flight, so that none is moved twice. They start again when the guard is dropped.
+    /// Stops the links, and lets their messages in flight finish so that none is moved twice. Waits for up to
+    /// [`PAUSE_TIMEOUT`]. The links restart when the guard is dropped.
     pub(crate) async fn pause(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        // The request follows the place in line, so that the supervisor cannot take the next turn.
+        // Queue for the lock before notifying, so that the supervisor cannot take the lock again first.
         futures::future::join(self.turn.lock(), async { self.pause_requested.notify_waiters() }).await.0
     }
 
@@ -105,7 +106,7 @@ impl Links {
             tokio::select! {
                 () = pause_requested => self.stop_all().await,
                 _ = door.wait_for(|door| *door != ClientRoute::Here).map(drop) => {}
-                // The primary has gone, or is sealed. The pause keeps the loop from spinning until the route shows that.
+                // These return on a demotion or a seal. The sleep prevents spinning until the client route changes.
                 _ = async { self.supervise(&mut index).await; tokio::time::sleep(INTERVAL).await } => {}
                 _ = async { self.fragments.supervise().await; tokio::time::sleep(INTERVAL).await } => {}
             }
@@ -114,7 +115,7 @@ impl Links {
         }
     }
 
-    /// Returns if this replica cannot run links.
+    /// Runs until this replica can no longer run links.
     async fn supervise(&self, index: &mut watch::Receiver<Option<understudy_record::Index>>) -> Option<()> {
         let (mut wanted, mut planned_for, mut plan_after) = (Plan::default(), None, Instant::now());
         let (mut federated, mut tidy_after) = (FederatedQueues::default(), Instant::now());
@@ -161,13 +162,13 @@ impl Links {
         }
     }
 
-    /// A failover can undo what is not committed, but not the deletion of a link's queue.
+    /// Waits for the commit (rule 3). A failover can undo uncommitted changes, but not the deletion of a link's queue.
     async fn await_commit(&self) -> Option<()> {
         let end = self.host.core.inspect(|core| (!core.is_sealed()).then(|| core.last_index())).await??;
         self.host.core.shared().status.subscribe().wait_for(|status| status.committed >= end).await.ok().map(drop)
     }
 
-    /// Waits for the commit.
+    /// Changes the stored records of links' queues, and waits for the commit.
     async fn change_records(&self, commands: Vec<AdminCommand>) -> Option<()> {
         if !commands.is_empty() {
             for refusal in self.host.core.administer(commands).await.ok()?.into_iter().filter_map(Result::err) {
@@ -194,7 +195,7 @@ impl Links {
         Some(())
     }
 
-    /// Removes the bridges that are drained. Returns whether a link has to be planned away first.
+    /// Removes drained bridges. Returns whether a new plan is needed, to stop the link of an empty bridge queue.
     async fn tidy_bridges(&self, wanted: &Plan) -> Result<bool, RequestFailure> {
         let drained =
             |(id, entry): (&LinkId, &Entry)| Some((id.clone(), entry.setup().bridge.filter(|_| entry.is_complete())?));
@@ -236,7 +237,7 @@ impl Links {
         send(&self.host, &Uri::local(), &vhost, vec![delete.into()]).await
     }
 
-    /// Deletes the bridge exchanges that have stayed unbound. `since` is when each was first seen so.
+    /// Deletes bridge exchanges that stay unbound for [`BIND_TIMEOUT`]. `since` holds when each was first seen unbound.
     async fn delete_unbound_bridges(
         &self,
         plan: &Plan,
@@ -256,7 +257,7 @@ impl Links {
         tracing::info!("{id} has moved all its messages, and is deleted");
         let group = self.host.group.clone();
         if group.view().borrow().is_some() {
-            // The next catalog would restore a parameter that only this set has deleted.
+            // Delete it through the group, because the next catalog would undo a deletion in this set alone.
             let [vhost, name] = [&id.vhost, &id.name].map(|it| it.to_text().into_owned());
             let parameter = wire::Parameter { vhost, component: SHOVEL.to_owned(), name, ..Default::default() };
             let change = wire::AdminChange { change: Some(wire::admin_change::Change::SetParameter(parameter)) };

@@ -17,16 +17,16 @@ use understudy_protocol::ClientConfig;
 use super::Host;
 use super::{LinkMetrics, Socket, dial, group_port};
 
-/// What the supervisor wants of a running link. The task ends at once if the sender is dropped.
+/// The supervisor's instructions for a running link. The task ends at once if the sender is dropped.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Control {
-    /// The task keeps each list alive until the source has carried out the change to a later one.
+    /// The task holds a reference to each list until the source has applied a later one.
     pub(super) bindings: Arc<Vec<Binding>>,
-    /// How many messages the link of a fragment or a federated queue may move in all.
+    /// The total number of messages that the link of a fragment or a federated queue may move.
     pub(super) allowance: u64,
-    /// Set to have the link remove its own queue, and then end.
+    /// Set to make the link remove its own queue and then end.
     pub(super) removal: Option<Removal>,
-    /// Set to stop the link: whether it deletes its own queue.
+    /// Set to stop the link. The value says whether it deletes its own queue.
     pub(super) stop: Option<bool>,
 }
 
@@ -39,11 +39,11 @@ pub(super) struct Task {
     timer: Timer,
 }
 
-/// Where one end of a link connects to.
+/// The address of one end of a link.
 pub(super) enum Address {
-    /// Tried in turn. The last is the current one.
+    /// The URIs are tried in rotation. The last is the current one.
     Uris(Vec<Uri>),
-    /// The fragment in another set, or in this one.
+    /// The fragment in the named set, or in this set if `None`.
     Fragment(Option<String>),
 }
 
@@ -65,7 +65,7 @@ impl Task {
         Self { host, id, link, ends, started: Instant::now(), timer: Timer::default() }
     }
 
-    /// Returns whether a shovel has reached its limit, or the link has removed its own queue.
+    /// Runs the link. Returns whether a shovel has reached its limit, or the link has removed its own queue.
     pub(super) async fn run(
         mut self,
         mut control: watch::Receiver<Control>,
@@ -114,7 +114,7 @@ impl Task {
         if progress { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Returns whether anything has happened.
+    /// Dials one end or transfers its bytes. Returns whether it made progress.
     fn drive(&mut self, context: &mut Context<'_>, end: End) -> bool {
         let (now, may_read, endpoint) = (self.started.elapsed(), self.link.may_read(end), &mut self.ends[end as usize]);
         match (self.link.connection(end), &mut endpoint.socket) {

@@ -1,5 +1,5 @@
-//! Orders a client's bind to a proxy exchange after the earlier unbinds of the bridge's link. Both change the bindings of one
-//! queue at the upstream, on different connections, so a late unbind would otherwise undo a bind that has been answered.
+//! Orders a client's bind to a proxy exchange after earlier unbinds by the bridge's link. Both change the bindings of
+//! one upstream queue on different connections, so a late unbind could otherwise undo a bind that has been answered.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use understudy_record::{Index, ShortStr};
 
-/// How long a bind waits at most.
+/// The maximum time that a bind waits.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The ID of a bridge exchange, and a routing key.
@@ -21,14 +21,14 @@ pub(crate) struct Unbinds {
 
 #[derive(Default, PartialEq)]
 struct Progress {
-    /// The links have been told of all changes up to this record.
+    /// The links have been given all changes up to this log index.
     planned_for: Option<Index>,
     unfinished: BTreeSet<Unbind>,
 }
 
 impl Unbinds {
-    /// Waits until the upstream has answered the unbinds of this key that the records up to `index` cause. Returns `false` if that
-    /// takes too long.
+    /// Waits until the upstream has answered the unbinds of this key that result from the records up to `index`.
+    /// Returns `false` on a timeout.
     pub(crate) async fn await_finished(&self, index: Option<Index>, bridge: i64, key: ShortStr) -> bool {
         let (mut progress, unbind) = (self.progress.subscribe(), (bridge, key));
         self.is_awaited.notify_one();

@@ -1,5 +1,5 @@
-//! Takes a request to the primary. A read is repeated if the primary changes. A change is repeated only if it has certainly not
-//! been carried out.
+//! Routes an HTTP request to the primary. A read is retried if the primary changes. A change is retried only if it has
+//! certainly not been applied.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -17,10 +17,9 @@ use super::Management;
 use super::service::{headers_from_wire, headers_to_wire};
 use crate::amqp::{PRIMARY_TIMEOUT, RELAY_PAUSE};
 
-/// Why an attempt has no response.
 pub(super) enum Failure {
     NotSent(String),
-    /// The primary may have carried the request out.
+    /// The primary may have applied the request.
     Unanswered,
     Final(ApiError),
 }
@@ -83,7 +82,7 @@ impl Management {
         };
         let given_up = async {
             self.replaced(to).await;
-            // A former primary still answers a switchover, or says what became of another change.
+            // Wait, because a former primary still answers a switchover, and reports the outcome of other changes.
             if !request.method().is_safe() {
                 tokio::time::sleep(self.config.backup_timeout).await;
             }
@@ -106,7 +105,7 @@ impl Management {
     }
 }
 
-/// `name` is this broker's. The client counts as connected to it, unless another broker has forwarded the request here.
+/// `name` is this broker's name. It becomes the client's entry point, unless another broker forwarded the request.
 pub(super) fn to_wire(caller: &Caller, name: &str, request: &Request<Bytes>) -> wire::HttpRequest {
     let caller = match caller {
         Caller::Administrator(name) => wire::http_request::Caller::Administrator(name.clone()),

@@ -1,4 +1,4 @@
-//! This process's answers to what the API asks of it.
+//! Implements the management API's [`Host`] trait for this process.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,10 +28,10 @@ use crate::control::ControlService;
 use crate::links::Links;
 use crate::peers::Dialer;
 
-/// A frozen replica delays the pages that show it by this much.
+/// The timeout for another replica's report. A frozen replica delays the pages that show it by this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Each report costs a TLS handshake, so requests share it for this long.
+/// How long a report is cached, because fetching one costs a TLS handshake.
 const REPORT_LIFETIME: Duration = Duration::from_secs(1);
 
 type CachedReport = Arc<tokio::sync::Mutex<Option<(Instant, Option<NodeReport>)>>>;
@@ -161,7 +161,7 @@ impl Host for Process {
             disk_free_bytes: usage.disk_free,
             disk_watermark_bytes: usage.disk_free_watermark,
             disk_alarm: usage.alarms.disk.is_some(),
-            // Linux 6.2 and later report the number as the directory's size, without listing it.
+            // Linux 6.2 and later report the number of open files as this directory's size, which avoids listing it.
             open_files: std::fs::metadata("/proc/self/fd")
                 .ok()
                 .map(|directory| directory.len())

@@ -1,4 +1,4 @@
-//! The HTTP and HTTPS listeners, and the limits on what a client may cost before it has logged in.
+//! The HTTP and HTTPS listeners, and the limits on the resources that a client can use before it has logged in.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,20 +26,20 @@ use super::Management;
 use super::places::{Busy, Place, Places};
 use crate::amqp::ACCEPT_PAUSE;
 
-/// Per listener. A further client displaces an idle connection, or waits if there is none.
+/// The limit per listener. A further client displaces an idle connection, or waits if there is none.
 const MAX_CONNECTIONS: usize = 512;
 
-/// The request line and the headers.
+/// The size limit for the request line and the headers.
 const MAX_HEAD_BYTES: usize = 32 << 10;
 
-/// For the head of the next request, so it also ends an idle connection; and again for the body.
+/// The timeout for a request's head, and separately for its body. It also closes idle connections.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// After this long a connection is closed once its response is sent. After twice as long it is closed regardless, so that a
-/// client that does not read keeps nothing for ever.
+/// After this long, a connection is closed once its response is sent. After twice as long it is closed regardless, so
+/// that a client that does not read cannot hold resources indefinitely.
 const LIFETIME: Duration = Duration::from_secs(300);
 
-/// A larger body is read only after its sender has logged in, and takes memory from that user's share.
+/// A larger body is read only after its sender has logged in, and counts against that user's share of memory.
 const SMALL_BODY_BYTES: usize = 32 << 10;
 
 impl Management {
@@ -87,7 +87,7 @@ impl Management {
                 let mut busy = None;
                 let answer = management.answer(client, request, || _ = busy.get_or_insert_with(|| place.busy())).await;
                 let response = answer.unwrap_or_else(|error| error.into_challenge(challenges));
-                // The body owns this, and is dropped once it has been sent. Anybody can get an error, so that holds no place.
+                // The body holds the guard until it is sent. Errors need no login, so they do not keep the slot busy.
                 let busy = busy.filter(|_| response.status().is_success()).map(Busy::until_flushed);
                 let keep_busy = move |error| (&busy, error).1;
                 Ok::<_, Infallible>(response.map(|body| body.map_err(keep_busy)))
@@ -102,7 +102,7 @@ impl Management {
         }
     }
 
-    /// Calls `begin` once the request no longer waits for a client that has not logged in.
+    /// Calls `begin` once the request can no longer be stalled by a client that has not logged in.
     async fn answer(
         &self,
         client: Client,
@@ -148,7 +148,7 @@ impl Management {
         Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", reason))
     }
 
-    /// Asks the primary who has sent the request.
+    /// Authenticates the request on the primary, and returns the user's name.
     async fn identify(&self, client: &Client, head: &Parts) -> Result<String, ApiError> {
         let mut request = Request::new(Bytes::new());
         (*request.uri_mut(), *request.headers_mut()) = (Uri::from_static("/api/whoami"), head.headers.clone());
@@ -164,7 +164,7 @@ impl Management {
     }
 }
 
-/// Returns whether the body has ended within the limit.
+/// Appends the body to `whole`. Returns whether it ended within the limit.
 async fn read_up_to(pieces: &mut BodyDataStream, whole: &mut Vec<u8>, limit: usize) -> Result<bool, ApiError> {
     let read = async {
         while let Some(piece) = pieces.next().await {

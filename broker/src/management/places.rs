@@ -1,4 +1,4 @@
-//! Limits the connections of a listener, so that connections without a request in progress cannot keep others out.
+//! Limits a listener's connections to a number of slots, or *places*. Idle connections cannot keep new ones out.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,12 +18,12 @@ pub(super) struct Places {
 /// The connections that wait for their client's next request.
 #[derive(Default)]
 struct Idle {
-    /// The last key, and by key the signal that closes each connection. The first has waited longest.
+    /// The last key assigned, and each idle connection's close signal by key. The lowest key has been idle longest.
     line: Mutex<(u64, BTreeMap<u64, Arc<Notify>>)>,
     joined: Notify,
 }
 
-/// One connection's place.
+/// One connection's slot.
 pub(super) struct Place {
     idle: Arc<Idle>,
     key: Mutex<Option<u64>>,
@@ -39,7 +39,7 @@ pub(super) struct Busy {
     until_flushed: bool,
 }
 
-/// A connection's stream. It tells the place when a response has been written.
+/// A connection's stream. It notifies the [`Place`] when a response has been flushed.
 pub(super) struct Watched<S> {
     stream: S,
     place: Arc<Place>,
@@ -50,7 +50,7 @@ impl Places {
         Self { free: Arc::new(Semaphore::new(count)), idle: Arc::default() }
     }
 
-    /// If none is free, displaces the connection that has been idle longest. Waits while all are busy.
+    /// Takes a slot. If none is free, displaces the connection that has been idle longest. Waits while all are busy.
     pub(super) async fn take(&self) -> Option<Arc<Place>> {
         let displace = async {
             loop {
@@ -86,7 +86,7 @@ impl Idle {
 }
 
 impl Place {
-    /// Returns when the connection must close.
+    /// Completes when the connection must close.
     pub(super) async fn displaced(&self) {
         self.displaced.notified().await;
     }
@@ -121,7 +121,7 @@ impl Drop for Place {
 }
 
 impl Busy {
-    /// The connection then stays busy after the drop, until its stream has been flushed.
+    /// Keeps the connection busy after this guard is dropped, until its stream has been flushed.
     pub(super) fn until_flushed(mut self) -> Self {
         self.until_flushed = true;
         self

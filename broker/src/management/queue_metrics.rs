@@ -10,7 +10,7 @@ use understudy_node::{RoleStatus, Shared};
 use super::rabbitmq_metrics::{Endpoint, Scrape};
 use crate::config::Config;
 
-/// A metric's name and help, and its value for a queue.
+/// A metric's name, its help text, and the function that reads its value from a queue.
 type Metric = (&'static str, &'static str, fn(&QueueSample) -> u64);
 
 const GAUGES: [Metric; 4] = [
@@ -55,7 +55,7 @@ impl QueueMetrics {
         Self { api, config, shared, compatible_version }
     }
 
-    /// In the exposition format, followed by the endpoint's metrics under RabbitMQ's names.
+    /// Renders the endpoint's metrics under RabbitMQ's names. The aggregated endpoint starts with the native ones.
     pub(crate) async fn render(&self, endpoint: &Endpoint) -> prometheus::Result<Vec<u8>> {
         let (metrics, totals) =
             tokio::join!(self.api.queue_metrics(self.config.management.queue_metrics), self.api.totals());
@@ -101,7 +101,7 @@ fn families(queues: &[QueueSample], omitted: usize) -> prometheus::Result<Vec<Me
     Ok(registry.gather())
 }
 
-/// Every family, with one queue.
+/// Returns every metric family, with one example queue.
 #[cfg(test)]
 pub(crate) fn example() -> Vec<MetricFamily> {
     use understudy_record::{Index, QueueId, ShortStr};

@@ -1,4 +1,4 @@
-//! The same figures under the names of RabbitMQ's Prometheus plugin, for its dashboards and for alerts that were written for it.
+//! Exports metrics under the names of RabbitMQ's Prometheus plugin, so that its dashboards and alerts work.
 //!
 //! Only the primary counts queues, clients and messages, so a sum over all brokers counts each once.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
 use understudy_management::{NodeReport, QueueSample, Totals};
 
-/// A name without its prefix, its help, and its value. A name that ends in `_total` is a counter's.
+/// A metric's name without its prefix, its help text, and its value. A name that ends in `_total` denotes a counter.
 type Definition<T> = (&'static str, &'static str, fn(&T) -> u64);
 
 const OF_PROCESS: [Definition<NodeReport>; 9] = [
@@ -50,7 +50,7 @@ const OF_CLUSTER: [Definition<Totals>; 19] = [
     ("channel_messages_acked_total", "Acknowledged deliveries", |it| it.traffic.acknowledged),
 ];
 
-/// These have the label `protocol`.
+/// The metrics that have the label `protocol`.
 const OF_PROTOCOL: [Definition<Totals>; 16] = [
     ("global_publishers", "Open channels that have published", |it| it.objects.publishers as u64),
     ("global_consumers", "Consumers", |it| it.stats.consumers as u64),
@@ -80,7 +80,7 @@ const OF_PROTOCOL: [Definition<Totals>; 16] = [
     ("global_messages_acknowledged_total", "Acknowledged deliveries", |it| it.traffic.acknowledged),
 ];
 
-/// The family that selects it at `/metrics/detailed`, its value for one queue, and its sum over all.
+/// A queue metric: the family that selects it at `/metrics/detailed`, its definition, and its sum over all queues.
 type OfQueues = (&'static str, Definition<QueueSample>, fn(&Totals) -> u64);
 
 const COARSE: &str = "queue_coarse_metrics";
@@ -147,7 +147,7 @@ const OF_QUEUES: [OfQueues; 13] = [
 pub(crate) enum Endpoint {
     Aggregated,
     PerObject,
-    /// No virtual hosts means all.
+    /// An empty `vhosts` selects all virtual hosts.
     Detailed {
         families: BTreeSet<String>,
         vhosts: BTreeSet<String>,
@@ -159,7 +159,7 @@ pub(super) struct Scrape<'a> {
     pub(super) cluster: &'a str,
     pub(super) compatible_version: &'a str,
     pub(super) report: &'a NodeReport,
-    /// `None` if the primary does not answer, so that its counters have a gap instead of seeming to restart. Zero on a backup.
+    /// Zero on a backup. `None` if the primary does not answer, so that its counters show a gap instead of a reset.
     pub(super) totals: Option<&'a Totals>,
     pub(super) queues: &'a [QueueSample],
 }
@@ -168,7 +168,7 @@ impl Scrape<'_> {
     pub(super) fn families(&self, endpoint: &Endpoint) -> Vec<MetricFamily> {
         let mut all = self.identity(endpoint);
         if let Endpoint::Detailed { families, vhosts } = endpoint {
-            // RabbitMQ's larger family includes the number of consumers.
+            // In RabbitMQ, the family `queue_metrics` includes the number of consumers.
             let has_consumers = |family| family == "queue_consumer_count" && families.contains("queue_metrics");
             let chosen = OF_QUEUES.iter().filter(|(family, ..)| families.contains(*family) || has_consumers(*family));
             all.extend(chosen.filter_map(|(_, definition, _)| self.per_queue("detailed_", definition, vhosts)));
@@ -207,7 +207,7 @@ impl Scrape<'_> {
         ]
     }
 
-    /// `None` without queues, because a family cannot be empty.
+    /// Returns `None` if there are no queues, because a family cannot be empty.
     fn per_queue(
         &self,
         prefix: &str,

@@ -13,13 +13,13 @@ use understudy_proto::{self as wire, http_request};
 
 use super::Management;
 
-/// Well below gRPC's default limit on a message, 4 MiB.
+/// The size of a response piece, well below gRPC's default message limit of 4 MiB.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// More than an HTTP listener accepts.
+/// The limit on headers in a gRPC message. It is more than an HTTP listener accepts.
 const MAX_HEADERS: usize = 256;
 
-/// An extension of every request that arrives on the group port.
+/// A request extension that marks every request that arrives on the group port.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ViaGroupPort;
 

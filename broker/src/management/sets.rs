@@ -1,4 +1,4 @@
-//! Carries the API's requests to the other sets of a group.
+//! Forwards the API's requests to the other sets of a group.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ impl Sets for OtherSets {
         deadline: Instant,
     ) -> Result<Response, CallFailure> {
         let (group, sent) = (&self.group, forward::to_wire(caller, &self.name, &request));
-        // Connecting first tells a request that was never sent from one that was not answered.
+        // Connect first, to distinguish a request that was never sent from one that was not answered.
         let connected = timeout_at(deadline, group.connect(set)).await;
         let late = |_| Err(format!("cannot reach the primary of set '{set}' in time"));
         connected.unwrap_or_else(late).map_err(CallFailure::NotSent)?;

@@ -1,6 +1,5 @@
-//! A client's declaration in a spread virtual host. The group adds the object to every set before the command goes to the core.
-//!
-//! The connection's later commands wait meanwhile. Deliveries and heartbeats continue.
+//! Handles declarations in a spread virtual host. The group adds the object to every set before the core gets the
+//! command. The connection's later commands wait meanwhile, while deliveries and heartbeats continue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use understudy_record::ShortStr;
 use super::Connection;
 use crate::amqp::Amqp;
 
-/// Long enough for a failover of the first set. After that the core refuses the command.
+/// Long enough for a failover of the first set. After this timeout the core gets the command and refuses it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -24,9 +23,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(super) struct Declaring {
     vhost: ShortStr,
-    /// The virtual host is known not to be spread. Spreading it closes its connections.
+    /// The virtual host is known not to be spread. That stays true, because spreading it closes its connections.
     is_ordinary: bool,
-    /// The name in each channel's last `queue.declare`, which may not have reached the core.
+    /// The name in each channel's last `queue.declare`, which may not have reached the core yet.
     last_queues: BTreeMap<ChannelId, ShortStr>,
     waiting: Option<Waiting>,
 }
@@ -34,7 +33,7 @@ pub(super) struct Declaring {
 struct Waiting {
     channel: ChannelId,
     command: Command,
-    /// Gives the new value of `is_ordinary`.
+    /// Returns the new value of `is_ordinary`.
     task: AbortOnDropHandle<bool>,
 }
 
@@ -51,7 +50,7 @@ impl Declaring {
         self.last_queues.remove(&channel);
     }
 
-    /// The waiting command, once it may go to the core. Cancel-safe.
+    /// Returns the waiting command once it may go to the core. Cancel-safe.
     pub(super) async fn finish(&mut self) -> Option<(ChannelId, Command)> {
         self.is_ordinary = (&mut self.waiting.as_mut()?.task).await.unwrap_or_default();
         self.waiting.take().map(|waiting| (waiting.channel, waiting.command))
@@ -59,7 +58,7 @@ impl Declaring {
 }
 
 impl Connection {
-    /// Queues a command for the core, unless the group may have to see it first.
+    /// Queues a command for the core. A declaration that the group may need to see first is held instead.
     pub(super) fn submit(&mut self, channel: ChannelId, command: Command) {
         let declares = matches!(
             command,
@@ -96,7 +95,7 @@ struct Request {
 }
 
 impl Request {
-    /// Returns whether the virtual host is an ordinary one.
+    /// Adds the object to the group's catalog if needed. Returns whether the virtual host is known not to be spread.
     async fn run(self: Arc<Self>) -> bool {
         let (deadline, mut problem) = (tokio::time::Instant::now() + TIMEOUT, None);
         loop {

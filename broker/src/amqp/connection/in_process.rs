@@ -1,4 +1,4 @@
-//! Connections that links and proxies make to this broker. They speak AMQP over a pipe in memory, and are logged in already.
+//! Connections from links and proxies to this broker. They speak AMQP over an in-memory pipe, and need no login.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::auth::Proof;
 use crate::config::Mechanism;
 use crate::links::{LocalBroker, Socket};
 
-/// In each direction, like a socket's buffer.
+/// The pipe's capacity in each direction, similar to a socket buffer.
 const PIPE_BYTES: usize = 256 << 10;
 
 impl LocalBroker for Amqp {
@@ -39,12 +39,12 @@ impl Connection {
         self.is_in_process && self.account == Account::Elsewhere && self.user == LINK_USER
     }
 
-    /// Whether a proxy, in this broker or another, has made it for a client.
+    /// Whether a proxy, in this broker or another, opened this connection for a client.
     pub(super) fn is_of_proxy(&self) -> bool {
         self.is_in_process && !self.is_own_link() || self.protocol.client_capability(PROXY_CAPABILITY)
     }
 
-    /// Whether this connection has to be served by a proxy. A session numbers its commands in the log, so it cannot be.
+    /// Whether a proxy must serve this connection. Sessions are exempt, because the log numbers their commands.
     pub(super) async fn needs_proxy(&mut self, vhost: &ShortStr) -> bool {
         let is_exempt =
             [SESSIONS_CAPABILITY, PROXY_CAPABILITY].iter().any(|name| self.protocol.client_capability(name));

@@ -1,5 +1,5 @@
-//! The two questions of a handshake that are the broker's to answer: who the client is, and whether it may enter the virtual
-//! host. What comes in meanwhile is the protocol machine's to keep.
+//! The two decisions of the AMQP handshake: authenticating the client, and admitting it to a virtual host. The protocol
+//! state machine buffers any input that arrives meanwhile.
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -33,7 +33,7 @@ impl Connection {
                         Some(session) => Box::pin(self.verify_resume(credentials, session)).await,
                         None => Box::pin(self.amqp.auth.verify(&self.peer, credentials)).await,
                     };
-                    // Without an answer the handshake runs out of time.
+                    // Without an outcome, the handshake times out or the connection has been dropped.
                     let Some(outcome) = outcome else { return };
                     outcome
                 }
@@ -94,7 +94,7 @@ impl Connection {
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);
             }
             Ok(Err(error)) => {
-                // A group's gateways find a virtual host's set by trying.
+                // Redirects are routine, because a group's gateways find a virtual host's set by trial.
                 if error.code == ReplyCode::ConnectionForced || discovery::redirected_set(&error.text).is_some() {
                     tracing::debug!(peer = %self.peer, user = %self.user, "connection refused: {error}");
                 } else {
@@ -107,13 +107,13 @@ impl Connection {
                     connection::Open::ID,
                 );
             }
-            // Not the primary, or no longer: its word stands in the outbox.
+            // This replica is not the primary, or is isolated (rule 6) or sealed. The reason is in the outbox.
             Err(_) => {}
         }
     }
 
-    /// The core tells links, gateways and proxies from applications by their IDs. A client that claims to be one gains only what it could
-    /// have by acknowledging a message and publishing it again.
+    /// The ID offset by which the core tells links, gateways and proxies from applications. A client that falsely
+    /// claims such a role gains only what it could get by acknowledging a message and publishing it again.
     fn id_range(&self) -> ConnectionId {
         let is_session = self.is_resuming() || self.protocol.client_capability(discovery::SESSIONS_CAPABILITY);
         let is_gateway = self.protocol.client_properties().get(discovery::GATEWAY_PROPERTY).and_then(|it| it.as_bool());

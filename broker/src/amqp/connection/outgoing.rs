@@ -11,11 +11,11 @@ use understudy_record::Body;
 use super::{Connection, Declaring};
 use crate::amqp::large::{self, Streaming};
 
-/// Below this many bytes in the outbox a congested connection gets deliveries again.
+/// A congested connection gets deliveries again once its outbox holds fewer bytes than this.
 const UNCONGESTED_BYTES: usize = 512 << 10;
 
 impl Connection {
-    /// Encodes the core's output in order. Whatever follows a large message is held until that has been sent.
+    /// Encodes the core's output in order. Output that follows a large message is held until that message is sent.
     pub(super) async fn take_all(&mut self, outgoing: &mut Vec<Outgoing>) {
         let now = self.now();
         for message in outgoing.drain(..) {
@@ -97,7 +97,7 @@ impl Connection {
             Outgoing::ChannelCloseOk(ChannelId::CONNECTION) => self.protocol.connection_closed(),
             Outgoing::ChannelCloseOk(channel) => self.protocol.channel_closed(ChannelId(channel.0)),
             Outgoing::Force(reason) => {
-                self.registered = false; // the core has forgotten it
+                self.registered = false; // the core has already removed the connection
                 self.flow_control.clear();
                 self.declaring = Declaring::default();
                 self.protocol.close_connection(now, ReplyCode::ConnectionForced, &reason, MethodId::NONE);
@@ -106,7 +106,7 @@ impl Connection {
         }
     }
 
-    /// A client that has read most of what waited for it gets deliveries again.
+    /// Tells the core to resume deliveries once a congested client has read most of its output.
     async fn report_writable(&mut self) {
         let low = self.outbox.pending_bytes.load(Ordering::Acquire) < UNCONGESTED_BYTES;
         if low && self.outbox.congested.swap(false, Ordering::AcqRel) {

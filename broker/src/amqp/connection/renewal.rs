@@ -1,4 +1,4 @@
-//! The token of an open connection: `connection.update-secret` replaces it, and its expiry closes the connection.
+//! Token renewal and expiry. `connection.update-secret` replaces a connection's token, and expiry closes it.
 
 use std::time::Instant;
 
@@ -11,14 +11,14 @@ use crate::auth::{Proof, Refused};
 impl Connection {
     /// As in RabbitMQ, the new secret is accepted and ignored if the client did not log in with a token.
     pub(super) async fn update_secret(&mut self, secret: &[u8]) {
-        // One read can hold thousands of these frames, and each refusal is delayed.
+        // Stop once the connection is closing: one read can hold thousands of these frames, each slow to refuse.
         self.close_if_expired();
         if !self.protocol.is_open() {
             return;
         }
         if let Proof::Token { .. } = self.proof {
             let verified = self.amqp.auth.verify_token(secret).await;
-            // Waiting for keys may have taken seconds.
+            // Waiting for keys may have taken seconds, which must not count as missed heartbeats.
             self.protocol.handle_unread(self.now());
             match verified {
                 Ok(admitted) if admitted.user == self.user => self.proof = admitted.proof,
@@ -34,7 +34,7 @@ impl Connection {
         self.proof.expires().filter(|_| self.protocol.is_open())
     }
 
-    /// Reply code 320 lets a session resume if its client has a newer token.
+    /// Closes with reply code 320, which lets a session resume if its client has a newer token.
     pub(super) fn close_if_expired(&mut self) {
         if self.expires().is_some_and(|at| at <= Instant::now()) {
             let text =

@@ -1,7 +1,7 @@
 //! The login of a client that is about to resume a session.
 //!
-//! A session is a connection that is open already, so its secret replaces the password, which may have changed, and limits on
-//! connections do not refuse it. In return the connection can only resume a session, and has to do so promptly.
+//! A session counts as an open connection. Its secret therefore replaces the password, which may have changed, and
+//! connection limits do not refuse it. In return, the connection can only resume a session, and must do so promptly.
 
 use std::time::Instant;
 
@@ -13,7 +13,8 @@ use super::Connection;
 use crate::auth::{Admitted, Refused};
 
 impl Connection {
-    /// Like `Authenticator::verify`, which decides if there is no such session. A token is always verified, because it expires.
+    /// Accepts the session's secret in place of a password, and falls back to `Authenticator::verify` if there is no
+    /// such session. A token is always verified, because it expires.
     pub(super) async fn verify_resume(
         &mut self,
         credentials: Credentials,
@@ -46,8 +47,8 @@ impl Connection {
         }
     }
 
-    /// Returns whether the session exists. `None` if this broker is no longer the primary: a refusal would be final for the
-    /// client, so the connection is dropped instead.
+    /// Returns whether the session exists, or `None` if this broker is no longer the primary. In that case the
+    /// connection is dropped, because the client would treat a refusal as final.
     async fn admit_to_session(&mut self, admitted: &Admitted, login: SessionLogin) -> Option<bool> {
         let (user, vhost) = (admitted.user.clone(), login.virtual_host().clone());
         let info = ConnectionInfo { user, account: admitted.account, vhost, consumer_cancel_notify: false };

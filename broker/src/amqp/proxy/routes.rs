@@ -1,8 +1,8 @@
-//! Decides which broker gets a proxied client's request. The core checks the client's permissions for every request that leaves
-//! this broker, because the upstream knows only the upstream's user.
+//! Decides which broker gets a proxied client's request. The core checks the client's permissions for every request
+//! that leaves this broker, because the upstream sees only the user in its URI.
 //!
-//! A binding between two brokers goes through a *bridge*: a local queue that a link empties into a proxy queue, or a local
-//! exchange that a link fills from a proxy exchange.
+//! A binding between two brokers goes through a *bridge*: a local queue that a link empties into a proxy queue, or a
+//! local exchange that a link fills from a proxy exchange.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use understudy_record::{ExchangeKind, Index, ParameterSpec, ShortStr};
 
 use crate::amqp::Amqp;
 
-/// Addresses whose route one connection remembers. A full cache is cleared.
+/// The limit on one connection's cached routes, and on its remembered temporary queues. A full cache is cleared.
 const MAX_REMEMBERED: usize = 1024;
 
-/// The upstream's queue for a binding of a temporary queue expires after this many milliseconds without its link.
+/// The `x-expires`, in milliseconds, of the upstream queue behind a temporary queue's binding.
 const TEMPORARY_EXPIRES: i64 = 60_000;
 
 pub(super) struct Refusal {
@@ -38,9 +38,9 @@ pub(super) struct Place {
 }
 
 pub(super) struct Route {
-    /// `None` is this broker.
+    /// The requests to send, each with its upstream. `None` means this broker.
     pub(super) steps: Vec<(Option<Place>, Request)>,
-    /// The step that stands for the client's request.
+    /// The position of the step that represents the client's request.
     pub(super) main: usize,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Routes {
     amqp: Arc<Amqp>,
     client: ConnectionInfo,
     changes: watch::Receiver<Option<Index>>,
-    /// By exchange and routing key. It is cleared when any setting changes.
+    /// Cached routes by exchange and routing key. The cache is cleared when any setting changes.
     publishes: HashMap<(ShortStr, ShortStr), Option<Place>>,
     /// The exclusive and auto-delete proxy queues that the client has declared. A bridge would outlive them.
     temporary: HashSet<ShortStr>,
@@ -121,7 +121,7 @@ impl Routes {
             self.changes.mark_unchanged();
             self.publishes.clear();
         }
-        // Topic permissions also apply to the keys in these headers.
+        // Topic permissions also apply to the keys in these headers, so such a publish cannot use a cached upstream.
         let has_more_keys = || publish.properties.headers().is_some_and(|it| it.contains("CC") || it.contains("BCC"));
         let place = match self.publishes.get(&(publish.exchange.clone(), publish.routing_key.clone())) {
             Some(place) if place.is_none() || !has_more_keys() => place.clone(),
@@ -152,7 +152,7 @@ impl Routes {
         Ok(Route { steps: vec![(place, Request::Publish(publish))], main: 0 })
     }
 
-    /// The upstream of each object that is a proxy. If there is one, the client's permission for `request` is checked.
+    /// Returns the upstream of each object that is a proxy. If any is, checks the client's permission for `request`.
     async fn locate(&self, objects: [Option<Object>; 2], request: Request) -> Result<[Option<Place>; 2], Refusal> {
         let client = self.client.clone();
         let read = move |core: &Core| {
@@ -190,8 +190,8 @@ impl Routes {
         Ok([target.transpose()?, source.transpose()?])
     }
 
-    /// Binds or unbinds a queue at `target` and an exchange at `source`. The upstream's part is done first, so that the binding
-    /// is in effect when the client gets its reply.
+    /// Binds or unbinds a queue at `target` and an exchange at `source`. The upstream's steps come first, so that the
+    /// binding is in effect when the client gets its reply.
     async fn bridge(
         &self,
         bind: queue::Bind,
@@ -253,7 +253,7 @@ impl Routes {
         Ok(Route { steps: steps.into_iter().map(|(place, method)| (place, Request::Method(method))).collect(), main })
     }
 
-    /// The upstream's queue of a bridge exchange. `creates`: a missing bridge is declared.
+    /// Returns the name of a bridge exchange's queue at the upstream. With `creates`, declares a missing bridge.
     async fn upstream_queue(
         &self,
         place: &Place,
@@ -277,14 +277,14 @@ impl Routes {
         }
         let found = self.inspect(move |core| core.describe_exchange(&vhost, &name)).await?;
         let Some(bridge) = found else { return Ok(None) };
-        // The client may delete its queue, and thereby the bridge, before the bridge's link has been planned.
+        // Record the queue now. The client may delete its own queue, and so the bridge, before the link is planned.
         if let Some(record) = record_bridge_queue(&place.parameter, &bridge).filter(|_| creates) {
             self.administer(record).await?;
         }
         Ok(Some(bridge_queue(&place.parameter, &bridge)))
     }
 
-    /// Fails if the local side of a binding is missing. Returns whether it is a temporary queue.
+    /// Fails if the local side of a binding is missing. Returns whether that side is a temporary queue.
     async fn check_local(&self, queue: Option<ShortStr>, exchange: Option<ShortStr>) -> Result<bool, Refusal> {
         let vhost = self.client.vhost.clone();
         let read = move |core: &Core| {
@@ -309,7 +309,7 @@ impl Routes {
             .try_for_each(|outcome| outcome.map(drop).map_err(|refusal| precondition(&refusal.to_string())))
     }
 
-    /// What becomes of the bridges of a deleted proxy. Messages that an exchange has routed are still delivered.
+    /// The methods that remove a deleted proxy's bridges. Messages that an exchange has routed are still delivered.
     async fn bridge_removals(&self, method: &Method) -> Result<Vec<Method>, Refusal> {
         match method {
             Method::QueueDelete(delete) => {
@@ -340,7 +340,7 @@ impl Routes {
     }
 }
 
-/// The object that a method acts on, and the source of a binding.
+/// Returns the object that a method acts on and, for a binding, its source.
 fn objects(method: &Method) -> [Option<Object>; 2] {
     let (queue, exchange) =
         (|it: &ShortStr| Some(Object::Queue(it.clone())), |it: &ShortStr| Some(Object::Exchange(it.clone())));

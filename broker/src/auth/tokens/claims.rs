@@ -12,13 +12,13 @@ use super::keys::KeySet;
 use super::{Refusal, Verified, printable};
 use crate::config::Oidc;
 
-/// Allows for a difference between the issuer's clock and the broker's, at both ends of a token's life.
+/// The allowed clock skew between the issuer and the broker, at both ends of a token's lifetime.
 const LEEWAY: Duration = Duration::from_secs(30);
 
-/// Kubernetes starts the subject of every ServiceAccount with this.
+/// The prefix of every Kubernetes ServiceAccount's subject.
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
-/// What an issuer's tokens must contain, and which users they may name.
+/// The claims that an issuer's tokens must have, and the users that they may name.
 pub(super) enum Rules {
     Kubernetes { audience: String },
     Oidc(Box<Oidc>),
@@ -43,7 +43,7 @@ impl<'a> Token<'a> {
         Ok(Self { encoded, header: parsed.header, claims: parsed.claims })
     }
 
-    /// A claim for the log.
+    /// Formats a claim for the log.
     pub(super) fn show(&self, claim: &str) -> String {
         self.claims.get(claim).map_or_else(|| "missing".to_owned(), |value| printable(&value.to_string()))
     }
@@ -52,7 +52,7 @@ impl<'a> Token<'a> {
         self.claims.get(claim)?.as_str()
     }
 
-    /// How long from now until the time in `claim`. The error holds how long ago it was.
+    /// Returns the time until the timestamp in `claim`. If that has passed, the error is the time since.
     fn time_until(&self, claim: &str) -> Result<Duration, Duration> {
         let seconds = self.claims.get(claim).and_then(Value::as_f64).unwrap_or_default().max(0.0);
         let time = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
@@ -60,7 +60,7 @@ impl<'a> Token<'a> {
         time.checked_sub(now).ok_or_else(|| now - time)
     }
 
-    /// The time left, including the leeway.
+    /// The remaining lifetime, including the leeway. `None` if the token has expired.
     fn lifetime(&self) -> Option<Duration> {
         match self.time_until("exp") {
             Ok(left) => Some(left.saturating_add(LEEWAY)),
@@ -70,7 +70,7 @@ impl<'a> Token<'a> {
 }
 
 impl Rules {
-    /// Whether the token claims to be this issuer's.
+    /// Whether the token claims to come from this issuer.
     pub(super) fn applies_to(&self, token: &Token) -> bool {
         match self {
             Self::Kubernetes { .. } => token.text("sub").is_some_and(|sub| sub.starts_with(SERVICE_ACCOUNT_PREFIX)),
@@ -85,7 +85,7 @@ impl Rules {
             return Err(Refusal::NeedsKeys(format!("the token's issuer is {found}; expected {expected}")));
         }
         self.check_signature_and_claims(token, keys)?;
-        // The library counts whole seconds, and would admit a connection that must be closed at once.
+        // The library rounds to whole seconds, and would admit a connection that must be closed at once.
         let lifetime = token.lifetime().ok_or_else(|| self.explain(token, &ErrorKind::ExpiredSignature))?;
         let user = self.user(token).map_err(Refusal::Invalid)?;
         Ok(Verified { user, expires: Instant::now().checked_add(lifetime) })
@@ -147,7 +147,7 @@ impl Rules {
         };
         let name = token.text(claim).filter(|name| !name.is_empty());
         let name = name.ok_or_else(|| format!("the token has no user name: its claim {claim:?} must be a string"))?;
-        // Some issuers let users enter any address.
+        // Some issuers let users enter an email address that they do not own.
         if claim == "email" && token.claims.get("email_verified").is_some_and(|verified| verified != true) {
             return Err(format!("the token's email address {} is not verified", token.show(claim)));
         }

@@ -6,7 +6,7 @@ use jsonwebtoken::signature::{Error, Verifier};
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
 use ring::signature::{self as ring_signature, RsaPublicKeyComponents, UnparsedPublicKey};
 
-/// It only verifies. The broker signs no tokens and derives no JWKs.
+/// Only verification is supported. The broker signs no tokens and derives no JWKs.
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
     verifier_factory: verifier,
@@ -14,7 +14,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 };
 
 pub(super) fn install() {
-    // It fails only if this function has been called before.
+    // This fails only if a provider is already installed.
     _ = PROVIDER.install_default();
 }
 

@@ -26,10 +26,10 @@ use super::claims::Rules;
 use super::keys::KeySet;
 use crate::config::{KeyLocation, Oidc, https_url};
 
-/// For the discovery document and the keys together.
+/// The timeout for fetching the discovery document and the keys together.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A key with its certificate chain takes a few kilobytes.
+/// The size limit of a fetched document. A key with its certificate chain takes a few kilobytes.
 const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 
 pub(super) async fn fetch(rules: &Rules) -> Result<KeySet, String> {
@@ -43,7 +43,7 @@ pub(super) async fn fetch(rules: &Rules) -> Result<KeySet, String> {
     tokio::time::timeout(TIMEOUT, fetched).await.map_err(timed_out)?
 }
 
-/// Reports at startup the mistakes that no retry would fix.
+/// Checks the configured files at startup, to report mistakes that no retry would fix.
 pub(super) fn check_files(oidc: &Oidc) -> anyhow::Result<()> {
     trusted_roots(oidc.ca_file.as_deref()).map_err(|error| anyhow!("--token-ca-file is unusable: {error}"))?;
     if let KeyLocation::File(path) = &oidc.keys {
@@ -56,7 +56,7 @@ pub(super) fn check_files(oidc: &Oidc) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ignores `jwks_uri`. On managed clusters it is outside the cluster, and may be unreachable.
+/// Ignores `jwks_uri`, which on managed Kubernetes points outside the cluster and may be unreachable.
 async fn from_api_server() -> Result<KeySet, String> {
     let client = kube::Client::try_default().await;
     let client = client.map_err(|error| format!("no access to the Kubernetes API: {}", with_causes(&error)))?;
@@ -99,7 +99,7 @@ async fn from_issuer(oidc: &Oidc) -> Result<KeySet, String> {
     KeySet::parse(oidc.issuer.clone(), &document)
 }
 
-/// Reads the CA file every time, so that it can be replaced.
+/// Reads the CA file on every call, so that it can be replaced without a restart.
 async fn get_https(url: &Uri, oidc: &Oidc) -> Result<Value, String> {
     let ca_file = oidc.ca_file.clone();
     let roots = blocking(move || trusted_roots(ca_file.as_deref())).await?;

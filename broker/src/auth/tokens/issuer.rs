@@ -12,10 +12,10 @@ use super::keys::KeySet;
 use super::metrics::IssuerMetrics;
 use super::{Refusal, TokenMetrics, Verified, printable};
 
-/// Anyone can send a token with an unknown key, so such tokens cause at most one fetch in this time.
+/// Anyone can send a token with an unknown key, so such tokens cause at most one fetch per interval.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(3);
 
-/// After a failed fetch, unless the refresh interval is shorter.
+/// The wait after a failed fetch, unless the refresh interval is shorter.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Issuer {
@@ -27,11 +27,11 @@ pub(super) struct Issuer {
 
 #[derive(Default)]
 struct Fetched {
-    /// From the last fetch that succeeded.
+    /// The keys from the last successful fetch.
     keys: Option<Arc<KeySet>>,
     /// Why the last fetch failed, if it did.
     error: Option<String>,
-    /// When the last fetch began. `None` until one has ended.
+    /// When the last completed fetch began.
     began: Option<Instant>,
 }
 
@@ -47,14 +47,14 @@ impl Issuer {
         &self.rules
     }
 
-    /// Uses the keys that are known now.
+    /// Verifies the token with the current keys, without fetching.
     pub(super) fn verify(&self, token: &Token) -> Result<Verified, Refusal> {
         let keys = self.fetched.borrow().keys.clone();
         let keys = keys.ok_or_else(|| Refusal::NeedsKeys(format!("no keys of {} are known yet", self.rules)))?;
         self.rules.verify(token, &keys)
     }
 
-    /// Asks for a fetch and waits for it, so that the first token of a new key is not refused.
+    /// Requests a fetch and waits for it, so that the first token signed with a new key is not refused.
     pub(super) async fn verify_after_fetch(&self, token: &Token<'_>, wait: Duration) -> Result<Verified, String> {
         let (asked, mut fetched) = (Instant::now(), self.fetched.subscribe());
         self.requests.send_replace(());
@@ -94,7 +94,7 @@ impl Issuer {
         }
     }
 
-    /// Logs only changes.
+    /// Stores the outcome of a fetch, and logs it if the key count or the error has changed.
     fn store(&self, began: Instant, outcome: Result<KeySet, String>) {
         let issuer = &self.rules;
         let (known, previous_error) = {

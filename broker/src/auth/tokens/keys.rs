@@ -6,7 +6,7 @@ use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde_json::Value;
 
-/// A token without a key ID is checked against every key, which takes a few milliseconds with this many.
+/// A token without a key ID is checked against every key, which takes a few milliseconds at this limit.
 const MAX_KEYS: usize = 100;
 
 pub(super) struct KeySet {
@@ -22,7 +22,7 @@ struct Key {
 }
 
 impl KeySet {
-    /// Skips the keys that cannot verify a signature here, as section 5 of the RFC asks. The result may be empty.
+    /// Skips unusable keys, as section 5 of the RFC recommends. The result may be empty.
     pub(super) fn parse(issuer: String, document: &Value) -> Result<Self, String> {
         let listed = document["keys"].as_array().ok_or("the key set has no list named \"keys\"")?;
         let keys: Vec<_> = listed.iter().filter_map(Key::parse).collect();
@@ -59,7 +59,7 @@ impl KeySet {
 impl Key {
     fn parse(entry: &Value) -> Option<Self> {
         let mut entry = entry.clone();
-        // Some providers pad these numbers, or use the standard alphabet.
+        // Some providers pad these Base64 numbers, or use the standard alphabet instead of the URL-safe one.
         for (_, number) in
             entry.as_object_mut()?.iter_mut().filter(|(name, _)| ["n", "e", "x", "y"].contains(&name.as_str()))
         {

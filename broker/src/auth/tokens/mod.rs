@@ -28,11 +28,10 @@ pub(crate) struct Tokens {
     issuers: Vec<Arc<Issuer>>,
 }
 
-/// What a valid token proves.
 #[derive(Debug)]
 pub(crate) struct Verified {
     pub(crate) user: String,
-    /// Includes the leeway. `None` if it is too far away to represent.
+    /// The expiry, including the leeway. `None` if it is too far in the future to represent.
     pub(crate) expires: Option<Instant>,
 }
 
@@ -60,10 +59,10 @@ impl Tokens {
         !self.issuers.is_empty()
     }
 
-    /// Waits for up to [`KEY_WAIT`] if the token's key is unknown.
+    /// Verifies a token. Waits for up to [`KEY_WAIT`] if its key is unknown.
     ///
     /// # Errors
-    /// The reason, for the log.
+    /// The reason for the refusal, for the log.
     pub(crate) async fn verify(&self, token: &[u8]) -> Result<Verified, String> {
         let token = token.trim_ascii();
         if token.len() > MAX_TOKEN_BYTES {
