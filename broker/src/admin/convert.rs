@@ -158,8 +158,8 @@ fn name(text: &str) -> Result<ShortStr, String> {
     ShortStr::try_from(text).map_err(|_| format!("name is longer than {} bytes: '{text}'", ShortStr::MAX_BYTES))
 }
 
-fn short(octets: Bytes) -> Result<ShortStr, String> {
-    ShortStr::new(octets).ok_or_else(|| format!("name or routing key is longer than {} bytes", ShortStr::MAX_BYTES))
+fn short(bytes: Bytes) -> Result<ShortStr, String> {
+    ShortStr::new(bytes).ok_or_else(|| format!("name or routing key is longer than {} bytes", ShortStr::MAX_BYTES))
 }
 
 fn table(arguments: Bytes) -> Result<Bytes, String> {

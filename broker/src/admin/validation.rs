@@ -43,7 +43,7 @@ pub(super) fn apply_protection(core: &Core, changes: Changes) -> Changes {
         let selection = DefinitionSelection::new(DefinitionKind::Vhosts, Some(name.clone()), None);
         core.select_definitions(&selection).vhosts.pop().map(|vhost| vhost.spec)
     };
-    let vet = |command| match command {
+    let check = |command| match command {
         AdminCommand::DeleteVhost { name } if stored(&name).is_some_and(|it| is_protected(&it)) => Err(format!(
             "virtual host '{name}' is protected from deletion; end that with DELETE /api/vhosts/NAME/deletion/protection"
         )),
@@ -57,7 +57,7 @@ pub(super) fn apply_protection(core: &Core, changes: Changes) -> Changes {
         }),
         command => Ok(command),
     };
-    changes.into_iter().map(|change| change.and_then(vet)).collect()
+    changes.into_iter().map(|change| change.and_then(check)).collect()
 }
 
 fn check_cost(mut command: AdminCommand) -> Result<AdminCommand, String> {

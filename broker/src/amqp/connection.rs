@@ -150,10 +150,10 @@ impl Connection {
             let (streams, declares) = (self.streaming.is_some(), self.declaring.is_waiting());
             let wanted = self.protocol.wanted_bytes(buffer.bytes());
             let has_output = unflushed || !self.protocol.output().is_empty();
-            let give_up = untaken.since(has_output && expects_client_to_read);
-            let give_up = give_up.map(|since| since + self.amqp.config.clients.send_timeout);
+            let send_deadline = untaken.since(has_output && expects_client_to_read);
+            let send_deadline = send_deadline.map(|since| since + self.amqp.config.clients.send_timeout);
             let timeout = self.protocol.poll_timeout().map(|at| self.amqp.started + at);
-            let deadlines = [timeout, give_up, buffer.shrinks_at(), self.expires(), self.attach_deadline()];
+            let deadlines = [timeout, send_deadline, buffer.shrinks_at(), self.expires(), self.attach_deadline()];
             let output = self.protocol.output();
             tokio::select! {
                 permit = clients.reserve(), if sendable > 0 => {
@@ -199,7 +199,7 @@ impl Connection {
                     }
                     if unchecked_bytes > ASSEMBLING_CHECK_BYTES {
                         unchecked_bytes = 0;
-                        self.bound_assembling();
+                        self.limit_incomplete_messages();
                     }
                     self.drain_events().await;
                 }
@@ -207,7 +207,7 @@ impl Connection {
                     if buffer.shrink(Instant::now()) {
                         self.protocol.shrink_to_fit();
                     }
-                    if give_up.is_some_and(|at| at <= Instant::now()) {
+                    if send_deadline.is_some_and(|at| at <= Instant::now()) {
                         self.amqp.metrics.unread_connections.inc();
                         let timeout = self.amqp.config.clients.send_timeout;
                         tracing::warn!(peer = %self.peer, user = %self.user, "closing the connection: the client has not read any data for {timeout:?}");
@@ -276,7 +276,7 @@ impl Connection {
     }
 
     /// Closes the connection if its incomplete messages use too much memory.
-    fn bound_assembling(&mut self) {
+    fn limit_incomplete_messages(&mut self) {
         let held = self.protocol.assembling_bytes();
         if held > MAX_ASSEMBLING_BYTES {
             let text = format!("incomplete messages use {held} bytes, more than the limit of {MAX_ASSEMBLING_BYTES}");
@@ -324,7 +324,7 @@ impl Connection {
                 }
                 Event::ChannelFailed { channel, code, text } => {
                     tracing::info!(peer = %self.peer, channel = channel.0, code = code.number(), "channel closed: {text}");
-                    self.hand_over().await;
+                    self.flush_commands().await;
                     self.flow_control.forget_channel(channel);
                     self.traffic.forget(channel);
                     _ = self.amqp.clients.send(ClientEvent::ChannelFailed { id: self.id, channel }).await;
@@ -349,7 +349,7 @@ impl Connection {
     }
 
     /// Sends all commands that have been read to the core, even held ones, ahead of an event that must follow them.
-    async fn hand_over(&mut self) {
+    async fn flush_commands(&mut self) {
         let commands = self.take_commands(usize::MAX);
         if !commands.is_empty() {
             _ = self.amqp.clients.send(ClientEvent::Commands { id: self.id, commands }).await;
@@ -370,7 +370,7 @@ impl Connection {
         if is_forced && self.traffic.is_session() {
             self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
         }
-        self.hand_over().await;
+        self.flush_commands().await;
         match end {
             // The proxy closed the connection, but its client has not failed. Nothing waits for a commit.
             End::ByPeer { .. } if is_forced && self.is_of_proxy() => {

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_that_closes_takes_its_gets_with_it() {
+    fn closing_a_channel_releases_its_gets() {
         for closes in [true, false] {
             let mut gets = Gets::default();
             let commands: Vec<_> = (0..MAX_GETS).map(|_| get()).collect();

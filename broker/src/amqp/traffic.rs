@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_settled_out_of_turn_leaves_nothing_behind() {
+    fn settlements_out_of_order_leave_no_state() {
         let mut confirming = Confirming::default();
         let counts = [2, 3, 5, 1, 5, 4].map(|number| confirming.settle(number, false));
         assert_eq!(counts, [1, 1, 1, 1, 0, 1]);

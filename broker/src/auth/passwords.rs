@@ -19,7 +19,7 @@ use crate::config::Users;
 
 /// The size of the cache of verified logins, which keeps mass reconnects from repeating the Argon2 work. The cache
 /// holds keyed digests, and the key is random for each process.
-const REMEMBERED: usize = 4096;
+const MAX_CACHED_LOGINS: usize = 4096;
 
 /// The memory limit for a stored Argon2 hash (RFC 9106's advice for small machines), and for memory times passes.
 const MAX_HASH_KIB: u64 = 64 << 10;
@@ -107,13 +107,13 @@ impl Passwords {
         let login = self.login.borrow().clone();
         if let Some(hash) = ShortStr::try_from(name).ok().and_then(|name| login.users.get(&name)) {
             // An imported hash may be that of an empty password, which is never accepted.
-            return (!password.is_empty() && self.is_right(hash, password)).then_some(Account::Recorded);
+            return (!password.is_empty() && self.matches_hash(hash, password)).then_some(Account::Recorded);
         }
         let open_guest = self.open_guest && login.has_open_guest;
         (open_guest && name == GUEST && password == GUEST.as_bytes()).then_some(Account::OpenGuest)
     }
 
-    fn is_right(&self, hash: &understudy_record::PasswordHash, password: &[u8]) -> bool {
+    fn matches_hash(&self, hash: &understudy_record::PasswordHash, password: &[u8]) -> bool {
         match hash.algorithm {
             HashAlgorithm::Argon2id => check_hash_cost(&hash.text).is_ok() && self.is_argon2(&hash.text, password),
             HashAlgorithm::RabbitSha256 => is_salted::<Sha256>(&hash.text, password),
@@ -130,7 +130,7 @@ impl Passwords {
             PasswordHash::new(hash).is_ok_and(|parsed| Argon2::default().verify_password(password, &parsed).is_ok());
         if right {
             let mut remembered = self.remembered();
-            if remembered.len() >= REMEMBERED {
+            if remembered.len() >= MAX_CACHED_LOGINS {
                 remembered.clear();
             }
             remembered.insert(digest, ());
@@ -184,9 +184,9 @@ pub(crate) fn check_hash_cost(hash: &str) -> Result<(), String> {
 /// # Errors
 /// If the hash is malformed for its algorithm.
 pub(crate) fn check_hash(hash: &understudy_record::PasswordHash) -> Result<(), String> {
-    let of_octets = |octets: usize| match STANDARD.decode(&hash.text) {
-        Ok(bytes) if bytes.len() == SALT_BYTES + octets => Ok(()),
-        Ok(bytes) => Err(format!("a password hash of {} bytes; expected {}", bytes.len(), SALT_BYTES + octets)),
+    let check_length = |digest_bytes: usize| match STANDARD.decode(&hash.text) {
+        Ok(bytes) if bytes.len() == SALT_BYTES + digest_bytes => Ok(()),
+        Ok(bytes) => Err(format!("a password hash of {} bytes; expected {}", bytes.len(), SALT_BYTES + digest_bytes)),
         Err(error) => Err(format!("a password hash that is not valid Base64: {error}")),
     };
     match hash.algorithm {
@@ -196,8 +196,8 @@ pub(crate) fn check_hash(hash: &understudy_record::PasswordHash) -> Result<(), S
             Ok(parsed) => Err(format!("a password hash that uses {} instead of Argon2", parsed.algorithm)),
             Err(error) => Err(format!("an invalid password hash: {error}")),
         },
-        HashAlgorithm::RabbitSha256 => of_octets(32),
-        HashAlgorithm::RabbitSha512 => of_octets(64),
+        HashAlgorithm::RabbitSha256 => check_length(32),
+        HashAlgorithm::RabbitSha512 => check_length(64),
     }
 }
 
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_right_password_logs_in_the_first_time_and_from_memory() {
+    fn the_right_password_logs_in_with_and_without_the_cache() {
         let file = format!("# people\n\nanna:{}\n", hash("secret"));
         let passwords = passwords(&file, false, recorded(&[]));
         for _ in 0..2 {
@@ -242,7 +242,7 @@ mod tests {
 
     /// RabbitMQ 3.10.8 produced these hashes, of `secret`, an empty password and `guest`.
     #[test]
-    fn users_of_the_log_log_in_by_their_hashes_and_a_name_in_the_file_is_the_files() {
+    fn stored_users_log_in_and_the_users_file_overrides_them() {
         let argon2 = hash("secret");
         let users = [
             ("anna", HashAlgorithm::RabbitSha256, "ue2y00e/o4F4ukIPIdP/sTfcnRMBYCt0WbuKAuIaQwg+qffz"),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_password_could_be_verified_against_is_refused() {
+    fn malformed_hashes_are_refused() {
         let check =
             |algorithm, text: &str| check_hash(&understudy_record::PasswordHash { algorithm, text: text.into() });
         let sha256 = "TBdNVaBFLdJclGxsAy7mW62a632Fv7hlNi5TIZJlWvFKXhD8";

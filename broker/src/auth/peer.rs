@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_relay_carries_what_the_connection_says() {
+    fn a_relay_preserves_the_address_and_tls_identity() {
         let address: SocketAddr = ([10, 0, 0, 7], 4711).into();
         for peer in
             [Peer::plain(address), Peer::encrypted(address, None), Peer::encrypted(address, Some("orders".into()))]

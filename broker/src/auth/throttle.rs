@@ -90,7 +90,7 @@ impl FailureLog {
 const MAX_HASHES: usize = 4;
 
 /// The number of characters of a refused user name that are logged.
-const SHOWN_NAME: usize = 64;
+const MAX_LOGGED_NAME_CHARS: usize = 64;
 
 pub(crate) struct Throttle {
     failures: FailureLog,
@@ -130,7 +130,7 @@ impl Throttle {
     pub(super) async fn refuse(&self, peer: &Peer, user: &str, reason: &str) {
         if let Some(remark) = self.failures.note(peer.ip(), Instant::now()).remark() {
             // The name is untrusted, so truncate and escape it.
-            let user: String = user.chars().take(SHOWN_NAME).collect();
+            let user: String = user.chars().take(MAX_LOGGED_NAME_CHARS).collect();
             tracing::warn!(target: LOG_TARGET, %peer, ?user, "login refused: {reason}{remark}");
         }
         tokio::time::sleep(self.delay).await;
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_told_of_a_few_times_a_minute() {
+    fn an_address_is_logged_a_few_times_a_minute() {
         let (failures, start) = (FailureLog::default(), Instant::now());
         let logged: Vec<_> = (0..1000).map(|_| failures.note(ip(1), start)).collect();
         assert_eq!(logged.iter().filter(|logging| **logging != Logging::Skip).count(), LOGGED_PER_WINDOW as usize);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_without_end_are_counted_within_bounds() {
+    fn the_number_of_tracked_addresses_is_bounded() {
         let (failures, start) = (FailureLog::default(), Instant::now());
         let logged = (0..100_000u32).filter(|number| {
             let ip = IpAddr::from(number.to_be_bytes());
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_failed_often_is_known_for_a_minute() {
+    fn repeated_failures_are_remembered_for_a_minute() {
         let (failures, start) = (FailureLog::default(), Instant::now());
         (1..LOGGED_PER_WINDOW).for_each(|_| _ = failures.note(ip(1), start));
         assert!(!failures.fails_often(ip(1), start));
@@ -184,7 +184,7 @@ mod tests {
 
     /// Of ten concurrent guesses from one address, only one is served before another client's login.
     #[tokio::test]
-    async fn who_fails_often_is_no_queue_for_others() {
+    async fn repeated_failures_do_not_delay_other_addresses() {
         let throttle = Throttle { hashing: Semaphore::new(1).into(), ..Throttle::new(Duration::ZERO) };
         let peer = |last| Peer::plain((ip(last).unwrap(), 4711).into());
         (0..LOGGED_PER_WINDOW).for_each(|_| _ = throttle.failures.note(ip(1), Instant::now()));

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changes_is_taken_and_said_once() {
+    fn a_change_is_applied_and_reported_once() {
         let file = UsersFile::of("anna:$argon2id$v=19$m=16,t=1,p=1$c29tZXNhbHQ$OSdFbP0HzjsOSdFbP0HzjsAA");
         let other =
             parse(Path::new("users"), "bob:$argon2id$v=19$m=16,t=1,p=1$c29tZXNhbHQ$OSdFbP0HzjsOSdFbP0HzjsAA").unwrap();
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_makes_no_sense_is_refused_by_its_line() {
+    fn an_invalid_file_is_refused_with_its_line_number() {
         let good = "$argon2id$v=19$m=16,t=1,p=1$c29tZXNhbHQ$OSdFbP0HzjsOSdFbP0HzjsAA";
         for (text, expected) in [
             ("anna", "line 1: missing colon"),

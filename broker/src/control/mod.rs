@@ -33,7 +33,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long the caller of a switchover waits for the Lease to change. The switchover may still complete afterwards.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(crate) struct ControlService {
@@ -126,7 +126,7 @@ impl wire::control_server::Control for ControlService {
         };
         self.core.send(Event::Control(event)).await?;
         answer.await.map_err(|_| RequestError::ShuttingDown)?.map_err(Status::failed_precondition)?;
-        let lease = tokio::time::timeout(HAND_OVER_TIMEOUT, self.lease_after(epoch)).await;
+        let lease = tokio::time::timeout(SWITCHOVER_TIMEOUT, self.lease_after(epoch)).await;
         let lease = lease.map_err(|_| {
             Status::deadline_exceeded("the switchover timed out before the Lease changed; see the primary's log")
         })??;
@@ -138,7 +138,7 @@ impl wire::control_server::Control for ControlService {
         let (directory, fenced) = (self.data_dir.clone(), request.into_inner().fenced);
         let core = self.core.clone();
         // Spawn a task, so that the marker and the restart both happen even if the caller stops waiting.
-        let carried_out = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let marked = tokio::task::spawn_blocking(move || Mark::Fenced.set(&directory, fenced)).await;
             let marked = marked.map_err(|error| Status::internal(error.to_string()))?;
             marked.map_err(|error| {
@@ -151,7 +151,7 @@ impl wire::control_server::Control for ControlService {
             tracing::warn!(fenced, "restarting to apply the fencing change");
             core.send(Event::Control(ControlEvent::Shutdown)).await.map_err(Status::from)
         });
-        carried_out.await.map_err(|error| Status::internal(error.to_string()))??;
+        task.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(wire::FenceReply {}))
     }
 

@@ -84,7 +84,7 @@ impl Running {
             if is_new {
                 self.adjust(&id, &mut entry, plan);
             }
-            if tend(&id, &mut entry, plan, &mut finished) {
+            if collect_finished(&id, &mut entry, plan, &mut finished) {
                 self.entries.insert(id, entry);
             }
         }
@@ -217,7 +217,7 @@ impl Running {
 }
 
 /// Records in `finished` what an ended task leaves to delete. Returns whether the entry is still needed.
-fn tend(id: &LinkId, entry: &mut Entry, plan: &Plan, finished: &mut Finished) -> bool {
+fn collect_finished(id: &LinkId, entry: &mut Entry, plan: &Plan, finished: &mut Finished) -> bool {
     let is_current = !entry.is_stopped() && plan.links.get(id).is_some_and(|it| it.setup == *entry.setup());
     if entry.poll_end() && entry.is_complete() && is_current && id.kind == LinkKind::Shovel {
         finished.shovels.push(id.clone());

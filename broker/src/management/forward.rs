@@ -26,10 +26,10 @@ pub(super) enum Failure {
 
 impl Management {
     pub(super) async fn route(&self, client: Client, request: Request<Bytes>) -> Result<Response, ApiError> {
-        let (mut doors, deadline) = (self.core.shared().door.subscribe(), Instant::now() + PRIMARY_TIMEOUT);
+        let (mut routes, deadline) = (self.core.shared().door.subscribe(), Instant::now() + PRIMARY_TIMEOUT);
         let is_read = request.method().is_safe();
         loop {
-            let door = doors.borrow_and_update().clone();
+            let door = routes.borrow_and_update().clone();
             let outcome = match &door {
                 ClientRoute::Closed => Err(Failure::NotSent(
                     self.core
@@ -41,7 +41,7 @@ impl Management {
                         .unwrap_or_else(|| "none is elected or reachable".to_owned()),
                 )),
                 ClientRoute::Here => match self.api.handle(Caller::Client(client.clone()), request.clone()).await {
-                    lost if is_read && lost.status() == StatusCode::SERVICE_UNAVAILABLE && *doors.borrow() != door => {
+                    lost if is_read && lost.status() == StatusCode::SERVICE_UNAVAILABLE && *routes.borrow() != door => {
                         Err(Failure::Unanswered)
                     }
                     response => Ok(response),
@@ -62,7 +62,7 @@ impl Management {
                     "no primary is available, and nothing was changed: {reason}"
                 )));
             }
-            _ = timeout(RELAY_PAUSE, doors.changed()).await;
+            _ = timeout(RELAY_PAUSE, routes.changed()).await;
         }
     }
 
@@ -80,7 +80,7 @@ impl Management {
             }
             () = self.replaced(to) => return Err(Failure::NotSent(format!("{to} is no longer the primary"))),
         };
-        let given_up = async {
+        let abandoned = async {
             self.replaced(to).await;
             // Wait, because a former primary still answers a switchover, and reports the outcome of other changes.
             if !request.method().is_safe() {
@@ -90,7 +90,7 @@ impl Management {
         let sent = to_wire(&Caller::Client(client.clone()), self.config.name.as_str(), request);
         tokio::select! {
             answered = call(ManagementClient::new(channel), sent) => answered,
-            () = given_up => Err(Failure::Unanswered),
+            () = abandoned => Err(Failure::Unanswered),
         }
     }
 
