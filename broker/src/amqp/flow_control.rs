@@ -161,7 +161,7 @@ impl FlowControl {
     }
 
     pub(super) fn push(&mut self, channel: ChannelId, command: Command) {
-        if matches!(command, Command::BasicPublish(_) | Command::PublishPart { .. }) {
+        if is_publish(&command) {
             self.is_publisher = true;
             self.first_publish.get_or_insert(self.commands.len());
         }
@@ -173,7 +173,7 @@ impl FlowControl {
     pub(super) fn take(&mut self, count: usize, admission: Admission) -> Vec<(ChannelId, Command)> {
         let rest = if count < self.commands.len() { self.commands.split_off(count) } else { Vec::new() };
         let taken = std::mem::replace(&mut self.commands, rest);
-        self.first_publish = self.first_publish.and_then(|at| at.checked_sub(taken.len()));
+        self.first_publish = self.commands.iter().position(|(_, command)| is_publish(command));
         if admission == Admission::Exempt {
             let publishes = taken.iter().filter(|(_, command)| matches!(command, Command::BasicPublish(_)));
             self.credit = self.credit.saturating_sub(publishes.count());
@@ -198,6 +198,10 @@ impl FlowControl {
     pub(super) fn clear(&mut self) {
         (self.commands, self.first_publish, self.gets) = Default::default();
     }
+}
+
+fn is_publish(command: &Command) -> bool {
+    matches!(command, Command::BasicPublish(_) | Command::PublishPart { .. })
 }
 
 #[cfg(test)]
@@ -260,7 +264,8 @@ mod tests {
 
     #[test]
     fn a_publish_stays_held_after_the_commands_before_it_are_taken() {
-        let mut control = holding("aapa");
+        let mut control = holding("paapa");
+        assert_eq!(control.take(1, Open).len(), 1, "the limit on gets can split a batch after its first publish");
         assert_eq!(control.take(control.sendable(Blocked), Blocked).len(), 2);
         assert_eq!((control.sendable(Blocked), control.sendable(Open)), (0, 2));
         assert_eq!(control.take(usize::MAX, Open).len(), 2);
