@@ -139,24 +139,3 @@ fn exposition(text: prometheus::Result<Vec<u8>>) -> impl IntoResponse {
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [("content-type", "text/plain")], error.to_string().into()),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    /// Writes the scrape to the file in `UNDERSTUDY_BROKER_METRICS`, from which `docs/metrics.md` is generated.
-    #[test]
-    fn every_metric_can_be_scraped() {
-        let metrics = super::Metrics::example();
-        let registry = metrics.registry();
-        understudy_net::tls::AmqpsMetrics::register(registry).unwrap();
-        crate::links::LinkMetrics::register(registry).unwrap();
-        crate::group::GroupMetrics::register(registry).unwrap();
-        crate::auth::TokenMetrics::register(registry).unwrap().of_issuer("oidc");
-        let mut families = registry.gather();
-        families.extend(crate::management::example_queue_metrics());
-        families.sort_by(|one, other| one.name().cmp(other.name()));
-        assert_eq!(families.len(), 138);
-        if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
-            std::fs::write(file, prometheus::TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
-        }
-    }
-}

@@ -18,8 +18,6 @@ use understudy_management::{Api, Connections, Options, Replica, Settings};
 
 pub(crate) use self::host::Process;
 pub(crate) use self::queue_metrics::QueueMetrics;
-#[cfg(test)]
-pub(crate) use self::queue_metrics::example as example_queue_metrics;
 pub(crate) use self::rabbitmq_metrics::Endpoint;
 pub(crate) use self::service::ViaGroupPort;
 use self::sets::OtherSets;

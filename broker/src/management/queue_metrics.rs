@@ -101,24 +101,47 @@ fn families(queues: &[QueueSample], omitted: usize) -> prometheus::Result<Vec<Me
     Ok(registry.gather())
 }
 
-/// Returns every metric family, with one example queue.
 #[cfg(test)]
-pub(crate) fn example() -> Vec<MetricFamily> {
-    use understudy_record::{Index, QueueId, ShortStr};
+mod tests {
+    use super::*;
 
-    let figures = understudy_core::QueueFigures {
-        id: QueueId(Index(1)),
-        vhost: ShortStr::from_static("/"),
-        name: ShortStr::from_static("work"),
-        ready: 0,
-        unacknowledged: 0,
-        retained: 0,
-        bytes: 0,
-        consumers: 0,
-        oldest: None,
-        traffic: understudy_core::Traffic::default(),
-    };
-    let (report, totals) = (&Default::default(), Some(&Totals::default()));
-    let scrape = Scrape { node: "orders-0", cluster: "orders", compatible_version: "", report, totals, queues: &[] };
-    [families(&[QueueSample::new(figures, None)], 0).unwrap(), scrape.families(&Endpoint::Aggregated)].concat()
+    /// Returns every metric family, with one example queue.
+    fn example() -> Vec<MetricFamily> {
+        use understudy_record::{Index, QueueId, ShortStr};
+
+        let figures = understudy_core::QueueFigures {
+            id: QueueId(Index(1)),
+            vhost: ShortStr::from_static("/"),
+            name: ShortStr::from_static("work"),
+            ready: 0,
+            unacknowledged: 0,
+            retained: 0,
+            bytes: 0,
+            consumers: 0,
+            oldest: None,
+            traffic: understudy_core::Traffic::default(),
+        };
+        let (report, totals) = (&Default::default(), Some(&Totals::default()));
+        let scrape =
+            Scrape { node: "orders-0", cluster: "orders", compatible_version: "", report, totals, queues: &[] };
+        [families(&[QueueSample::new(figures, None)], 0).unwrap(), scrape.families(&Endpoint::Aggregated)].concat()
+    }
+
+    /// Writes the scrape to the file in `UNDERSTUDY_BROKER_METRICS`, from which `docs/metrics.md` is generated.
+    #[test]
+    fn every_metric_can_be_scraped() {
+        let metrics = crate::metrics::Metrics::example();
+        let registry = metrics.registry();
+        understudy_net::tls::AmqpsMetrics::register(registry).unwrap();
+        crate::links::LinkMetrics::register(registry).unwrap();
+        crate::group::GroupMetrics::register(registry).unwrap();
+        crate::auth::TokenMetrics::register(registry).unwrap().of_issuer("oidc");
+        let mut families = registry.gather();
+        families.extend(example());
+        families.sort_by(|one, other| one.name().cmp(other.name()));
+        assert_eq!(families.len(), 138);
+        if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
+            std::fs::write(file, prometheus::TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
+        }
+    }
 }
