@@ -1,23 +1,44 @@
 //! Generates `docs/reference.md` from the CRD schema. Run `make generate` to update it.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use expect_test::expect_file;
 use kube::CustomResourceExt;
 use serde_json::Value;
-use understudy_crds::BrokerCluster;
+use understudy_crds::{BrokerCluster, group};
 
 const HEAD: &str = "<!-- Generated from crds/src by `make generate`; do not edit. -->
 
 # BrokerCluster reference
 
 API version `understudy.dev/v1alpha1`, short names `ubc` and `bc`. `kubectl explain brokercluster.spec` shows the same
-descriptions. [BrokerGroup](#brokergroup) is at the end.
+descriptions. See also [BrokerGroup](#brokergroup).
 
-- Fields are optional unless marked *Required*.
+- Fields are optional unless marked *Required* in their object.
 - A duration is an integer followed by `ms`, `s` or `m`, such as `500ms`.
 - A quantity is a Kubernetes quantity, such as `500m`, `2` or `8Gi`.
 - `NAME` stands for the name of the BrokerCluster.
+- Objects of the same type link to one table.
+";
+
+/// Types that Kubernetes documents, each with its fields.
+const KUBERNETES_TYPES: [(&str, &str); 5] = [
+    ("Condition", "lastTransitionTime message observedGeneration reason status type"),
+    ("LabelSelector", "matchExpressions matchLabels"),
+    ("LocalObjectReference", "name"),
+    ("NetworkPolicyPeer", "ipBlock namespaceSelector podSelector"),
+    ("Toleration", "effect key operator tolerationSeconds value"),
+];
+
+const KUBERNETES_HEAD: &str = "
+## Kubernetes types
+
+The [Kubernetes API reference](https://kubernetes.io/docs/reference/kubernetes-api/) describes these types.
+Understudy adds limits:
+
+| Field | Type |
+| --- | --- |
 ";
 
 const GROUP_HEAD: &str = "
@@ -29,75 +50,139 @@ API version `understudy.dev/v1alpha1`, short name `ubg`. Here `NAME` stands for 
 
 #[test]
 fn the_reference_is_current() {
-    let crd = serde_json::to_value(BrokerCluster::crd()).unwrap();
-    let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    let (cluster, mut group) = (serde_json::to_value(BrokerCluster::crd()).unwrap(), group::definition());
+    let cluster = &cluster["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    let group = &mut group["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    // The template's description says how it differs from the spec of a BrokerCluster.
+    group["properties"]["spec"]["properties"]["template"]["properties"].take();
+    for part in ["spec", "status"] {
+        // The group's schema has the same fields, but without descriptions.
+        let fields = &cluster["properties"][part]["properties"]["gateway"]["properties"];
+        group["properties"][part]["properties"]["gateway"]["properties"] = fields.clone();
+    }
+    let mut types = Types::new();
+    for (prefix, schema) in [("", cluster), ("BrokerGroup.", &*group)] {
+        for part in ["spec", "status"] {
+            collect(&mut types, format!("{prefix}{part}"), &schema["properties"][part]);
+        }
+    }
+
     let mut text = HEAD.to_owned();
     for part in ["spec", "status"] {
-        let fields = &schema["properties"][part];
+        let fields = &cluster["properties"][part];
         write!(text, "\n## {part}\n\n{}\n", one_line(fields["description"].as_str().unwrap_or_default())).unwrap();
-        tables(&mut text, part, fields);
+        tables(&mut text, &types, part, fields);
     }
     text.push_str("\n## Validation rules\n\nBesides checking types and ranges, the API server rejects a BrokerCluster with these messages:\n\n");
-    rules(&mut text, schema);
-    group(&mut text);
-    expect_file!["../../../docs/reference.md"].assert_eq(&text);
-}
-
-fn group(text: &mut String) {
+    rules(&mut text, cluster);
     text.push_str(GROUP_HEAD);
-    let mut crd = understudy_crds::group::definition();
-    let schema = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-    // These have the fields of a BrokerCluster.
-    for pointer in ["spec/properties/template", "spec/properties/gateway", "status/properties/gateway"] {
-        schema["properties"].pointer_mut(&format!("/{pointer}/properties")).unwrap().take();
-    }
-    schema["properties"]["status"]["properties"]["conditions"]["items"]["properties"].take();
     for part in ["spec", "status"] {
         write!(text, "\n### BrokerGroup.{part}\n").unwrap();
-        tables(text, &format!("BrokerGroup.{part}"), &schema["properties"][part]);
+        tables(&mut text, &types, &format!("BrokerGroup.{part}"), &group["properties"][part]);
     }
     text.push_str(
         "\n### BrokerGroup validation rules\n\nThe rules of a BrokerCluster apply to the template, and also these:\n\n",
     );
-    rules(text, schema);
+    rules(&mut text, group);
+    text.push_str(KUBERNETES_HEAD);
+    for (name, _) in KUBERNETES_TYPES {
+        limits(&mut text, name, types.keys().find(|fields| kubernetes_type(fields) == Some(name)).unwrap());
+    }
+    expect_file!["../../../docs/reference.md"].assert_eq(&text);
 }
 
-/// One table for the fields of an object, then those of the objects in it.
-fn tables(text: &mut String, path: &str, schema: &Value) {
-    let Some(properties) = schema["properties"].as_object() else { return };
-    let is_spec = path.trim_start_matches("BrokerGroup.").starts_with("spec");
-    text.push_str(match is_spec {
+/// The paths at which each type occurs, by the schemas of its fields. The shortest path is first and names the table.
+type Types<'a> = HashMap<&'a Value, Vec<String>>;
+
+fn collect<'a>(types: &mut Types<'a>, path: String, schema: &'a Value) {
+    let paths = types.entry(&schema["properties"]).or_default();
+    paths.push(path.clone());
+    paths.sort_by_key(String::len);
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        inner(field).into_iter().for_each(|inner| collect(types, format!("{path}.{name}"), inner));
+    }
+}
+
+fn kubernetes_type(fields: &Value) -> Option<&'static str> {
+    let is_it = |names: &str| fields.as_object().is_some_and(|fields| fields.keys().eq(names.split(' ')));
+    KUBERNETES_TYPES.into_iter().find(|(_, names)| is_it(names)).map(|(name, _)| name)
+}
+
+/// Writes a row for each field of a Kubernetes type whose size or range is limited.
+fn limits(text: &mut String, path: &str, fields: &Value) {
+    for (name, field) in fields.as_object().into_iter().flatten() {
+        if ["maxLength", "maxItems", "maximum"].into_iter().any(|limit| field[limit].is_number()) {
+            writeln!(text, "| `{path}.{name}` | {} |", type_of(field)).unwrap();
+        }
+        if let Some(inner) = inner(field).filter(|inner| kubernetes_type(&inner["properties"]).is_none()) {
+            limits(text, &format!("{path}.{name}"), &inner["properties"]);
+        }
+    }
+}
+
+fn anchor(path: &str) -> String {
+    path.to_lowercase().replace('.', "")
+}
+
+fn is_in_spec(path: &str) -> bool {
+    path.trim_start_matches("BrokerGroup.").starts_with("spec")
+}
+
+/// Writes the table of an object's fields, then the tables that are named after those fields.
+fn tables(text: &mut String, types: &Types, path: &str, schema: &Value) {
+    text.push_str(match is_in_spec(path) {
         true => "\n| Field | Type | Default | Description |\n| --- | --- | --- | --- |\n",
         false => "\n| Field | Type | Description |\n| --- | --- | --- |\n",
     });
+    let nested = rows(text, types, path, "", schema);
+    text.push_str(&nested);
+}
+
+/// Writes a row for each field, and returns the tables that must follow. Small objects get no table of their own:
+/// their fields follow them, with the object's name as `prefix`.
+fn rows(text: &mut String, types: &Types, path: &str, prefix: &str, schema: &Value) -> String {
+    let is_spec = is_in_spec(path);
     let required: Vec<&str> = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    for (name, field) in properties {
+    let mut nested = String::new();
+    for (name, field) in schema["properties"].as_object().unwrap() {
         let (mut description, default) = description_and_default(field);
         if is_spec && required.contains(&name.as_str()) {
             description.push_str(" *Required.*");
         }
         if is_fixed(schema, name, field) {
-            description.push_str(" **Cannot be changed.**");
+            description = format!("{} **Cannot be changed.**", description.trim_end_matches(" Cannot be changed."));
         }
-        let label = if inner(field).is_some() { link(path, name) } else { format!("`{name}`") };
-        write!(text, "| {label} | {} |", type_of(field)).unwrap();
+        let (path, mut label, mut kind) = (format!("{path}.{name}"), format!("`{prefix}{name}`"), type_of(field));
+        let mut small = None;
+        if let Some(inner) = inner(field) {
+            let (fields, paths) = (&inner["properties"], &types[&inner["properties"]]);
+            if let Some(known) = kubernetes_type(fields) {
+                kind = kind.replace("object", &format!("[{known}](#kubernetes-types)"));
+            } else if paths.len() == 1 && fields.as_object().unwrap().len() <= 3 {
+                small = Some(inner);
+                label = format!("<a id=\"{}\"></a>{label}", anchor(&path));
+            } else {
+                label = format!("[{label}](#{})", anchor(&paths[0]));
+                if paths[0] == path {
+                    write!(nested, "\n### {path}\n").unwrap();
+                    tables(&mut nested, types, &path, inner);
+                }
+            }
+        }
+        write!(text, "| {label} | {kind} |").unwrap();
         if is_spec {
             if let Some(actual) = schema_default(field) {
-                assert_eq!(default, actual, "the description of {path}.{name} must end with its default");
+                assert_eq!(default, actual, "the description of {path} must end with its default");
             }
             write!(text, " {default} |").unwrap();
         }
         writeln!(text, " {description} |").unwrap();
-    }
-    for (name, field) in properties {
-        if let Some(inner) = inner(field) {
-            let path = format!("{path}.{name}");
-            write!(text, "\n### {path}\n").unwrap();
-            let description = one_line(field["description"].as_str().unwrap_or_default());
-            write!(text, "\n{description}\n").unwrap();
-            tables(text, &path, inner);
+        if let Some(inner) = small {
+            let list = if field["type"] == "array" { "[]" } else { "" };
+            nested += &rows(text, types, &path, &format!("{prefix}{name}{list}."), inner);
         }
     }
+    nested
 }
 
 /// Splits off the closing "Default: ..." sentence, which descriptions carry for `kubectl explain`.
@@ -119,11 +204,6 @@ fn schema_default(field: &Value) -> Option<String> {
 /// The object whose fields have a table of their own.
 fn inner(field: &Value) -> Option<&Value> {
     [field, &field["items"]].into_iter().find(|schema| schema["properties"].is_object())
-}
-
-fn link(path: &str, name: &str) -> String {
-    let anchor: String = format!("{path}.{name}").to_lowercase().chars().filter(|c| *c != '.').collect();
-    format!("[`{name}`](#{anchor})")
 }
 
 fn type_of(field: &Value) -> String {
@@ -162,9 +242,9 @@ fn is_fixed(object: &Value, name: &str, field: &Value) -> bool {
 
 fn rules(text: &mut String, schema: &Value) {
     for rule in schema["x-kubernetes-validations"].as_array().into_iter().flatten() {
-        // A type that two fields share has its rules twice.
         let line = format!("- {}\n", one_line(rule["message"].as_str().unwrap()));
-        if !text.contains(&line) {
+        // A type that two fields share has its rules twice, and the tables already give the ranges.
+        if !text.contains(&line) && !line.contains(" must be between ") {
             text.push_str(&line);
         }
     }
