@@ -14,6 +14,8 @@ RUN apt-get update && apt-get install -y --no-install-recommends make && rm -rf 
 WORKDIR /src
 COPY . .
 ARG TARGETARCH
+# The commit that --version reports. The context has no .git, so pass --build-arg UNDERSTUDY_COMMIT=$(tools/commit).
+ARG UNDERSTUDY_COMMIT
 # Cargo compares modification times. Without `touch`, it would reuse cached crates for a checkout with older files.
 RUN --mount=type=cache,id=understudy-registry-${TARGETARCH},target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,id=understudy-target-${TARGETARCH},target=/src/target,sharing=locked \

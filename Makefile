@@ -8,6 +8,9 @@ unexport MAKEFLAGS
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
+# Read once and inherited by every step, so that a commit or an edit during a run does not build the commands again.
+export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' tools/commit)
+
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
 .PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
@@ -89,6 +92,8 @@ made-up: need ## Build a broker with a simulated next cluster version, for the u
 
 interface-check: monitoring-check ## Check that released flags, CRD fields, reasons, metrics and other names are still offered
 	tools/release understudy-operator
+	test "$$(target/release/understudy-operator --version)" = \
+		"$$(target/release/understudy --version | sed 's/ /-operator /')"
 	python=$$(tools/need-python) && "$$python" e2e/released/interface.py $(SCRAPE) $(INTERFACE)
 
 RELEASES ?= $(shell cut -c1-7 e2e/released/releases.txt)

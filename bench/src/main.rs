@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use serde::Serialize;
 use understudy_bench::compare::compare_selected;
 use understudy_bench::gateway::gateway;
@@ -28,7 +28,9 @@ use understudy_bench::{Target, Tls, run_load};
 use arguments::{Cli, Command, CompareArgs, LimitArgs, RunArgs};
 
 fn main() -> ExitCode {
-    let command = Cli::parse().command;
+    let version = option_env!("UNDERSTUDY_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION"));
+    let matches = Cli::command().version(version).get_matches();
+    let command = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
     // One thread by default, because the generator shares the machine with the brokers that it measures.
     let threads = if let Command::Run(args) = &command { args.threads } else { 1 };
     match runtime(threads).and_then(|runtime| runtime.block_on(dispatch(command))) {

@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use understudy_allocator as _;
 use understudy_broker::{Arguments, Config, INSPECT, init_logging_as, run, run_inspect};
 
@@ -16,7 +16,9 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == INSPECT) {
         return run_inspect(arguments);
     }
-    let arguments = Arguments::parse();
+    let version = option_env!("UNDERSTUDY_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION"));
+    let matches = Arguments::command().version(version).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     init_logging_as(arguments.log_format());
     let outcome = Config::try_from(arguments).map_err(anyhow::Error::from).and_then(run);
     match outcome {

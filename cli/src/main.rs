@@ -19,7 +19,7 @@ mod summary;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use understudy_text::escape;
 
 use arguments::{Arguments, Command};
@@ -27,7 +27,10 @@ use commands::admin::management::{self, Kind};
 use commands::{admin, completion, demo, dev, logs, overrides, perf, report, status, switchover};
 
 fn main() -> ExitCode {
-    run(Arguments::parse().command).unwrap_or_else(|error| {
+    let version = option_env!("UNDERSTUDY_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION"));
+    let matches = Arguments::command().version(version).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    run(arguments.command).unwrap_or_else(|error| {
         eprintln!("{}: {}", arguments::bin_name(), escape(&format!("{error:#}")));
         ExitCode::FAILURE
     })

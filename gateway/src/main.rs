@@ -3,13 +3,15 @@
 use std::error::Error;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use understudy_allocator as _;
 use understudy_gateway::{Arguments, Config, Gateway};
 use understudy_net::logging::init_logging_as;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let version = option_env!("UNDERSTUDY_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION"));
+    let matches = Arguments::command().version(version).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     init_logging_as(arguments.log_format());
     match run(arguments) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,6 +1,6 @@
 //! The operator's process: arguments, logging, then [`understudy_operator::run`].
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use tracing_subscriber::EnvFilter;
 use understudy_operator::config::Config;
 
@@ -8,5 +8,7 @@ use understudy_operator::config::Config;
 async fn main() -> anyhow::Result<()> {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     tracing_subscriber::fmt().json().with_env_filter(filter).init();
-    understudy_operator::run(Config::parse()).await
+    let version = option_env!("UNDERSTUDY_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION"));
+    let matches = Config::command().version(version).get_matches();
+    understudy_operator::run(Config::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())).await
 }
