@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
-.PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
+.PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -44,10 +44,10 @@ push: ## Build and push the images, and write the manifests for them to target/i
 	@tools/push-images
 
 # Steps of both tiers. They have no seed, or choose and print a fresh one.
-CHECKS = fmt-check demo lint manifests-check interface-check dist-check test
+CHECKS = fmt-check docs demo lint manifests-check interface-check dist-check test
 
 check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check demo combination management-fuzz 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
+	@tools/run-steps fmt-check docs demo combination management-fuzz 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
 		lint-scripts deny manifests-check interface-check dist-check test-and-lint
 
 # The tests leave much CPU time unused. The linters have their own directory, because Cargo locks the one that it builds in.
@@ -194,8 +194,12 @@ doc: need ## Build the documentation of the crates; warnings are errors in CI
 	@# --examples enables the features of dev-dependencies, so that the dependencies checked by Clippy are reused.
 	RUSTDOCFLAGS="$(WARNINGS)" $(CARGO) doc --workspace --lib --bin understudy --examples --no-deps --locked --keep-going
 
+docs: ## Build the manual as a searchable site in target/book, and check its links
+	@tools/need python3 git
+	@tools/book/build
+
 deny: need ## Check the licences, versions and sources of dependencies
-	deny=$$(tools/need-cargo-deny) && "$$deny" --locked --log-level error check --show-stats bans licenses sources
+	deny=$$(tools/need-crate cargo-deny 0.19.0) && "$$deny" --locked --log-level error check --show-stats bans licenses sources
 
 # Unit tests write a scrape of every metric to these files, from which docs/metrics.md is generated.
 METRIC_SCRAPES = UNDERSTUDY_BROKER_METRICS="$(abspath $(TARGET))/broker.prom" \
