@@ -1,5 +1,4 @@
-//! `understudy-broker`: one replica, or with the word `inspect` first a look at one's data directory. What it does is in the
-//! library; this reads the command line and starts it.
+//! `understudy-broker` runs one replica, and `understudy-broker inspect` examines a data directory. The library does both.
 
 use std::process::ExitCode;
 
@@ -7,11 +6,11 @@ use clap::{CommandFactory, FromArgMatches};
 use understudy_allocator as _;
 use understudy_broker::{Arguments, Config, INSPECT, init_logging_as, run, run_inspect};
 
-// A broker keeps its rules.
+// The simulator's deliberately broken variants must never be compiled into a broker.
 const _: () = assert!(!understudy_record::variant::IS_COMPILED_IN, "the feature `variants` is for simulations alone");
 
 fn main() -> ExitCode {
-    // Not a subcommand: in a pod the environment sets the broker's own arguments, which would come in its way.
+    // Not a clap subcommand: in a pod, environment variables set the broker's arguments, which would conflict with it.
     let arguments = std::env::args_os().skip(1);
     if std::env::args_os().nth(1).is_some_and(|word| word == INSPECT) {
         return run_inspect(arguments);
