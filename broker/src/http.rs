@@ -95,18 +95,7 @@ fn recovering(shared: &Shared) -> String {
 }
 
 async fn metrics(State(health): State<Health>) -> impl IntoResponse {
-    let status = health.shared.status.borrow().clone();
-    let usage = *health.shared.usage.borrow();
-    let shared = &health.shared;
-    health.metrics.set_sessions(shared.sessions());
-    let own = health.metrics.render(
-        &status,
-        &usage,
-        &shared.checkpoints,
-        &shared.slow_backups(),
-        shared.retained_letters(),
-        &shared.remote(),
-    );
+    let own = health.metrics.render(&health.shared);
     let others = render(&health, &Endpoint::Aggregated).await;
     exposition(own.and_then(|own| Ok([own, others?].concat())))
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use prometheus::{GaugeVec, IntGauge, Opts, Registry};
 use understudy_node::RemoteStatus;
 
+use super::register;
+
 pub(super) struct RemoteMetrics {
     sealed: IntGauge,
     /// For each observer: whether it is connected, its lag in bytes, and its lag in seconds.
@@ -15,16 +17,12 @@ pub(super) struct RemoteMetrics {
 
 impl RemoteMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let vector = |name: &str, help: &str, labels: &[&str]| -> Result<GaugeVec, prometheus::Error> {
-            let vector = GaugeVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(vector.clone()))?;
-            Ok(vector)
-        };
+        let vector =
+            |name: &str, help: &str, labels: &[&str]| register(registry, GaugeVec::new(Opts::new(name, help), labels));
         let of_observer = |name, help| vector(name, help, &["observer", "store"]);
-        let sealed = IntGauge::new("sealed", "1 while the cluster is sealed and refuses clients; 0 on backups")?;
-        registry.register(Box::new(sealed.clone()))?;
+        let sealed = IntGauge::new("sealed", "1 while the cluster is sealed and refuses clients; 0 on backups");
         Ok(Self {
-            sealed,
+            sealed: register(registry, sealed)?,
             observers: [
                 of_observer(
                     "observer_connected",
