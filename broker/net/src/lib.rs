@@ -1,6 +1,6 @@
 //! Socket I/O shared by the broker, the gateway and the client library. The feature `server` adds what the two listening
 //! processes share: listeners, the PROXY protocol, TLS termination, logging and the limit on open files.
-//! This crate knows no AMQP.
+//! Only [`pump`] uses the AMQP state machines, and it does not interpret their frames.
 
 #[cfg(feature = "server")]
 pub mod listen;
@@ -10,6 +10,7 @@ pub mod logging;
 pub mod open_files;
 #[cfg(feature = "server")]
 pub mod proxy_protocol;
+pub mod pump;
 pub mod read_buffer;
 pub mod socket;
 pub mod timer;

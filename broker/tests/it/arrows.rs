@@ -11,7 +11,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     ("understudy-protocol", &["understudy-record"], true),
     ("understudy-core", &["understudy-protocol", "understudy-record"], true),
     ("understudy-group", &["understudy-core", "understudy-record"], true),
-    ("understudy-net", &["understudy-text"], false),
+    ("understudy-net", &["understudy-protocol", "understudy-text"], false),
     ("understudy-link", &["understudy-protocol", "understudy-record"], true),
     (
         "understudy-link-plan",
