@@ -13,7 +13,6 @@ mod orphans;
 mod requests;
 mod running;
 mod same_source;
-mod socket;
 mod supervisor;
 mod task;
 mod unbinds;
@@ -23,11 +22,11 @@ use std::sync::Arc;
 
 use tokio::io::DuplexStream;
 use understudy_core::Core;
+pub(crate) use understudy_net::pump::Socket;
 
 pub(crate) use self::dial::dial;
 pub(crate) use self::group_port::FragmentService;
 pub(crate) use self::metrics::LinkMetrics;
-pub(crate) use self::socket::Socket;
 pub(crate) use self::supervisor::Links;
 pub(crate) use self::unbinds::Unbinds;
 use crate::group::Group;
