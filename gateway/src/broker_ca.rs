@@ -1,11 +1,8 @@
 //! The CA certificates that verify the brokers, reloaded when their file changes. Existing links are not affected.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use understudy_client::Tls;
-
-const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) struct BrokerCa {
     path: PathBuf,
@@ -27,20 +24,19 @@ impl BrokerCa {
     }
 
     pub(crate) async fn reload(mut self) {
-        loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
-            let read = tokio::fs::read(&self.path).await.map_err(|error| error.to_string());
-            if read == self.seen {
-                continue;
-            }
-            self.seen = read;
-            let path = self.path.display();
-            match self.seen.clone().and_then(|pem| self.tls.replace_ca(&pem).map_err(|error| error.to_string())) {
-                Ok(()) => tracing::info!("loaded new CA certificates for the brokers from {path}"),
-                Err(error) => {
-                    tracing::error!("cannot use --broker-ca {path}; keeping the previous certificates: {error}")
-                }
-            }
+        understudy_net::reload::periodically("the brokers' CA certificate", move || self.reload_once()).await;
+    }
+
+    fn reload_once(&mut self) {
+        let read = std::fs::read(&self.path).map_err(|error| error.to_string());
+        if read == self.seen {
+            return;
+        }
+        self.seen = read;
+        let path = self.path.display();
+        match self.seen.clone().and_then(|pem| self.tls.replace_ca(&pem).map_err(|error| error.to_string())) {
+            Ok(()) => tracing::info!("loaded new CA certificates for the brokers from {path}"),
+            Err(error) => tracing::error!("cannot use --broker-ca {path}; keeping the previous certificates: {error}"),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Socket I/O shared by the broker, the gateway and the client library. The feature `server` adds what the two listening
-//! processes share: listeners, the PROXY protocol, TLS termination, logging and the limit on open files.
-//! Only [`pump`] uses the AMQP state machines, and it does not interpret their frames.
+//! Socket I/O shared by the broker, the gateway and the client library. The feature `server` adds what the two
+//! listening processes share: listeners, the PROXY protocol, TLS termination, file reloading, logging and the limit on
+//! open files. Only [`pump`] uses the AMQP state machines, and it does not interpret their frames.
 
 #[cfg(feature = "server")]
 pub mod listen;
@@ -12,6 +12,8 @@ pub mod open_files;
 pub mod proxy_protocol;
 pub mod pump;
 pub mod read_buffer;
+#[cfg(feature = "server")]
+pub mod reload;
 pub mod socket;
 pub mod timer;
 #[cfg(feature = "server")]

@@ -27,9 +27,6 @@ use tokio_rustls::server::TlsStream;
 pub use metrics::AmqpsMetrics;
 pub use settings::{ClientCertificates, ClientTls, LoginFrom, TlsVersion};
 
-/// Between two looks at the files.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
-
 /// What has changed must stand still for so long: who writes in place is done by then.
 const SETTLED: Duration = Duration::from_millis(250);
 
@@ -94,26 +91,10 @@ impl ClientCertificate {
         }
     }
 
-    /// Looks again and again, for as long as the process lives.
+    /// Reloads the files for as long as the process runs.
     pub async fn keep_up(mut self) {
-        loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
-            self = match tokio::task::spawn_blocking(move || {
-                self.look(|| std::thread::sleep(SETTLED));
-                self
-            })
-            .await
-            {
-                Ok(own) => own,
-                Err(error) => {
-                    tracing::error!(
-                        "stopped reloading the TLS certificate for clients; restart the process to load a new one: \
-                         {error}"
-                    );
-                    return;
-                }
-            };
-        }
+        let reload = move || self.look(|| std::thread::sleep(SETTLED));
+        crate::reload::periodically("the TLS certificate for clients", reload).await;
     }
 
     fn look(&mut self, settle: impl FnOnce()) {
@@ -197,11 +178,7 @@ fn load(files: &ClientTls, contents: &Contents) -> Result<Loaded, CertificateErr
     })?;
     let verifier = match (&files.client_authority, &contents.authority) {
         (Some(path), Some(text)) => {
-            let mut roots = RootCertStore::empty();
-            for root in certificates(text).map_err(|what| senseless(path, what))? {
-                let added = roots.add(root);
-                added.map_err(|error| senseless(path, format!("contains an invalid CA certificate: {error}")))?;
-            }
+            let roots = roots(text).map_err(|what| senseless(path, what))?;
             let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
             let builder = match files.client_certificates {
                 ClientCertificates::Optional => builder.allow_unauthenticated(),
@@ -241,8 +218,17 @@ pub fn old_version(error: &dyn std::error::Error) -> Option<&'static str> {
     )
 }
 
-/// One at least.
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+/// Parses CA certificates. Errors are as those of [`certificates`].
+pub fn roots(pem: &[u8]) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    for root in certificates(pem)? {
+        roots.add(root).map_err(|error| format!("contains an invalid CA certificate: {error}"))?;
+    }
+    Ok(roots)
+}
+
+/// Parses one or more certificates. The text of an error is meant to follow the file's name.
+pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
         Ok(found) if found.is_empty() => Err("contains no certificate".to_owned()),
