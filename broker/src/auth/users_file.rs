@@ -4,13 +4,9 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use argon2::password_hash::PasswordHash;
 use tokio::sync::watch;
-
-/// Between two looks at the file.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
 /// The limit on users in the file, which is meant for one cluster and not as a user directory.
 const MAX_USERS: usize = 10_000;
@@ -25,6 +21,7 @@ pub(crate) enum UsersError {
     Empty { path: PathBuf },
 }
 
+#[derive(Clone)]
 pub(super) struct UsersFile {
     path: PathBuf,
     current: watch::Sender<Arc<HashMap<String, String>>>,
@@ -42,29 +39,17 @@ impl UsersFile {
         self.current.borrow().clone()
     }
 
-    /// Looks again and again.
+    /// Reloads the file for as long as the process runs.
     pub(super) async fn keep_up(&self) {
-        let mut told = None;
-        loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
-            let path = self.path.clone();
-            let Ok(users) = tokio::task::spawn_blocking(move || read(&path)).await else { return };
-            match users {
-                Ok(users) => {
-                    told = None;
-                    if self.take(users) {
-                        tracing::info!(target: super::LOG_TARGET, "reloaded the users file {}", self.path.display());
-                    }
-                }
-                Err(error) => {
-                    let text = error.to_string();
-                    if told.as_ref() != Some(&text) {
-                        tracing::error!(target: super::LOG_TARGET, "cannot reload the users file; keeping the previous users: {text}");
-                        told = Some(text);
-                    }
-                }
+        let file = self.clone();
+        let reload = move || -> Result<(), UsersError> {
+            if file.take(read(&file.path)?) {
+                tracing::info!(target: super::LOG_TARGET, "reloaded the users file {}", file.path.display());
             }
-        }
+            Ok(())
+        };
+        let report = |error: &str| tracing::error!(target: super::LOG_TARGET, "cannot reload the users file; keeping the previous users: {error}");
+        understudy_net::reload::reporting("the users file", reload, report).await;
     }
 
     fn take(&self, users: HashMap<String, String>) -> bool {

@@ -9,9 +9,6 @@ use understudy_node::Settings;
 
 use super::Peers;
 
-/// How often the file is read.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-
 /// The file has three settings and some comments, so a larger one must be the wrong file.
 const MAX_BYTES: u64 = 64 << 10;
 
@@ -76,32 +73,18 @@ impl SettingsFile {
         }
     }
 
-    /// Reloads the file periodically and publishes changes. An invalid file leaves the settings unchanged.
+    /// Reloads the file for as long as the process runs, and sends changed settings to `current`.
     pub(crate) async fn keep_up(self, current: watch::Sender<Settings>) {
-        let mut logged = None;
-        loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
-            let own = self.clone();
-            let Ok(read) = tokio::task::spawn_blocking(move || own.read()).await else { return };
-            match read {
-                Ok(settings) => {
-                    logged = None;
-                    let changed = current.send_if_modified(|current| {
-                        let changed = *current != settings;
-                        *current = settings;
-                        changed
-                    });
-                    if changed {
-                        tracing::info!(settings = ?*current.borrow(), "reloaded the settings file {}", self.path.display());
-                    }
-                }
-                Err(error) if logged.as_ref() != Some(&error) => {
-                    tracing::error!("cannot reload the settings file; keeping the previous settings: {error}");
-                    logged = Some(error);
-                }
-                Err(_) => {}
+        let reload = move || -> Result<(), SettingsError> {
+            let settings = self.read()?;
+            if current.send_if_modified(|current| std::mem::replace(current, settings) != *current) {
+                tracing::info!(settings = ?*current.borrow(), "reloaded the settings file {}", self.path.display());
             }
-        }
+            Ok(())
+        };
+        let report =
+            |error: &str| tracing::error!("cannot reload the settings file; keeping the previous settings: {error}");
+        understudy_net::reload::reporting("the settings file", reload, report).await;
     }
 }
 

@@ -9,17 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use rustls::ServerConfig;
+use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{RootCertStore, ServerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use understudy_net::tls::{certificates, roots};
 
 use super::socket::PeerSocket;
 
@@ -48,8 +49,6 @@ const FRAME_BYTES: u32 = 256 << 10;
 const BACKLOG_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const BACKLOG_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
-/// How often the files are read.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// How long changed files must stay the same, so that a write in place has finished.
 const SETTLE_DELAY: Duration = Duration::from_millis(250);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,33 +87,18 @@ impl Tls {
         Ok(Self { directory: directory.to_owned(), current: watch::Sender::new(Arc::new(material)) })
     }
 
-    /// Reloads the files periodically. Invalid files leave the previous ones in use.
+    /// Reloads the files for as long as the process runs.
     pub(crate) async fn keep_up(self) {
-        let mut logged = None;
-        loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
-            let own = self.clone();
-            match tokio::task::spawn_blocking(move || own.reload(|| std::thread::sleep(SETTLE_DELAY))).await {
-                Ok(Ok(true)) => tracing::info!("loaded a new TLS certificate for replicas and the operator"),
-                Ok(Ok(false)) => logged = None,
-                Ok(Err(error)) => {
-                    let text = error.to_string();
-                    if logged.as_ref() != Some(&text) {
-                        tracing::error!(
-                            "the new certificate for replicas cannot be used; keeping the previous one: {text}"
-                        );
-                        logged = Some(text);
-                    }
-                }
-                Err(error) => {
-                    tracing::error!(
-                        "stopped reloading the TLS certificate for replicas; restart the broker to load a new one: \
-                         {error}"
-                    );
-                    return;
-                }
+        let reload = move || -> Result<(), TlsError> {
+            if self.reload(|| std::thread::sleep(SETTLE_DELAY))? {
+                tracing::info!("loaded a new TLS certificate for replicas and the operator");
             }
-        }
+            Ok(())
+        };
+        let report = |error: &str| {
+            tracing::error!("the new certificate for replicas cannot be used; keeping the previous one: {error}");
+        };
+        understudy_net::reload::reporting("the TLS certificate for replicas", reload, report).await;
     }
 
     /// Loads the files if they have changed and are the same after `settle`. Returns whether it did.
@@ -217,12 +201,7 @@ impl Material {
     fn of(directory: &Path, contents: [Vec<u8>; 3]) -> Result<Self, TlsError> {
         let invalid = |file: &str, what: String| TlsError::Senseless { path: directory.join(file), what };
         let [authority, certificate, key] = &contents;
-        let mut roots = RootCertStore::empty();
-        for root in certificates(authority).map_err(|what| invalid("ca.crt", what))? {
-            roots
-                .add(root)
-                .map_err(|error| invalid("ca.crt", format!("contains an invalid CA certificate: {error}")))?;
-        }
+        let roots = roots(authority).map_err(|what| invalid("ca.crt", what))?;
         let chain = certificates(certificate).map_err(|what| invalid("tls.crt", what))?;
         let parsed = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| invalid("tls.key", format!("contains no private key: {error}")))?;
@@ -250,17 +229,7 @@ impl Material {
     }
 }
 
-/// Parses a PEM file, which must have at least one certificate.
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err("contains no certificate".to_owned()),
-        Ok(found) => Ok(found),
-        Err(error) => Err(format!("contains a certificate that cannot be read: {error}")),
-    }
-}
-
-/// A gRPC server with the same windows and keep-alive settings as the client side.
+/// The same windows on the serving side, and the same question whether anybody is there.
 pub(crate) fn server_builder() -> tonic::transport::Server {
     tonic::transport::Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
