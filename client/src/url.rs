@@ -3,6 +3,7 @@
 use std::net::Ipv6Addr;
 
 use percent_encoding::percent_decode_str;
+use understudy_text::url::{Parts, host_and_port};
 
 use crate::error::{Error, Result};
 
@@ -28,30 +29,26 @@ pub(crate) struct Host {
 
 impl Url {
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        let (is_tls, rest) = match text.trim().split_once("://") {
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("amqp") => (false, rest),
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("amqps") => (true, rest),
-            _ => return Err(invalid("it must start with amqp:// or amqps://")),
-        };
-        if rest.contains("://") {
+        let is_amqp = |parts: &Parts<'_>| ["amqp", "amqps"].iter().any(|it| parts.scheme.eq_ignore_ascii_case(it));
+        let Parts { scheme, user, password, address, rest, .. } =
+            Parts::of(text).filter(is_amqp).ok_or_else(|| invalid("it must start with amqp:// or amqps://"))?;
+        if text.matches("://").count() > 1 {
             return Err(invalid("it contains a second URL; list the hosts instead, as in amqp://one,two/vhost"));
         }
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        if path.contains(['/', '@']) || query.contains('@') || text.contains('#') {
+        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let path = path.strip_prefix('/').filter(|path| !path.is_empty());
+        if text.contains('#') || [user, password, path].into_iter().flatten().any(|part| part.contains(['/', '?'])) {
             return Err(invalid(format!("it contains a reserved character; {ENCODING_HINT}")));
         }
         if !query.is_empty() {
             return Err(invalid("query parameters are not supported; remove them and use Connection::builder"));
         }
-        let (account, hosts) = authority.rsplit_once('@').map_or((None, authority), |(it, hosts)| (Some(it), hosts));
-        let account = account.map(|it| it.split_once(':').map_or((it, None), |(user, secret)| (user, Some(secret))));
         Ok(Self {
-            is_tls,
-            user: account.map(|(user, _)| decode("user", user)).transpose()?,
-            password: account.and_then(|(_, password)| password).map(|it| decode("password", it)).transpose()?,
-            hosts: hosts.split(',').map(Host::parse).collect::<Result<_, _>>().map_err(invalid)?,
-            virtual_host: (!path.is_empty()).then(|| decode("virtual host", path)).transpose()?,
+            is_tls: scheme.eq_ignore_ascii_case("amqps"),
+            user: user.map(|it| decode("user", it)).transpose()?,
+            password: password.map(|it| decode("password", it)).transpose()?,
+            hosts: address.split(',').map(Host::parse).collect::<Result<_, _>>().map_err(invalid)?,
+            virtual_host: path.map(|it| decode("virtual host", it)).transpose()?,
         })
     }
 }
@@ -59,22 +56,11 @@ impl Url {
 impl Host {
     /// Parses `NAME`, `NAME:PORT`, `[IPV6]` or `[IPV6]:PORT`.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        let (name, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            Some((address, port)) if address.parse::<Ipv6Addr>().is_ok() => (address, port),
-            Some(_) => return Err("the host in brackets is not an IPv6 address"),
-            None => {
-                let (name, port) = text.split_at(text.find(':').unwrap_or(text.len()));
-                if name.is_empty() || !name.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it)) {
-                    return Err("a host must be a DNS name, an IPv4 address, or an IPv6 address in brackets");
-                }
-                (name, port)
-            }
-        };
-        let number = port.strip_prefix(':').and_then(|port| port.parse().ok()).filter(|port| *port != 0);
-        if number.is_none() && !port.is_empty() {
-            return Err("a port must be a number from 1 to 65535");
+        let bracketed = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+        if bracketed.is_some_and(|(address, _)| address.parse::<Ipv6Addr>().is_err()) {
+            return Err("the host in brackets is not an IPv6 address");
         }
-        Ok(Self { name: name.to_owned(), port: number })
+        host_and_port(text).map(|(name, port)| Self { name: name.to_owned(), port })
     }
 
     /// `HOST:PORT`.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use percent_encoding::percent_decode_str;
+use understudy_text::url::{Parts, host_and_port};
 
 const REDACTED: &str = "[redacted]";
 
@@ -35,32 +36,6 @@ pub struct Remote {
     /// Logs in with the client certificate.
     pub external: bool,
     pub heartbeat_seconds: Option<u16>,
-}
-
-/// A URI, split but not decoded.
-struct Parts<'a> {
-    scheme: &'a str,
-    user: Option<&'a str>,
-    password: Option<&'a str>,
-    address: &'a str,
-    /// The path with its slash, and the query.
-    rest: &'a str,
-}
-
-impl<'a> Parts<'a> {
-    /// The account ends at the last `@`, so that a password with reserved characters is never taken for another part.
-    fn of(text: &'a str) -> Option<Self> {
-        let (scheme, rest) = text.trim().split_once("://")?;
-        let (account, rest) = rest.rsplit_once('@').map_or((None, rest), |(account, rest)| (Some(account), rest));
-        let (address, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let user = account.map(|it| it.split_once(':').map_or(it, |(user, _)| user));
-        let password = account.and_then(|it| it.split_once(':')).map(|(_, password)| password);
-        Some(Self { scheme, user, password, address, rest })
-    }
-
-    fn with_password(&self, password: &str) -> String {
-        format!("{}://{}:{password}@{}{}", self.scheme, self.user.unwrap_or_default(), self.address, self.rest)
-    }
 }
 
 pub(super) fn redacted(text: &str) -> String {
@@ -98,7 +73,7 @@ impl Uri {
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let parts = Parts::of(text).filter(|parts| matches!(parts.scheme, "amqp" | "amqps"));
-        let Parts { scheme, user, password, address, rest } =
+        let Parts { scheme, user, password, address, rest, .. } =
             parts.ok_or("a URI must start with amqp:// or amqps://")?;
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
         let vhost = path.strip_prefix('/');
@@ -111,7 +86,8 @@ impl Uri {
             return Ok(Self { remote: None, vhost, shown });
         }
         let tls = scheme == "amqps";
-        let (host, port) = host_and_port(address, if tls { 5671 } else { 5672 })?;
+        let (host, port) = host_and_port(address)?;
+        let (host, port) = (host.to_owned(), port.unwrap_or(if tls { 5671 } else { 5672 }));
         let (user, password) = (user.map(decode).transpose()?, password.map(decode).transpose()?);
         let (credentials, server_name, external, heartbeat_seconds) = (None, None, false, None);
         let mut remote =
@@ -163,17 +139,6 @@ impl fmt::Debug for Uri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.shown)
     }
-}
-
-fn host_and_port(address: &str, default_port: u16) -> Result<(String, u16), &'static str> {
-    let bracketed = address.strip_prefix('[').and_then(|rest| rest.split_once(']'));
-    let (host, port) = bracketed.unwrap_or_else(|| address.split_at(address.find(':').unwrap_or(address.len())));
-    if host.is_empty() || !host.chars().all(|it| it.is_ascii_alphanumeric() || "-._:".contains(it)) {
-        return Err("a host must be a DNS name, an IPv4 address, or an IPv6 address in brackets");
-    }
-    let number = port.strip_prefix(':').and_then(|port| port.parse().ok()).filter(|port| *port != 0);
-    let port = number.or(port.is_empty().then_some(default_port)).ok_or("a port must be a number from 1 to 65535")?;
-    Ok((host.to_owned(), port))
 }
 
 fn decode(text: &str) -> Result<String, &'static str> {
