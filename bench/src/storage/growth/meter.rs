@@ -11,6 +11,7 @@ use understudy_loadgen::{Link, LinkError, Target};
 use understudy_protocol::basic;
 
 use super::Measurement;
+use crate::figures::milliseconds;
 use crate::peers::DevCluster;
 use crate::storage::{StorageError, ours_failed, queues};
 
@@ -135,8 +136,4 @@ fn cpu_time(schedstat: &Path) -> Result<Duration, StorageError> {
     nanoseconds
         .map(Duration::from_nanos)
         .ok_or_else(|| ours_failed(format!("cannot read the CPU time from {}", schedstat.display())))
-}
-
-fn milliseconds(duration: Duration) -> f64 {
-    duration.as_secs_f64() * 1000.0
 }
