@@ -233,15 +233,12 @@ impl Report<'_> {
 
     fn segments(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let titles = ["segment", "kind", "indexes", "size", "frames", "records", "pieces", "marks", "live", "share"];
-        let rows: Vec<[String; 10]> = self.found.segments.iter().map(cells).collect();
-        let mut widths = titles.map(str::len);
-        for row in &rows {
-            widths.iter_mut().zip(row).for_each(|(width, cell)| *width = cell.len().max(*width));
-        }
-        writeln!(f)?;
-        line(f, &titles, &widths)?;
-        for (row, seen) in rows.iter().zip(&self.found.segments) {
-            line(f, &row.each_ref().map(String::as_str), &widths)?;
+        let rows = std::iter::once(titles.map(String::from)).chain(self.found.segments.iter().map(cells));
+        let table = understudy_text::columns_with_numbers(&Vec::from_iter(rows.map(Vec::from)), 2);
+        let mut lines = table.lines();
+        writeln!(f, "\n{}", lines.next().unwrap_or_default())?;
+        for (line, seen) in lines.zip(&self.found.segments) {
+            writeln!(f, "{line}")?;
             if seen.lost > 0 {
                 writeln!(f, "  {} live messages are missing from this segment", seen.lost)?;
             }
@@ -329,18 +326,6 @@ fn cells(seen: &SegmentSeen) -> [String; 10] {
         seen.live.map_or("?".to_owned(), |live| live.messages.to_string()),
         seen.share_live().map_or("?".to_owned(), |share| format!("{:.0}%", share * 100.0)),
     ]
-}
-
-/// Writes one table row. The name and the kind are aligned left, and the numbers right.
-fn line(f: &mut fmt::Formatter<'_>, cells: &[&str; 10], widths: &[usize; 10]) -> fmt::Result {
-    for (at, (cell, width)) in cells.iter().zip(widths).enumerate() {
-        let gap = if at == 0 { "" } else { "  " };
-        match at {
-            0 | 1 => write!(f, "{gap}{cell:<width$}")?,
-            _ => write!(f, "{gap}{cell:>width$}")?,
-        }
-    }
-    writeln!(f)
 }
 
 /// Formats a size with binary units.
