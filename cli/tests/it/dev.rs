@@ -1,32 +1,16 @@
 //! Runs `understudy dev` with shell scripts in place of brokers, to test how it starts, restarts and stops them.
 //! Failover with real brokers is tested in the broker crate.
 
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use understudy_testkit::DevProcess;
 
 /// Much longer than any step takes.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-struct Dev {
-    child: Child,
-    lines: mpsc::Receiver<String>,
-}
-
-/// Sends SIGTERM instead of SIGKILL, because the scripts do not exit with their parent.
-impl Drop for Dev {
-    fn drop(&mut self) {
-        if matches!(self.child.try_wait(), Ok(None)) {
-            self.signal(self.pid(), "-TERM");
-            let _ = self.child.wait();
-        }
-    }
-}
 
 fn script(dir: &Path, text: &str) -> PathBuf {
     let path = dir.join("broker");
@@ -36,43 +20,31 @@ fn script(dir: &Path, text: &str) -> PathBuf {
 }
 
 fn dev(dir: &Path, broker: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_understudy"));
-    command.args(["dev", "--json", "--replicas", "2", "--amqp-port", "0", "--dir"]).arg(dir.join("cluster"));
+    let mut command = DevProcess::command(Command::new(env!("CARGO_BIN_EXE_understudy")), dir.join("cluster"));
     command.arg("--broker-bin").arg(broker);
     command
 }
 
-fn start(dir: &Path, broker: &Path) -> Dev {
-    let mut child = dev(dir, broker).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    let output = BufReader::new(child.stdout.take().unwrap());
-    let (sender, lines) = mpsc::channel();
-    std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-    Dev { child, lines }
+fn start(dir: &Path, broker: &Path) -> DevProcess {
+    DevProcess::start(dev(dir, broker).stderr(Stdio::null()), TIMEOUT)
 }
 
-impl Dev {
-    fn pid(&self) -> i32 {
-        i32::try_from(self.child.id()).unwrap()
-    }
-
-    /// Reads the next line, which must be a `started` event, and returns the broker's name and process ID.
-    fn started(&self) -> (String, i32) {
-        let line = self.lines.recv_timeout(TIMEOUT).expect("a line in time");
-        let line: Value = serde_json::from_str(&line).expect("JSON on every line");
-        assert_eq!(line["event"], "started", "{line}");
-        (line["name"].as_str().unwrap().into(), line["pid"].as_i64().unwrap().try_into().unwrap())
-    }
-
-    fn signal(&self, pid: i32, signal: &str) {
-        assert!(Command::new("kill").args([signal, &pid.to_string()]).status().unwrap().success());
-    }
+/// Reads the next event, which must be `started`, and returns the broker's name and process ID.
+fn next_started(dev: &DevProcess) -> (String, u32) {
+    let event = dev.next_event().expect("an event in time");
+    assert_eq!(event["event"], "started", "{event}");
+    (event["name"].as_str().unwrap().into(), event["pid"].as_u64().unwrap().try_into().unwrap())
 }
 
-fn runs(pid: i32) -> bool {
+fn signal(pid: u32, signal: &str) {
+    assert!(Command::new("kill").args([signal, &pid.to_string()]).status().unwrap().success());
+}
+
+fn runs(pid: u32) -> bool {
     Command::new("kill").args(["-0", &pid.to_string()]).stderr(Stdio::null()).status().unwrap().success()
 }
 
-fn await_end(pid: i32) {
+fn await_end(pid: u32) {
     let deadline = Instant::now() + TIMEOUT;
     while runs(pid) {
         assert!(Instant::now() < deadline, "process {pid} still runs");
@@ -85,22 +57,22 @@ fn brokers_are_started_restarted_and_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let broker = script(dir.path(), "exec sleep 300");
     let mut dev = start(dir.path(), &broker);
-    let mut started = [dev.started(), dev.started()];
+    let mut started = [next_started(&dev), next_started(&dev)];
     started.sort();
     assert_eq!(started.each_ref().map(|(name, _)| name.as_str()), ["dev-0", "dev-1"]);
 
-    dev.signal(started[0].1, "-9");
-    let (name, pid) = dev.started();
+    signal(started[0].1, "-9");
+    let (name, pid) = next_started(&dev);
     assert_eq!(name, "dev-0");
     assert_ne!(pid, started[0].1);
     let file: Value = serde_json::from_slice(&std::fs::read(dir.path().join("cluster/cluster.json")).unwrap()).unwrap();
     assert_eq!(file["brokers"].as_array().unwrap().len(), 2);
 
-    dev.signal(dev.pid(), "-TERM");
+    signal(dev.child.id(), "-TERM");
     assert!(dev.child.wait().unwrap().success());
     await_end(pid);
     await_end(started[1].1);
-    assert!(dev.lines.recv_timeout(TIMEOUT).is_err(), "no further events");
+    assert!(dev.next_event().is_none(), "no further events");
 }
 
 #[test]
@@ -109,12 +81,12 @@ fn a_restart_reuses_the_directory() {
     let broker = script(dir.path(), "exec sleep 300");
     let key = || std::fs::read(dir.path().join("cluster/tls/tls.key")).unwrap();
     let mut first = start(dir.path(), &broker);
-    first.started();
+    next_started(&first);
     let before = key();
-    first.signal(first.pid(), "-INT");
+    signal(first.child.id(), "-INT");
     assert!(first.child.wait().unwrap().success());
     let second = start(dir.path(), &broker);
-    second.started();
+    next_started(&second);
     assert_eq!(key(), before);
 }
 
@@ -130,7 +102,7 @@ fn invalid_options_are_reported_and_nothing_is_started() {
     };
     assert!(refused(&["--min-in-sync", "3"]).contains("between 1 and the number of replicas, 2"));
     let running = start(dir.path(), &broker);
-    running.started();
+    next_started(&running);
     assert!(refused(&[]).contains("is in use by another `understudy dev`"));
 }
 
@@ -140,8 +112,8 @@ fn a_closed_pipe_is_not_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let broker = script(dir.path(), "exec sleep 300");
     let running = start(dir.path(), &broker);
-    running.started();
-    running.started();
+    next_started(&running);
+    next_started(&running);
     let cluster = dir.path().join("cluster");
     let cluster = cluster.to_str().unwrap();
     for arguments in [

@@ -13,6 +13,7 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target};
+use understudy_testkit::DevProcess;
 
 /// Much longer than any step takes.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -79,36 +80,11 @@ fn understudy(port: u16) -> Command {
     command
 }
 
-fn terminate(child: &Child) {
-    _ = kill_process(Pid::from_child(child), Signal::TERM);
-}
-
-struct Dev {
-    child: Child,
-    target: Target,
-}
-
-impl Dev {
-    fn start(store: &Seaweed, dir: &str, arguments: &[&str]) -> Self {
-        let mut command = understudy(store.port);
-        command.args(["dev", "--json", "--replicas=2", "--amqp-port=0", "--management-port=0", "--dir", dir]);
-        let mut child = command.args(arguments).stdout(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
-        let mut dev = Self { child, target: Target::local([""; 0]) };
-        let (sender, events) = mpsc::channel::<Value>();
-        std::thread::spawn(move || lines.for_each(|line| drop(sender.send(serde_json::from_str(&line).unwrap()))));
-        let mut events = std::iter::repeat_with(|| events.recv_timeout(TIMEOUT).expect("the cluster becomes ready"));
-        let ready = events.find(|event| event["event"] == "ready").unwrap();
-        dev.target = Target::local(ready["brokers"].as_array().unwrap().iter().map(|it| it["amqp"].as_str().unwrap()));
-        dev
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        terminate(&self.child);
-        _ = self.child.wait();
-    }
+/// Starts a cluster and waits until it is ready.
+fn start_dev(store: &Seaweed, dir: &str, arguments: &[&str]) -> (DevProcess, Target) {
+    let dev = DevProcess::start(DevProcess::command(understudy(store.port), dir).args(arguments), TIMEOUT);
+    let addresses = DevProcess::addresses(&dev.find_event("ready").expect("the cluster becomes ready"));
+    (dev, Target::local(addresses.iter().map(ToString::to_string)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,7 +92,7 @@ impl Drop for Dev {
 async fn backups_are_written_pruned_checked_and_restored() {
     let (store, root) = (Seaweed::start(), tempfile::tempdir().unwrap());
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
-    let source = Dev::start(&store, &path("source"), &[]);
+    let (source, target) = start_dev(&store, &path("source"), &[]);
     let create = |url: &str, more: &[&str]| {
         let created =
             store.understudy(&[&["backup", "create", url, "--json", "--dir", &path("source")], more].concat());
@@ -133,7 +109,7 @@ async fn backups_are_written_pruned_checked_and_restored() {
 
     let (ledger, queue) = (Ledger::new(), QueuePlan::durable("work"));
     let plan = PublisherPlan { message_bytes: 64 << 10, window: 16, ..PublisherPlan::default() };
-    let publisher = Publisher::start(&ledger, source.target.clone(), queue.clone(), plan);
+    let publisher = Publisher::start(&ledger, target, queue.clone(), plan);
     assert!(publisher.wait_confirmed(MESSAGES, TIMEOUT).await);
     publisher.stop(TIMEOUT).await;
     let confirmed = ledger.account().confirmed;
@@ -176,8 +152,8 @@ async fn backups_are_written_pruned_checked_and_restored() {
         }
     }
 
-    let restored = Dev::start(&store, &path("restored"), &["--restore", "s3://backups/shop/"]);
-    let consumer = Consumer::start(&ledger, restored.target.clone(), queue, ConsumerPlan::default());
+    let (restored, target) = start_dev(&store, &path("restored"), &["--restore", "s3://backups/shop/"]);
+    let consumer = Consumer::start(&ledger, target, queue, ConsumerPlan::default());
     assert!(ledger.drained(TIMEOUT).await, "{}", ledger.account());
     consumer.stop().await;
     assert!(ledger.account().is_clean() && ledger.account().delivered == confirmed, "{}", ledger.account());
@@ -192,7 +168,7 @@ async fn backups_are_written_pruned_checked_and_restored() {
     assert!(restore(&path("volume"), &[]).unwrap_err().contains("never overwrites"));
     std::fs::create_dir(path("pods")).unwrap();
     std::fs::rename(path("volume"), Path::new(&path("pods")).join("dev-0")).unwrap();
-    let _pods = Dev::start(&store, &path("pods"), &[]);
+    let _pods = start_dev(&store, &path("pods"), &[]);
     let again = store.understudy(&["backup", "create", &path("again"), "--dir", &path("pods")]).unwrap();
     assert!(again.contains(&format!("messages: {confirmed} ")), "{again}");
 }

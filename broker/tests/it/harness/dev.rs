@@ -1,49 +1,37 @@
 //! A cluster that `understudy dev` runs, on free loopback ports.
 
-use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::sync::mpsc;
+use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use understudy_testkit::DevProcess;
 
 use super::command_line::command;
 use super::{PATIENCE, await_some, understudy};
 
 pub(crate) struct Dev {
     dir: PathBuf,
-    child: Child,
-    events: mpsc::Receiver<Value>,
+    process: DevProcess,
 }
 
 impl Dev {
     /// Starts two brokers. The caller holds the [`Places`](super::Places) for them.
     pub(crate) fn start(dir: &Path, arguments: &[&str]) -> Self {
-        let mut command = command();
-        command.args(Self::arguments(dir, arguments)).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut child = command.spawn().unwrap();
-        let (lines, (sender, events)) = (BufReader::new(child.stdout.take().unwrap()).lines(), mpsc::channel());
-        std::thread::spawn(move || {
-            lines.map_while(Result::ok).try_for_each(|line| sender.send(serde_json::from_str(&line).unwrap()))
-        });
-        Self { dir: dir.into(), child, events }
+        Self::spawn(dir, arguments, Stdio::null())
     }
 
     /// The error of a start that must fail.
     pub(crate) fn refusal(dir: &Path, arguments: &[&str]) -> String {
-        let mut command = command();
-        command.args(Self::arguments(dir, arguments)).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut dev = Self { dir: dir.into(), child: command.spawn().unwrap(), events: mpsc::channel().1 };
-        assert!(!await_some("`dev` exits", || dev.child.try_wait().unwrap()).success());
-        std::io::read_to_string(dev.child.stderr.take().unwrap()).unwrap()
+        let mut dev = Self::spawn(dir, arguments, Stdio::piped());
+        assert!(!await_some("`dev` exits", || dev.process.child.try_wait().unwrap()).success());
+        std::io::read_to_string(dev.process.child.stderr.take().unwrap()).unwrap()
     }
 
-    fn arguments<'a>(dir: &'a Path, more: &[&'a str]) -> Vec<&'a str> {
-        let fixed =
-            ["dev", "--json", "--replicas=2", "--amqp-port=0", "--management-port=0", "--dir", dir.to_str().unwrap()];
-        [&fixed[..], more].concat()
+    fn spawn(dir: &Path, arguments: &[&str], stderr: Stdio) -> Self {
+        let process = DevProcess::start(DevProcess::command(command(), dir).args(arguments).stderr(stderr), PATIENCE);
+        Self { dir: dir.into(), process }
     }
 
     pub(crate) fn dir(&self) -> &str {
@@ -53,20 +41,14 @@ impl Dev {
     /// Skips events up to the next one of this kind.
     #[track_caller]
     pub(crate) fn await_event(&self, kind: &str) -> Value {
-        let found = std::iter::from_fn(|| self.events.recv_timeout(PATIENCE).ok()).find(|event| event["event"] == kind);
+        let found = self.process.find_event(kind);
         found.unwrap_or_else(|| panic!("no event {kind:?}; the first broker's log:\n{}", self.log()))
     }
 
     /// Waits until the cluster serves, and returns its AMQP addresses.
     #[track_caller]
     pub(crate) fn await_ready(&self) -> Vec<SocketAddr> {
-        let ready = self.await_event("ready");
-        ready["brokers"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|broker| broker["amqp"].as_str().unwrap().parse().unwrap())
-            .collect()
+        DevProcess::addresses(&self.await_event("ready"))
     }
 
     pub(crate) fn status(&self) -> Value {
@@ -87,10 +69,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        if let Ok(None) = self.child.try_wait() {
-            _ = kill_process(Pid::from_child(&self.child), Signal::TERM);
-            _ = self.child.wait();
-        }
+        self.process.stop();
         let log = self.log();
         assert!(std::thread::panicking() || !log.contains("panicked at") && !log.contains("diverged"), "{log}");
     }
