@@ -458,7 +458,8 @@ mod tests {
     #[tokio::test]
     async fn an_unknown_primary_is_not_waited_for() {
         let rig = rig("exec sleep 1000");
-        rig.supervisor.stop(Some(ReplicaName::new("dev-7"))).await;
+        let stop = rig.supervisor.stop(Some(ReplicaName::new("dev-7")));
+        tokio::time::timeout(STOP_TIMEOUT, stop).await.expect("the brokers stop without being killed");
     }
 
     #[test]
