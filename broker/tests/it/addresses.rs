@@ -12,9 +12,7 @@ fn restart_with_dead_peers(broker: &mut Broker) {
 }
 
 fn publish(broker: &Broker, body: &'static str) {
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     client.publish_confirmed("work", body).unwrap();
 }
 

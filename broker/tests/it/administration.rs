@@ -53,9 +53,7 @@ fn what_an_administrator_sets_holds_for_clients_at_once_whichever_broker_they_re
     let text = refusal(at, "anna", "secret", "none");
     assert!(text.contains("NOT_ALLOWED - vhost none not found"), "{text}");
 
-    let mut anna = enter(at, "anna", "secret", "shop").unwrap();
-    anna.declare("a1").unwrap();
-    anna.select_confirms();
+    let mut anna = enter(at, "anna", "secret", "shop").unwrap().publishing_to("a1");
     anna.publish_confirmed("a1", "of anna").unwrap();
     let refused = anna.declare("b1").unwrap_err();
     assert_eq!(refused.code(), 403);
@@ -167,9 +165,7 @@ fn all_of_it_survives_the_primary_a_catch_up_and_a_restart_of_all() {
         assert_eq!(anna.declare("b").unwrap_err().code(), 403);
     };
     // The primary's death.
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    cluster.await_other_primary(primary);
+    let (primary, _) = cluster.fail_over();
     check(&cluster);
     cluster.brokers[primary].restart();
     cluster.await_all_in_sync();
@@ -177,9 +173,7 @@ fn all_of_it_survives_the_primary_a_catch_up_and_a_restart_of_all() {
     // A replica that has nothing, which is then the one to have everything.
     let [backup, other] = cluster.backups();
     let primary = cluster.primary();
-    cluster.brokers[backup].kill();
-    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-    cluster.brokers[backup].restart();
+    cluster.brokers[backup].restart_empty();
     cluster.await_all_in_sync();
     let bases = "sending a snapshot to a backup";
     assert!(cluster.brokers[primary].log().contains(bases), "it was sent the log");
@@ -332,9 +326,7 @@ fn policies_hold_at_once_and_survive_the_primary() {
     assert_eq!(exported["policies"][0]["definition"]["dead-letter-routing-key"], "b");
     assert_eq!(exported["parameters"][0]["value"]["definition"], serde_json::json!([["max-length", 2]]));
 
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    let next = cluster.await_other_primary(primary);
+    let (_, next) = cluster.fail_over();
     let after = (listed(&cluster, &[]), listed(&cluster, &["--operator"]), everything(&cluster));
     assert_eq!(after, (own, operators, exported));
     let mut client = Client::guest(cluster.addresses()[next]);

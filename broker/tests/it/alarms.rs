@@ -69,9 +69,7 @@ fn a_backup_low_on_disk_stops_publishers_until_there_is_room_and_nobody_else() {
     let Some(crowded) = Crowded::start() else { return };
     let cluster = &crowded.cluster;
     let (primary, backup) = (&cluster.brokers[cluster.primary()], &cluster.brokers[crowded.backup]);
-    let mut publisher = cluster.client();
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = cluster.client().publishing_to("work");
     (0..10_u32).for_each(|number| publisher.publish_confirmed("work", number.to_string()).unwrap());
     let mut consumer = cluster.client();
     consumer.consume("work", 1).unwrap();
@@ -98,9 +96,7 @@ fn a_backup_low_on_disk_stops_publishers_until_there_is_room_and_nobody_else() {
     let mut other = cluster.client();
     other.consume("work", 3).unwrap();
     (7..10).for_each(|_| _ = other.next_delivery(Instant::now() + PATIENCE).expect("three more"));
-    let mut worker = cluster.client();
-    worker.declare("results").unwrap();
-    worker.select_confirms();
+    let mut worker = cluster.client().publishing_to("results");
     worker.consume("work", 0).unwrap();
     worker.publish("results", "12");
     assert!(worker.await_blocked().starts_with(&begins));
@@ -159,9 +155,7 @@ fn a_worker_that_publishes_before_it_acknowledges_drains_its_queue_during_a_disk
 #[test]
 fn an_alarm_leaves_with_its_backup_and_stays_out_until_it_is_in_sync_again() {
     let Some(mut crowded) = Crowded::start() else { return };
-    let mut publisher = crowded.cluster.client();
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = crowded.cluster.client().publishing_to("work");
     publisher.publish_confirmed("work", "0").unwrap();
     crowded.crowd();
     publisher.await_blocked();
@@ -202,9 +196,7 @@ fn a_new_primary_hears_of_an_alarm_too() {
 /// The reason that a publisher of this broker is given; nothing it publishes is confirmed, and consumers are served.
 fn expect_alarm(broker: &Single) -> String {
     broker.await_metric("publishers_blocked", 1);
-    let mut publisher = Client::guest(broker.amqp());
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
     assert!(!publisher.has_been_blocked(), "who has not published need not know");
     let mut consumer = Client::guest(broker.amqp());
     consumer.consume("work", 0).unwrap();
@@ -242,9 +234,7 @@ fn a_memory_alarm_is_over_once_the_backlog_is_read() {
         // All that the watermark allows, so that it is met before bodies leave memory.
         settings.extra.push(format!("--memory-budget={}", limit / 2 - 1));
     });
-    let mut publisher = Client::guest(broker.amqp());
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
     let mut published = 0;
     while !publisher.has_been_blocked() {
         assert!(published * BODY < 1 << 30, "no alarm after a gibibyte");

@@ -9,9 +9,7 @@ use serde_json::Value;
 use crate::harness::{Client, Cluster, Dev, Load, PATIENCE, drain_numbers, understudy};
 
 fn fill(cluster: &Cluster, queue: &str, count: u64) {
-    let mut client = cluster.client();
-    client.declare(queue).unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to(queue);
     (0..count).for_each(|number| client.publish(queue, format!("{number:<1000}")));
     client.await_confirms().unwrap();
 }
@@ -22,9 +20,7 @@ fn a_backup_under_load_restores_one_moment_of_the_cluster() {
     cluster.understudy(&["vhost", "add", "shop"]).unwrap();
     fill(&cluster, "old", 3000);
     let large: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
-    let mut client = cluster.client();
-    client.declare("large").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("large");
     client.publish_confirmed("large", large.clone()).unwrap();
     // An unacknowledged message belongs in the backup, and an acknowledged one does not.
     client.get("old", true).unwrap();

@@ -98,9 +98,7 @@ fn mistakes() -> Vec<Mistake> {
 #[test]
 fn each_mistake_closes_the_connection_with_its_code_and_hurts_nobody_else() {
     let broker = Single::start();
-    let mut other = Client::guest(broker.amqp());
-    other.declare("calm").unwrap();
-    other.select_confirms();
+    let mut other = Client::guest(broker.amqp()).publishing_to("calm");
     for Mistake { what, octets, code, text } in mistakes() {
         let mut raw = Raw::connect(broker.amqp());
         raw.send(&handshake("/"));
@@ -199,9 +197,7 @@ fn soft_mistakes_cost_the_channel_only() {
 fn a_message_above_the_limit_is_refused_and_one_at_the_limit_is_not() {
     let broker =
         Single::start_with(|settings| settings.extra = ["--max-message-size", "1000"].map(String::from).into());
-    let mut client = Client::guest(broker.amqp());
-    client.declare("q").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("q");
     client.publish_confirmed("q", vec![7; 1000]).unwrap();
     client.publish("q", vec![7; 1001]);
     let refused = client.await_channel_closed();
@@ -345,9 +341,7 @@ fn a_thousand_mutated_sessions_leave_the_broker_as_it_was() {
     const SESSIONS: u64 = 1000;
     const SEED: u64 = 0x5eed;
     let mut broker = Single::start();
-    let mut other = Client::guest(broker.amqp());
-    other.declare("calm").unwrap();
-    other.select_confirms();
+    let mut other = Client::guest(broker.amqp()).publishing_to("calm");
     let (session, to) = (session(), broker.amqp());
     std::thread::scope(|scope| {
         for worker in 0..4 {

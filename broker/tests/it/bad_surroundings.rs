@@ -29,9 +29,7 @@ fn place() -> Place {
 /// A directory that a broker has worked in: 200 confirmed messages of 1 KiB, then `kill -9`.
 fn used_place() -> (Single, PathBuf) {
     let mut broker = Single::start();
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     (0..200).for_each(|number: u32| client.publish("work", number.to_string().repeat(300)));
     client.await_confirms().unwrap();
     broker.kill();
@@ -221,9 +219,7 @@ fn a_replica_with_a_certificate_of_another_authority_stays_outside_and_says_why(
     cluster.brokers[stranger].await_log("certificate");
     let primary = cluster.primary();
     cluster.await_set(&[primary, other]);
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "1").unwrap();
     assert!(!cluster.brokers[stranger].is_ready());
     let log = cluster.brokers[stranger].log();
@@ -275,9 +271,7 @@ fn a_garbled_lease_is_left_alone_and_nobody_serves_until_it_is_gone() {
 #[test]
 fn a_running_primary_goes_on_past_a_garbled_lease() {
     let broker = Single::start();
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     let file = broker.settings.lease.join("lease.json");
     let good = fs::read(&file).unwrap();
     fs::write(&file, "{ nonsense").unwrap();

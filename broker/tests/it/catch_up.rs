@@ -7,17 +7,13 @@ use crate::harness::{Broker, Client, Cluster, Load, await_some, await_true, drai
 #[test]
 fn a_backup_whose_disk_was_lost_catches_up_under_load_and_has_everything() {
     let mut cluster = Cluster::start();
-    let mut client = cluster.client();
-    client.declare("old").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("old");
     (0..3000_u64).for_each(|number| client.publish("old", number.to_string()));
     client.await_confirms().unwrap();
     let load = Load::start(cluster.addresses(), "work");
     load.await_more(100);
     let [backup, other] = cluster.backups();
-    cluster.brokers[backup].kill();
-    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-    cluster.brokers[backup].restart();
+    cluster.brokers[backup].restart_empty();
     cluster.await_all_in_sync();
     assert!(cluster.brokers[backup].log().contains("resume="), "it followed");
     load.await_more(100);
@@ -48,9 +44,7 @@ fn a_backup_that_is_back_with_a_new_disk_before_its_old_one_has_left_the_set_joi
     let mut cluster = Cluster::start();
     let [backup, _] = cluster.backups();
     let primary = cluster.primary();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     let store = |cluster: &Cluster| {
         let lease = std::fs::read_to_string(cluster.lease_file()).unwrap();
         let at = lease.rfind(&format!("\"{}/", cluster.name(backup))).expect("the backup is in the set");
@@ -59,9 +53,7 @@ fn a_backup_that_is_back_with_a_new_disk_before_its_old_one_has_left_the_set_joi
     // Which of the two the primary gets to first is a matter of milliseconds.
     for _ in 0..4 {
         let old = store(&cluster);
-        cluster.brokers[backup].kill();
-        std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-        cluster.brokers[backup].restart();
+        cluster.brokers[backup].restart_empty();
         cluster.brokers[backup].await_ready();
         cluster.await_all_in_sync();
         assert_ne!(store(&cluster), old, "it is in the set as what it is no longer");
@@ -74,14 +66,10 @@ fn a_backup_that_is_back_with_a_new_disk_before_its_old_one_has_left_the_set_joi
 fn a_message_of_20_mb_is_on_every_replica_also_through_a_catch_up() {
     let mut cluster = Cluster::start();
     let body: Vec<u8> = (0..20 << 20).map(|at: u32| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
-    let mut client = cluster.client();
-    client.declare("large").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("large");
     client.publish_confirmed("large", body.clone()).unwrap();
     let [backup, other] = cluster.backups();
-    cluster.brokers[backup].kill();
-    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-    cluster.brokers[backup].restart();
+    cluster.brokers[backup].restart_empty();
     cluster.await_all_in_sync();
     let primary = cluster.primary();
     cluster.brokers[other].kill();
@@ -108,9 +96,7 @@ fn many_small_queues_are_caught_up_with_their_messages() {
     });
     client.await_confirms().unwrap();
     let ([backup, _], primary) = (cluster.backups(), cluster.primary());
-    cluster.brokers[backup].kill();
-    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-    cluster.brokers[backup].restart();
+    cluster.brokers[backup].restart_empty();
     cluster.await_all_in_sync();
     let log = cluster.brokers[primary].log();
     assert!(log.contains(&format!("queues={COUNT}")), "the backup got no snapshot:\n{log}");
@@ -160,9 +146,7 @@ fn drain(client: &mut Client, queue: &str) -> Vec<usize> {
 fn a_catch_up_that_was_interrupted_goes_on_where_it_was() {
     let mut cluster = slow_catch_ups();
     let ([backup, other], primary) = (cluster.backups(), cluster.primary());
-    cluster.brokers[backup].kill();
-    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-    cluster.brokers[backup].restart();
+    cluster.brokers[backup].restart_empty();
     await_true("part of it is there", || {
         cluster.brokers[backup].metric("catch_up_messages_done").is_some_and(|n| n > 0)
     });

@@ -120,9 +120,7 @@ fn carry_out(step: Step, cluster: &mut Cluster, random: &mut StdRng) {
         Step::LoseDiskOfBackup => {
             cluster.await_all_in_sync();
             let backup = cluster.backups()[random.random_range(0..2)];
-            cluster.brokers[backup].kill();
-            std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-            cluster.brokers[backup].restart();
+            cluster.brokers[backup].restart_empty();
         }
         Step::DeleteLease => {
             cluster.await_all_in_sync();

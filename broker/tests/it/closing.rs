@@ -15,9 +15,7 @@ fn with_messages(count: usize, min_in_sync: usize) -> Cluster {
         settings.extra.push("--stall-timeout-ms=60000".into());
         settings.min_in_sync = min_in_sync;
     });
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     (0..count).for_each(|_| client.publish_confirmed("work", "m").unwrap());
     cluster
 }

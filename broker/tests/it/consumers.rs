@@ -18,9 +18,7 @@ fn publish(client: &mut Client, numbers: std::ops::Range<u64>) {
 #[test]
 fn a_consumer_without_prefetch_gets_a_large_backlog_to_its_end() {
     let broker = Single::start();
-    let mut publisher = Client::guest(broker.amqp());
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
     // Each round is many times what may wait for one client, so that delivery stops and goes on again.
     for round in 0..6_u64 {
         let numbers = round * 1500..(round + 1) * 1500;
@@ -36,9 +34,7 @@ fn a_consumer_that_does_not_read_holds_up_nobody_and_its_messages_come_back() {
     /// 32 MiB.
     const MESSAGES: u64 = 9000;
     let broker = Single::start();
-    let mut publisher = Client::guest(broker.amqp());
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
     let mut asleep = Client::guest(broker.amqp());
     asleep.consume("work", 0).unwrap();
     publish(&mut publisher, 0..MESSAGES);

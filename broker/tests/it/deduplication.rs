@@ -86,9 +86,7 @@ fn kill_9_of_the_primary_amid_retries_leaves_each_message_once() {
         .collect();
     for kills in 1..=4 {
         await_true("some were confirmed", || confirmed.load(Ordering::Relaxed) >= kills * MESSAGES as usize / 6);
-        let primary = cluster.primary();
-        cluster.brokers[primary].kill();
-        cluster.await_other_primary(primary);
+        let (primary, _) = cluster.fail_over();
         cluster.brokers[primary].restart();
         cluster.await_all_in_sync();
     }

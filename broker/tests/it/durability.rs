@@ -23,9 +23,7 @@ pub(crate) fn written(segment: &[u8]) -> &[u8] {
 #[test]
 fn what_was_confirmed_outlives_kill_9_and_what_was_acknowledged_stays_gone() {
     let mut broker = Single::start();
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     (0..500).for_each(|number: u64| client.publish("work", number.to_string()));
     client.await_confirms().unwrap();
     client.consume("work", 200).unwrap();
@@ -60,9 +58,7 @@ fn kill_9_under_load_again_and_again_loses_nothing_confirmed() {
 #[test]
 fn a_torn_tail_is_cut_and_reported() {
     let mut broker = Single::start();
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     (0..50).for_each(|number: u64| client.publish("work", number.to_string()));
     client.await_confirms().unwrap();
     broker.kill();

@@ -16,9 +16,7 @@ fn kill_9_of_the_primary_under_load_several_times() {
     let mut epoch = cluster.lease().unwrap().epoch;
     for _ in 0..4 {
         load.await_more(200);
-        let primary = cluster.primary();
-        cluster.brokers[primary].kill();
-        cluster.await_other_primary(primary);
+        let (primary, _) = cluster.fail_over();
         load.await_more(50);
         cluster.brokers[primary].restart();
         cluster.await_all_in_sync();
@@ -44,9 +42,7 @@ fn a_consumer_at_work_sees_every_confirmed_message_and_knows_a_second_delivery_b
     let consumer = Consumer::start(cluster.addresses(), "work");
     for _ in 0..2 {
         load.await_more(300);
-        let primary = cluster.primary();
-        cluster.brokers[primary].kill();
-        cluster.await_other_primary(primary);
+        let (primary, _) = cluster.fail_over();
         load.await_more(100);
         cluster.brokers[primary].restart();
         cluster.await_all_in_sync();
@@ -103,9 +99,7 @@ fn sigterm_of_the_primary_hands_over_and_tells_its_clients_to_whom() {
 fn a_frozen_primary_is_replaced_and_confirms_nothing_when_it_thaws() {
     let cluster = Cluster::start();
     let primary = cluster.primary();
-    let mut stale = cluster.client();
-    stale.declare("work").unwrap();
-    stale.select_confirms();
+    let mut stale = cluster.client().publishing_to("work");
     stale.publish_confirmed("work", "1").unwrap();
     let mut idle = cluster.client();
     cluster.brokers[primary].freeze();
@@ -131,9 +125,7 @@ fn a_frozen_primary_is_replaced_and_confirms_nothing_when_it_thaws() {
 fn a_backup_is_taken_out_of_the_set_before_confirms_go_on_without_it() {
     let cluster = Cluster::start();
     let [backup, other] = cluster.backups();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "0").unwrap();
     cluster.brokers[backup].freeze();
     let start = Instant::now();
@@ -222,9 +214,7 @@ fn after_the_whole_cluster_was_down_one_that_lacks_messages_waits_and_says_for_w
     let mut cluster = Cluster::start();
     let primary = cluster.primary();
     let [backup, stale] = cluster.backups();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "1").unwrap();
     cluster.brokers[stale].kill();
     cluster.await_set(&[primary, backup]);

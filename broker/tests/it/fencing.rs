@@ -6,9 +6,7 @@ use crate::harness::{Client, Cluster, Single, await_true};
 #[test]
 fn who_is_fenced_takes_part_in_nothing_until_it_is_let_in() {
     let mut cluster = Cluster::start();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "before").unwrap();
     let primary = cluster.primary();
     cluster.brokers[primary].fence(true);

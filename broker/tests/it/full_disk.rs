@@ -27,9 +27,7 @@ fn a_full_disk_confirms_nothing_it_could_not_write_and_loses_nothing_it_confirme
     settings.extra.push(REGARDLESS.into());
     let mut broker = settings.start();
     broker.await_ready();
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     let mut confirmed = BTreeSet::new();
     // Twice what the disk holds, so that it is full long before.
     for number in 0..(16 << 20) / PADDING as u64 {

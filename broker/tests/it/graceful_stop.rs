@@ -9,9 +9,7 @@ fn replicated(settings: &mut Settings) {
 }
 
 fn publish(broker: &Broker, numbers: std::ops::Range<u64>) {
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     numbers.for_each(|number| client.publish("work", number.to_string()));
     client.await_confirms().unwrap();
 }

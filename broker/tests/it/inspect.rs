@@ -43,9 +43,7 @@ fn start() -> Single {
 fn what_a_killed_broker_left_is_told_and_left_alone() {
     let mut broker = start();
     let data = broker.settings.data.clone();
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     let body = |number: u64| format!("{number:0>BODY_BYTES$}");
     await_true("a checkpoint is in force", || {
         (0..20).for_each(|number| client.publish("work", body(number)));

@@ -88,9 +88,7 @@ fn next_whole(client: &mut Client, expected: &Bytes, redelivered: bool) -> under
 fn a_message_of_100_mib_goes_in_and_out_and_no_broker_holds_it_as_a_whole() {
     let cluster = Cluster::start_with(patient);
     let body = large(100, 1);
-    let mut client = cluster.client();
-    client.declare("large").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("large");
     client.publish_confirmed("large", "warm").unwrap();
     assert_eq!(client.get("large", true).expect("it is there").body.len(), 4);
 
@@ -114,15 +112,11 @@ fn a_message_of_100_mib_goes_in_and_out_and_no_broker_holds_it_as_a_whole() {
 fn a_large_message_outlives_its_primary_a_restart_of_all_and_the_disk_of_a_backup() {
     let mut cluster = Cluster::start_with(patient);
     let body = large(100, 2);
-    let mut client = cluster.client();
-    client.declare("large").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("large");
     client.publish_confirmed("large", body.clone()).unwrap();
     client.publish_confirmed("large", "after it").unwrap();
 
-    let first = cluster.primary();
-    cluster.brokers[first].kill();
-    cluster.await_other_primary(first);
+    let (first, _) = cluster.fail_over();
     cluster.brokers[first].restart();
     let mut client = cluster.client();
     client.consume("large", 1).unwrap();
@@ -144,9 +138,7 @@ fn a_large_message_outlives_its_primary_a_restart_of_all_and_the_disk_of_a_backu
     let [backup, other] = cluster.backups();
     let primary = cluster.primary();
     let mut memory = Memory::watch(&cluster.brokers);
-    cluster.brokers[backup].kill();
-    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-    cluster.brokers[backup].restart();
+    cluster.brokers[backup].restart_empty();
     cluster.await_all_in_sync();
     memory.0[backup] = FRESH_BYTES;
     memory.assert_bounded(&cluster.brokers, "a catch-up");

@@ -18,9 +18,7 @@ fn dying_into(queue: &'static str) -> FieldTable {
 
 /// The primary is killed, and comes back as a backup.
 fn fail_over(cluster: &mut Cluster) -> Client {
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    let successor = cluster.await_other_primary(primary);
+    let (primary, successor) = cluster.fail_over();
     cluster.brokers[primary].restart();
     Client::guest(cluster.brokers[successor].amqp())
 }
@@ -96,9 +94,7 @@ fn deadlines_survive_a_failover_and_a_catch_up() {
     client.await_confirms().unwrap();
     // One that has them from a base alone is the next primary.
     let [backup, other] = cluster.backups();
-    cluster.brokers[backup].kill();
-    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-    cluster.brokers[backup].restart();
+    cluster.brokers[backup].restart_empty();
     cluster.await_all_in_sync();
     cluster.brokers[other].kill();
     cluster.await_set(&[cluster.primary(), backup]);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use understudy_protocol::{
     BasicProperties, ChannelId, ClientConfig, ClientEnd, DeliveryTag, FieldTable, Method, access, basic, channel,
-    connection, queue, sasl, tx,
+    connection, queue, tx,
 };
 
 use crate::bad_clients::cheap_hash;
@@ -34,10 +34,7 @@ struct Bystander {
 
 impl Bystander {
     fn start(broker: &Broker) -> Self {
-        let mut client = Client::guest(broker.amqp());
-        client.declare("calm").unwrap();
-        client.select_confirms();
-        Self { client, messages: 0 }
+        Self { client: Client::guest(broker.amqp()).publishing_to("calm"), messages: 0 }
     }
 
     /// A publish that is confirmed, and its message taken back: within the harness's patience.
@@ -89,16 +86,6 @@ fn users(broker: &mut crate::harness::Settings) {
     broker.users_file = Some(file);
 }
 
-fn login_as(user: &str, password: &str) -> Vec<u8> {
-    let start_ok = connection::StartOk {
-        client_properties: FieldTable::new(),
-        mechanism: short("PLAIN"),
-        response: sasl::plain(user, password),
-        locale: short("en_US"),
-    };
-    [b"AMQP\0\0\x09\x01".to_vec(), method(0, start_ok)].concat()
-}
-
 #[test]
 fn a_refused_login_waits_and_nobody_else_does() {
     let broker = Single::start_with(|settings| {
@@ -108,7 +95,7 @@ fn a_refused_login_waits_and_nobody_else_does() {
     let mut wrong: Vec<_> = (0..200)
         .map(|number| {
             let mut stream = TcpStream::connect(broker.amqp()).unwrap();
-            stream.write_all(&login_as("anna", &number.to_string())).unwrap();
+            stream.write_all(&Raw::login_as("anna", &number.to_string())).unwrap();
             stream
         })
         .collect();
@@ -211,7 +198,7 @@ fn a_login_with_a_flood_behind_it_is_bounded() {
     let flood: Vec<_> = (0..20)
         .map(|_| {
             let mut stream = TcpStream::connect(broker.amqp()).unwrap();
-            stream.write_all(&login_as("anna", "wrong")).unwrap();
+            stream.write_all(&Raw::login_as("anna", "wrong")).unwrap();
             send_until_it_stops(&mut stream, &publish, 64 * MIB);
             stream
         })
@@ -259,9 +246,7 @@ fn connections_and_channels_are_limited() {
 /// A queue of large messages, and a broker that keeps few of them in memory.
 fn with_backlog(options: &str, messages: usize) -> (Single, Client) {
     let broker = with(&format!("--memory-budget {} {options}", 32 * MIB));
-    let mut client = Client::guest(broker.amqp());
-    client.declare("backlog").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("backlog");
     let body = bytes::Bytes::from(vec![42; MIB]);
     for _ in 0..messages / 16 {
         (0..16).for_each(|_| client.publish("backlog", body.clone()));
@@ -352,9 +337,7 @@ fn questions_whose_answers_nobody_reads_are_not_taken_for_ever() {
 fn questions_behind_a_large_message_that_nobody_reads_are_not_taken_for_ever() {
     let broker = with("--send-timeout-ms 3000");
     let mut bystander = Bystander::start(&broker);
-    let mut publisher = Client::guest(broker.amqp());
-    publisher.declare("large").unwrap();
-    publisher.select_confirms();
+    let mut publisher = Client::guest(broker.amqp()).publishing_to("large");
     // More than sockets keep.
     publisher.publish_confirmed("large", vec![7; 64 * MIB]).unwrap();
     let before = resident(&broker);
@@ -376,9 +359,7 @@ fn questions_behind_a_large_message_that_nobody_reads_are_not_taken_for_ever() {
 #[test]
 fn questions_behind_a_commit_that_waits_are_not_taken_for_ever() {
     let mut cluster = Cluster::start();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "1").unwrap();
     let (primary, backups) = (cluster.primary(), cluster.backups());
     for backup in backups {
@@ -465,9 +446,7 @@ fn a_channel_holds_so_many_unacknowledged_messages_and_no_more() {
     const MESSAGES: usize = MOST + 20_000;
     let broker = Single::start();
     let mut bystander = Bystander::start(&broker);
-    let mut publisher = Client::guest(broker.amqp());
-    publisher.declare("many").unwrap();
-    publisher.select_confirms();
+    let mut publisher = Client::guest(broker.amqp()).publishing_to("many");
     for _ in 0..MESSAGES / 4000 {
         (0..4000).for_each(|_| publisher.publish("many", "x"));
         publisher.await_confirms().unwrap();

@@ -36,12 +36,6 @@ fn await_link(cluster: &Cluster, name: &str, state: &str) -> Value {
     await_some(&what, || links(cluster).into_iter().find(|link| link["name"] == name && link["state"] == state))
 }
 
-fn kill_primary(cluster: &mut Cluster) {
-    let old = cluster.primary();
-    cluster.brokers[old].kill();
-    cluster.await_other_primary(old);
-}
-
 fn confirming(mut client: Client) -> Client {
     client.select_confirms();
     client

@@ -8,9 +8,7 @@ use crate::harness::{Client, Cluster, PATIENCE};
 #[test]
 fn below_min_in_sync_publishers_wait_and_consumers_do_not() {
     let mut cluster = Cluster::start();
-    let mut publisher = cluster.client();
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = cluster.client().publishing_to("work");
     (0..10_u32).for_each(|number| publisher.publish_confirmed("work", number.to_string()).unwrap());
     let primary = cluster.primary();
     let backups = cluster.backups();
@@ -61,9 +59,7 @@ fn the_settings_file_counts_while_brokers_run() {
         settings.min_in_sync = 3;
         settings.extra.extend(["--settings-file".into(), file.display().to_string()]);
     });
-    let mut publisher = cluster.client();
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = cluster.client().publishing_to("work");
     publisher.publish_confirmed("work", "first").unwrap();
     let primary = cluster.primary();
     for backup in cluster.backups() {

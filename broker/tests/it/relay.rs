@@ -57,9 +57,7 @@ fn blocked_publishers_hold_up_no_other_relayed_client_and_are_released_when_they
     let mut cluster = Cluster::start_with(|settings| settings.min_in_sync = 3);
     let [backup, other] = cluster.backups();
     let address = cluster.brokers[backup].amqp();
-    let mut consumer = Client::guest(address);
-    consumer.declare("work").unwrap();
-    consumer.select_confirms();
+    let mut consumer = Client::guest(address).publishing_to("work");
     consumer.publish_confirmed("work", "first").unwrap();
     cluster.brokers[other].kill();
     consumer.await_blocked();
@@ -95,9 +93,7 @@ fn a_relayed_consumer_that_does_not_read_is_dropped_too() {
     let cluster =
         Cluster::start_with(|settings| settings.extra = ["--send-timeout-ms", "3000"].map(String::from).into());
     let [backup, _] = cluster.backups();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     for _ in 0..96 {
         client.publish_confirmed("work", vec![42; 1 << 20]).unwrap();
     }
@@ -114,9 +110,7 @@ fn a_relayed_client_is_closed_when_the_primary_dies_and_served_again_by_the_next
     let mut cluster = Cluster::start();
     let primary = cluster.primary();
     let [backup, _] = cluster.backups();
-    let mut client = Client::guest(cluster.brokers[backup].amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(cluster.brokers[backup].amqp()).publishing_to("work");
     client.publish_confirmed("work", "1").unwrap();
     cluster.brokers[primary].kill();
     client.await_ended();
@@ -179,9 +173,7 @@ fn a_client_whose_relay_waits_for_the_primary_is_served_by_the_first_that_it_ope
 fn what_a_client_at_a_frozen_backup_was_given_comes_back() {
     let cluster = Cluster::start();
     let [backup, _] = cluster.backups();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "1").unwrap();
     let mut consumer = Client::guest(cluster.brokers[backup].amqp());
     consumer.consume("work", 1).unwrap();

@@ -53,9 +53,7 @@ fn after_a_failover_one_queue_has_all_one_is_empty_and_one_is_gone() {
     set_up(&mut client);
     publish(&mut client, 0..20);
     assert_eq!(MODES.map(|mode| passive(&mut client, mode)), [Ok(20), Ok(20), Ok(20)]);
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    let successor = cluster.await_other_primary(primary);
+    let (primary, successor) = cluster.fail_over();
     let mut client = Client::guest(cluster.brokers[successor].amqp());
     client.select_confirms();
     assert_eq!(MODES.map(|mode| passive(&mut client, mode)), [Ok(20), Ok(0), Err(404)]);

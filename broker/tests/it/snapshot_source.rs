@@ -34,9 +34,7 @@ fn backlog_sent(broker: &Broker, to: &str) -> u64 {
 }
 
 fn replace_disk(broker: &mut Broker) {
-    broker.kill();
-    std::fs::remove_dir_all(&broker.settings.data).unwrap();
-    broker.restart();
+    broker.restart_empty();
 }
 
 /// Makes the replica the primary, and connects to it.

@@ -120,9 +120,7 @@ fn a_planned_promotion_and_a_failback_lose_nothing() {
     let (addresses, tls) = (source["addresses"].as_str().unwrap(), source["tls_dir"].as_str().unwrap());
     let home = Dev::start(&cluster.root.path().join("home"), &["--replica-of", addresses, "--source-tls-dir", tls]);
     home.await_event("standby");
-    let mut client = Client::guest(promoted[1]);
-    client.declare("away").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(promoted[1]).publishing_to("away");
     client.publish_confirmed("away", "8").unwrap();
     promote(&home, &["--source-dir", standby.dir()]).unwrap();
     let address = home.await_ready()[0];
@@ -286,9 +284,7 @@ fn a_standby_is_not_overwritten_by_a_source_that_went_backwards() {
     let mut source = Single::start_with(accept_standbys);
     let (data, old) = (source.settings.data.clone(), source.root.path().join("old"));
     let publish = |source: &Single, body: &'static str| {
-        let mut client = source.client();
-        client.declare("work").unwrap();
-        client.select_confirms();
+        let mut client = source.client().publishing_to("work");
         client.publish_confirmed("work", body).unwrap();
     };
     publish(&source, "1");

@@ -36,7 +36,7 @@ fn patient(settings: &mut Settings) {
 }
 
 /// Bytes of all files; what goes meanwhile counts nothing.
-fn disk_use(data: &Path) -> u64 {
+pub(crate) fn disk_use(data: &Path) -> u64 {
     let files = std::fs::read_dir(data).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|meta| meta.len()).sum()
 }

@@ -86,9 +86,7 @@ fn the_old_primary_stays_in_the_set_only_where_min_in_sync_needs_it() {
     cluster.await_set(&[primary, backup]);
     cluster.brokers[backup].hand_over(epoch + 1, &cluster.name(primary)).unwrap();
     assert_eq!(cluster.primary(), primary);
-    let mut client = Client::guest(cluster.brokers[primary].amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(cluster.brokers[primary].amqp()).publishing_to("work");
     client.publish_confirmed("work", "1").unwrap();
     cluster.await_set(&[primary, backup]);
     cluster.brokers[other].thaw();
@@ -165,9 +163,7 @@ fn a_backup_that_is_elected_on_its_way_out_takes_the_role_and_hands_it_over() {
     let [leaving, other] = cluster.backups();
     cluster.brokers[other].kill();
     cluster.await_set(&[primary, leaving]);
-    let mut client = Client::guest(cluster.brokers[primary].amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(cluster.brokers[primary].amqp()).publishing_to("work");
     client.publish_confirmed("work", "1").unwrap();
 
     cluster.brokers[primary].freeze();

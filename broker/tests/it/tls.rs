@@ -63,9 +63,7 @@ impl Served {
 fn a_client_over_tls_sees_the_same_broker() {
     let served = serve(|_| {});
     let mut plain = Client::guest(served.broker.amqp());
-    let mut client = served.connect(None, false).unwrap();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = served.connect(None, false).unwrap().publishing_to("work");
     for size in [0, 1, 5_000, 100_000, 900_000, 3 << 20] {
         let body: Vec<_> = (0..size).map(|at: usize| (at % 251) as u8).collect();
         client.publish_confirmed("work", body.clone()).unwrap();
@@ -256,9 +254,7 @@ fn a_client_over_tls_at_a_backup_is_known_to_the_primary() {
         let stream = connect_tls(addresses[backup], &authority, pair).unwrap();
         Client::over(stream, ClientConfig { external, heartbeat_seconds: 0, ..Default::default() })
     };
-    let mut client = connect(Some(&orders), true).unwrap();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = connect(Some(&orders), true).unwrap().publishing_to("work");
     let large = vec![42; 3 << 20];
     client.publish_confirmed("work", large.clone()).unwrap();
     assert_eq!(client.get("work", true).unwrap().body.to_contiguous(), large);
@@ -289,9 +285,7 @@ fn a_client_over_tls_at_a_backup_is_known_to_the_primary() {
 #[test]
 fn garbage_and_silence_instead_of_a_handshake_hurt_nobody() {
     let served = serve(|_| {});
-    let mut good = served.connect(None, false).unwrap();
-    good.declare("calm").unwrap();
-    good.select_confirms();
+    let mut good = served.connect(None, false).unwrap().publishing_to("calm");
     // More than there are turns: the good ones wait for theirs, and the silent ones have less time then.
     let silent: Vec<_> = (0..1100).map(|_| TcpStream::connect(served.amqps.address).unwrap()).collect();
     let hello = [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], &[7; 40]].concat();

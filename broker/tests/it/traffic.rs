@@ -8,9 +8,7 @@ use crate::harness::{Client, PATIENCE, Single, await_true};
 fn each_message_is_counted_once_on_each_part_of_its_way() {
     let broker = Single::start();
     let count = |what: &str| broker.metric(&format!("messages_{what}_total")).unwrap();
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     // Nobody asks for the confirm of this one.
     let mut unconfirmed = Client::guest(broker.amqp());
     unconfirmed.publish("work", "0");

@@ -82,9 +82,7 @@ fn kill_9_of_the_primary_amid_commits_leaves_whole_transactions() {
         .collect();
     for kills in 1..=3 {
         await_true("some were moved", || moved.load(Ordering::Relaxed) >= kills * MESSAGES as usize / 5);
-        let primary = cluster.primary();
-        cluster.brokers[primary].kill();
-        cluster.await_other_primary(primary);
+        let (primary, _) = cluster.fail_over();
         cluster.brokers[primary].restart();
         cluster.await_all_in_sync();
     }
@@ -115,9 +113,7 @@ fn a_large_message_is_in_its_transaction_and_stays_there_across_a_failover() {
     assert!(client.get("work", true).is_none(), "nothing before the commit");
     client.call(tx::Commit {}).unwrap();
     client.publish("work", large.clone()); // never committed
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    let successor = cluster.await_other_primary(primary);
+    let (_, successor) = cluster.fail_over();
     let mut client = Client::guest(cluster.brokers[successor].amqp());
     let bodies = [client.get("work", true), client.get("work", true)].map(|got| got.unwrap().body.to_contiguous());
     assert!(bodies[0] == large && bodies[1] == "small");
@@ -144,9 +140,7 @@ fn how_often_a_message_came_back_survives_a_failover() {
     // What is confirmed after it has what was before it everywhere.
     client.publish_confirmed("work", "2").unwrap();
     assert_eq!(counts(&mut client).2, Some(FieldValue::I64(2)));
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    let successor = cluster.await_other_primary(primary);
+    let (_, successor) = cluster.fail_over();
     let mut client = Client::guest(cluster.brokers[successor].amqp());
     let (_, redelivered, count) = counts(&mut client);
     assert_eq!((redelivered, count), (true, Some(FieldValue::I64(2))), "what nobody gave back is not counted");

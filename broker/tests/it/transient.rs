@@ -16,10 +16,7 @@ fn publish(client: &mut Client, number: u64, mode: u8, replicate: Option<&'stati
 }
 
 fn publisher(cluster: &Cluster) -> Client {
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
-    client
+    cluster.client().publishing_to("work")
 }
 
 #[test]
@@ -33,9 +30,7 @@ fn a_failover_loses_only_unreplicated_messages_and_the_old_primary_drops_them() 
     client.await_confirms().unwrap();
     assert_eq!(client.declare("work").unwrap().message_count, 4);
 
-    let first = cluster.primary();
-    cluster.brokers[first].kill();
-    let second = cluster.await_other_primary(first);
+    let (first, second) = cluster.fail_over();
     assert_eq!(Client::guest(cluster.brokers[second].amqp()).declare("work").unwrap().message_count, 2);
 
     cluster.brokers[first].restart();
@@ -51,8 +46,6 @@ fn messages_confirmed_from_memory_survive_a_failover() {
     let mut client = publisher(&cluster);
     (0..2000).for_each(|number| publish(&mut client, number, TRANSIENT, None));
     client.await_confirms().unwrap();
-    let first = cluster.primary();
-    cluster.brokers[first].kill();
-    let second = cluster.await_other_primary(first);
+    let (_, second) = cluster.fail_over();
     assert_eq!(drain_numbers(&mut Client::guest(cluster.brokers[second].amqp()), "work"), (0..2000).collect());
 }

@@ -152,9 +152,7 @@ fn the_default_queue_type_makes_a_delivery_limit_apply_to_a_queue_that_a_client_
         "global_parameters": [{"name": "cluster_tags", "value": {"region": "north"}}],
     });
     import(&cluster, &file).unwrap();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "poison").unwrap();
     let message = client.get("work", false).unwrap();
     client.nack(message.delivery_tag, false);

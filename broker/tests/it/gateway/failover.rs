@@ -79,9 +79,7 @@ fn without_a_primary_heartbeats_continue_and_new_clients_wait() {
     let mut broker = Single::start();
     let gateway = Gateway::start(&[broker.amqp()], &[]);
     let config = ClientConfig { heartbeat_seconds: 1, ..Default::default() };
-    let mut early = Client::connect(gateway.address, config).unwrap();
-    early.declare("work").unwrap();
-    early.select_confirms();
+    let mut early = Client::connect(gateway.address, config).unwrap().publishing_to("work");
     broker.kill();
     gateway.await_metric("paused_connections", 1);
     let address = gateway.address;

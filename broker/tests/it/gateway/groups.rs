@@ -68,9 +68,7 @@ fn connect(address: SocketAddr, vhost: &str) -> Result<Client, ClientEnd> {
 
 #[track_caller]
 fn publish(address: SocketAddr, vhost: &str, body: &'static str) -> Client {
-    let mut client = connect(address, vhost).unwrap();
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = connect(address, vhost).unwrap().publishing_to("work");
     client.publish_confirmed("work", body).unwrap();
     client
 }

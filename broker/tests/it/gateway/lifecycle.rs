@@ -53,9 +53,7 @@ fn a_drain_confirms_what_it_accepted_and_leaves_nothing_held() {
     let broker = Single::start();
     let mut gateway = Gateway::start(&[broker.amqp()], &[NEVER_EXPIRES, "--drain-timeout-ms=5000"]);
     let mut consumer = holder(&gateway);
-    let mut publisher = gateway.client();
-    publisher.declare("stream").unwrap();
-    publisher.select_confirms();
+    let mut publisher = gateway.client().publishing_to("stream");
     gateway.signal(Signal::TERM);
     await_true("the gateway is not ready", || !gateway.is_ready());
 

@@ -76,9 +76,7 @@ fn a_client_that_does_not_read_is_disconnected_and_its_messages_are_requeued() {
     const MESSAGES: u32 = 64;
     let broker = Single::start();
     let gateway = Gateway::start(&[broker.amqp()], &["--send-timeout-ms=1000", "--session-timeout-ms=300000"]);
-    let mut direct = Client::guest(broker.amqp());
-    direct.declare("work").unwrap();
-    direct.select_confirms();
+    let mut direct = Client::guest(broker.amqp()).publishing_to("work");
     let mut stuck = gateway.client();
     stuck.consume("work", 0).unwrap();
     (0..MESSAGES).for_each(|_| direct.publish("work", vec![0; 512 << 10]));

@@ -22,9 +22,7 @@ fn body(number: usize) -> Bytes {
 #[test]
 fn a_backlog_moves_in_order_while_both_primaries_are_killed() {
     let mut group = Group::start_with(&[3, 3], json!([]), |it| it.extra.push("--memory-budget=4194304".to_owned()));
-    let mut publisher = group.client("/");
-    publisher.declare("q").unwrap();
-    publisher.select_confirms();
+    let mut publisher = group.client("/").publishing_to("q");
     (0..MESSAGES).for_each(|number| publisher.publish("q", body(number)));
     publisher.await_confirms().unwrap();
 

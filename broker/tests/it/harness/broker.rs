@@ -299,6 +299,13 @@ impl Broker {
         let child = self.settings.start();
         *self = child;
     }
+
+    /// Restarts the broker without its data, as after the loss of its disk.
+    pub(crate) fn restart_empty(&mut self) {
+        self.kill();
+        std::fs::remove_dir_all(&self.settings.data).unwrap();
+        self.restart();
+    }
 }
 
 impl Drop for Broker {

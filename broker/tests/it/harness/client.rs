@@ -212,6 +212,14 @@ impl Client {
         self.call(confirm::Select::default()).expect("confirm mode");
     }
 
+    /// Declares a durable queue and selects confirm mode.
+    #[track_caller]
+    pub(crate) fn publishing_to(mut self, queue: &str) -> Self {
+        self.declare(queue).unwrap();
+        self.select_confirms();
+        self
+    }
+
     /// A persistent message to a queue by its name; nothing is waited for.
     pub(crate) fn publish(&mut self, queue: &str, body: impl Into<Bytes>) {
         self.publish_to("", queue, body);

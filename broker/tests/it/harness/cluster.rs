@@ -123,6 +123,14 @@ impl Cluster {
         await_some("another broker is the primary", || Some(self.primary()).filter(|primary| *primary != old))
     }
 
+    /// Kills the primary and waits for its successor. Returns the old primary and the new one.
+    #[track_caller]
+    pub(crate) fn fail_over(&mut self) -> (usize, usize) {
+        let old = self.primary();
+        self.brokers[old].kill();
+        (old, self.await_other_primary(old))
+    }
+
     /// The Lease's set is exactly these.
     #[track_caller]
     pub(crate) fn await_set(&self, members: &[usize]) {

@@ -43,10 +43,14 @@ impl Raw {
 
     /// The protocol header and guest's start-ok.
     pub(crate) fn login() -> Vec<u8> {
+        Self::login_as("guest", "guest")
+    }
+
+    pub(crate) fn login_as(user: &str, password: &str) -> Vec<u8> {
         let start_ok = connection::StartOk {
             client_properties: FieldTable::new(),
             mechanism: short("PLAIN"),
-            response: sasl::plain("guest", "guest"),
+            response: sasl::plain(user, password),
             locale: short("en_US"),
         };
         [b"AMQP\0\0\x09\x01".to_vec(), method(0, start_ok)].concat()

@@ -11,6 +11,7 @@ use understudy_protocol::basic;
 use super::{assert_whole, large, next_whole, patient};
 use crate::harness::raw::{BODY, HEADER, Raw, frame, handshake, header, method};
 use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, await_true, short};
+use crate::storage::disk_use;
 
 /// Less than a part, so that each has a segment for itself, and checkpoints come often.
 const SEGMENT_BYTES: u64 = 256 << 10;
@@ -24,17 +25,10 @@ fn small(settings: &mut Settings) {
     options.iter().for_each(|(option, value)| settings.extra.push(format!("{option}={value}")));
 }
 
-fn disk_use(data: &Path) -> u64 {
-    let files = std::fs::read_dir(data).into_iter().flatten().flatten();
-    files.filter_map(|file| file.metadata().ok()).map(|meta| meta.len()).sum()
-}
-
 /// Small messages come and go until `done`.
 #[track_caller]
 fn pass_traffic_until(cluster: &Cluster, what: &str, mut done: impl FnMut() -> bool) {
-    let mut client = cluster.client();
-    client.declare("traffic").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("traffic");
     await_true(what, || {
         client.publish_confirmed("traffic", vec![7; 32 << 10]).unwrap();
         assert!(client.get("traffic", true).is_some());
@@ -52,9 +46,7 @@ fn await_little_disk(cluster: &Cluster) {
 fn parts_stay_for_a_client_that_reads_slowly_and_go_when_it_has_them() {
     let cluster = Cluster::start_with(small);
     let primary = cluster.primary();
-    let mut client = cluster.client();
-    client.declare("large").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("large");
     let bodies: Vec<Bytes> = (0..3).map(|number| large(10, number)).collect();
     let (returned, delivered) = bodies.split_first().expect("three");
     for body in delivered {
@@ -128,9 +120,7 @@ fn an_upload_that_is_cut_off_leaves_nothing() {
     // By its primary's death.
     let raw = begin_upload(&cluster, &body[..9_000_000], body.len());
     await_written(&cluster, 8 << 20);
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    cluster.await_other_primary(primary);
+    let (primary, _) = cluster.fail_over();
     cluster.brokers[primary].restart();
     cluster.await_all_in_sync();
     drop(raw);
@@ -147,9 +137,7 @@ fn an_upload_goes_on_while_a_backup_starts_over_and_is_whole_there() {
     let mut raw = begin_upload(&cluster, &body[..11_000_000], body.len());
     await_written(&cluster, 10 << 20);
     let [backup, other] = cluster.backups();
-    cluster.brokers[backup].kill();
-    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
-    cluster.brokers[backup].restart();
+    cluster.brokers[backup].restart_empty();
     cluster.await_all_in_sync();
     assert!(cluster.brokers[backup].log().contains("resume=Base"), "{}", cluster.brokers[backup].log());
     go_on(&mut raw, &body[11_000_000..]);
@@ -188,9 +176,7 @@ fn damage(data: &Path, begin: &[u8]) {
 fn a_primary_that_cannot_read_a_part_gives_up_its_role_and_another_serves_the_message_whole() {
     let mut cluster = Cluster::start_with(patient);
     let body = large(8, 1);
-    let mut client = cluster.client();
-    client.declare("large").unwrap();
-    client.select_confirms();
+    let mut client = cluster.client().publishing_to("large");
     client.publish_confirmed("large", body.clone()).unwrap();
     let damaged = cluster.primary();
     damage(&cluster.brokers[damaged].settings.data, &body[5 << 20..(5 << 20) + 32]);

@@ -153,7 +153,7 @@ fn the_requeues_of_a_link_through_a_gateway_do_not_count() {
     );
     await_problem(&cluster, "may be full");
     await_ready(&mut there, "in", 0);
-    kill_primary(&mut cluster);
+    cluster.fail_over();
     make_room(&cluster);
     await_forwarded(&cluster, 20);
     assert_eq!(take_numbers(&mut cluster.client(), "out"), Vec::from_iter(0..20));

@@ -109,7 +109,7 @@ fn the_next_primary_finishes_the_removal_of_a_link() {
     let (mut cluster, mut remote) = start_with_backlog();
     remote.kill();
     cluster.understudy(&["parameter", "clear", "federation-upstream", "far"]).unwrap();
-    kill_primary(&mut cluster);
+    cluster.fail_over();
     remote.restart();
     await_problem(&cluster, "may be full");
     assert!(!lists(&cluster, "parameter", "amqp://"), "the record of the queue is listed");
@@ -131,7 +131,7 @@ fn the_next_primary_drains_the_queues_at_all_former_upstreams() {
         });
     }
     publish_numbers(&mut confirming(others[1].client()), "events", "", 20..25);
-    kill_primary(&mut cluster);
+    cluster.fail_over();
     make_room(&cluster);
     await_true("the old queues are gone", || [&remote, &others[0]].iter().all(|it| it.metric("queues") == Some(0)));
     await_ready(&mut cluster.client(), "orders", 25);

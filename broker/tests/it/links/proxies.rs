@@ -178,7 +178,7 @@ fn messages_that_were_routed_before_an_unbind_arrive_even_after_a_failover() {
     publish_numbers(&mut client, "far.events", "old", 100..101);
     publish_numbers(&mut client, "far.events", "new", 20..25);
     unbind(&mut client, "jobs", "far.events", "new");
-    kill_primary(&mut cluster);
+    cluster.fail_over();
     make_room(&cluster);
     await_no_bridges(&cluster);
     assert_eq!(take_numbers(&mut cluster.client(), "jobs"), Vec::from_iter(0..25));
@@ -334,7 +334,8 @@ fn only_the_consumers_own_failure_counts_against_the_upstreams_delivery_limit() 
     let mut there = confirming(remote.client());
     there.declare_with("far.jobs", FieldTable::new().with("x-delivery-limit", 0_i32)).unwrap();
     publish_numbers(&mut there, "", "far.jobs", 0..2);
-    let events: [fn(&mut Cluster); 2] = [|cluster| _ = cluster.understudy(&["switchover"]).unwrap(), kill_primary];
+    let events: [fn(&mut Cluster); 2] =
+        [|cluster| _ = cluster.understudy(&["switchover"]).unwrap(), |cluster| _ = cluster.fail_over()];
     for event in events {
         let mut consumer = cluster.client();
         consumer.get("far.jobs", false).unwrap();

@@ -28,9 +28,7 @@ fn shovels_in_both_directions_lose_nothing_when_either_end_is_killed() {
     remote.restart();
     await_link(&cluster, "out", "running");
     load.await_more(300);
-    let old = cluster.primary();
-    cluster.brokers[old].kill();
-    cluster.await_other_primary(old);
+    cluster.fail_over();
     load.await_more(300);
     let published = load.stop();
 
@@ -237,7 +235,7 @@ fn the_queue_of_a_shovel_in_a_deleted_virtual_host_is_deleted_after_a_failover()
     await_true("it has declared its queue", || remote.metric("queues") == Some(1));
     remote.kill();
     cluster.understudy(&["vhost", "delete", "shop"]).unwrap();
-    kill_primary(&mut cluster);
+    cluster.fail_over();
     remote.restart();
     await_true("the link and its queue are gone", || links(&cluster).is_empty() && remote.metric("queues") == Some(0));
 }

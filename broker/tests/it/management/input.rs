@@ -200,9 +200,7 @@ fn cluster() -> (Cluster, Vec<Api>) {
 }
 
 fn fail_over(mut cluster: Cluster) -> Cluster {
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    let successor = cluster.await_other_primary(primary);
+    let (_, successor) = cluster.fail_over();
     cluster.brokers[successor].await_ready();
     cluster
 }

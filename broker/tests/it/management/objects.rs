@@ -11,9 +11,7 @@ fn a_queue_reports_its_depth_traffic_consumers_and_policy() {
     let (broker, api) = single();
     api.expect(201, "PUT", "/api/policies/%2F/short", json!({"pattern": "^j", "definition": {"max-length": 9}}));
     api.expect(201, "PUT", "/api/operator-policies/%2F/cap", json!({"pattern": "", "definition": {"max-length": 7}}));
-    let mut client = broker.client();
-    client.declare("jobs").unwrap();
-    client.select_confirms();
+    let mut client = broker.client().publishing_to("jobs");
     (0..5).for_each(|_| client.publish_confirmed("jobs", "body").unwrap());
     client.consume("jobs", 2).unwrap();
     let deadline = std::time::Instant::now() + PATIENCE;
@@ -91,9 +89,7 @@ fn a_binding_is_found_and_deleted_at_its_location() {
 #[test]
 fn a_connection_is_closed_with_a_reason_even_at_the_connection_limit() {
     let (broker, api) = single();
-    let mut client = broker.client();
-    client.declare("jobs").unwrap();
-    client.select_confirms();
+    let mut client = broker.client().publishing_to("jobs");
     client.publish_confirmed("jobs", "body").unwrap();
     client.get("jobs", false).unwrap();
     api.expect(204, "PUT", "/api/vhost-limits/%2F/max-connections", json!({"value": 1}));

@@ -62,9 +62,7 @@ fn a_restored_broker_says_that_the_old_lease_is_in_its_way() {
 fn a_long_wait_for_a_primary_is_logged() {
     let mut broker = Single::start();
     fill(broker.client(), 1);
-    broker.kill();
-    std::fs::remove_dir_all(&broker.settings.data).unwrap();
-    broker.restart();
+    broker.restart_empty();
     broker.await_log("no primary to follow: solo-0 is not in sync and is waiting for");
 }
 

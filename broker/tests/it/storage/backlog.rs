@@ -197,9 +197,7 @@ fn primaries_that_die_while_a_backlog_is_drained_lose_nothing_of_it() {
     for kill in 1..=KILLS {
         let goal = end * QUEUES * kill / (KILLS + 1);
         await_true(&format!("{goal} messages are taken"), || taken.load(Ordering::Relaxed) >= goal);
-        let primary = cluster.primary();
-        cluster.brokers[primary].kill();
-        cluster.await_other_primary(primary);
+        let (primary, _) = cluster.fail_over();
         eprintln!("{} of {} taken when a primary was killed", taken.load(Ordering::Relaxed), end * QUEUES);
         cluster.brokers[primary].restart();
         cluster.await_all_in_sync();

@@ -50,9 +50,7 @@ fn one_old_unacknowledged_message_keeps_no_log_alive_and_survives() {
         small(settings);
         patient(settings);
     });
-    let mut slow = cluster.client();
-    slow.declare("old").unwrap();
-    slow.select_confirms();
+    let mut slow = cluster.client().publishing_to("old");
     slow.publish_confirmed("old", body_of_size(7, OLD_BYTES)).unwrap();
     slow.consume("old", 1).unwrap();
     let delivery = slow.next_delivery(Instant::now() + PATIENCE).expect("the old message");
@@ -60,9 +58,7 @@ fn one_old_unacknowledged_message_keeps_no_log_alive_and_survives() {
 
     let directories: Vec<_> = cluster.brokers.iter().map(|broker| broker.settings.data.clone()).collect();
     let sampler = Sampler::start(directories.clone());
-    let mut quick = cluster.client();
-    quick.declare("work").unwrap();
-    quick.select_confirms();
+    let mut quick = cluster.client().publishing_to("work");
     quick.consume("work", 0).unwrap();
     let (mut number, mut bytes) = (0, 0);
     while bytes < TRAFFIC_BYTES {

@@ -55,9 +55,7 @@ fn a_backup_that_lost_its_disk_gets_a_stored_backlog_and_serves_it_all() {
     publish(&mut client, "three", MESSAGES..MESSAGES + 1);
     client.close();
     // The next primary has nothing of it in memory.
-    let old = cluster.primary();
-    cluster.brokers[old].kill();
-    let primary = cluster.await_other_primary(old);
+    let (old, primary) = cluster.fail_over();
     cluster.brokers[old].restart();
     cluster.await_all_in_sync();
     assert!(cluster.brokers[primary].metric("message_resident_bytes").unwrap() <= BUDGET_BYTES);
@@ -67,9 +65,7 @@ fn a_backup_that_lost_its_disk_gets_a_stored_backlog_and_serves_it_all() {
     load.await_more(100);
     let backup = cluster.backups()[0];
     let broker = &mut cluster.brokers[backup];
-    broker.kill();
-    std::fs::remove_dir_all(&broker.settings.data).unwrap();
-    broker.restart();
+    broker.restart_empty();
     cluster.await_all_in_sync();
     assert_eq!(resumptions(&cluster.brokers[backup]).last().map(String::as_str), Some("Base"));
     load.await_more(100);

@@ -26,9 +26,7 @@ fn a_disk_alarm_ends_once_its_messages_are_consumed() {
     settings.extra.push(format!("--checkpoint-bytes={}", u64::from(DISK_MEGABYTES) << 21));
     let broker = settings.start();
     broker.await_ready();
-    let mut publisher = Client::guest(broker.amqp());
-    publisher.declare("work").unwrap();
-    publisher.select_confirms();
+    let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
     // The alarm comes when it comes: what is not read by then waits in the sockets, and whoever writes it with it.
     let publisher = std::thread::spawn(move || {
         for _ in 0..MESSAGES {
@@ -64,9 +62,7 @@ fn a_drained_backlog_gives_its_disk_back_without_further_traffic() {
     let data = settings.data.clone();
     let broker = settings.start();
     broker.await_ready();
-    let mut client = Client::guest(broker.amqp());
-    client.declare("work").unwrap();
-    client.select_confirms();
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
     for _ in 0..MESSAGES {
         client.publish("work", vec![7; BODY_BYTES]);
     }

@@ -43,9 +43,7 @@ impl Group {
     }
 
     fn publish(&self, vhost: &str, set: usize) {
-        let mut client = self.connect(vhost, set);
-        client.declare("work").unwrap();
-        client.select_confirms();
+        let mut client = self.connect(vhost, set).publishing_to("work");
         client.publish_confirmed("work", vhost.to_owned()).unwrap();
     }
 
