@@ -92,6 +92,16 @@ impl Space {
         self.create_named_cluster("orders", spec).await
     }
 
+    /// Like [`Self::create_cluster`], and waits until the cluster is ready.
+    ///
+    /// # Errors
+    /// If the API server refuses it, or it is not ready in time.
+    pub async fn ready_cluster(&self, spec: serde_json::Value) -> Result<Cluster> {
+        let cluster = self.create_cluster(spec).await?;
+        cluster.ready().await?;
+        Ok(cluster)
+    }
+
     /// Applies a `BrokerCluster` with another name, for tests that need two.
     ///
     /// # Errors

@@ -113,8 +113,7 @@ async fn an_idle_cluster_writes_nothing() {
     with_temp_ns("idle", |space| async move {
         let mut spec = small();
         spec["failover"]["leaseDuration"] = json!("10s");
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         // The last of what readiness leads to.
         let before = eventually("five quiet seconds", PATIENCE, async || {
             let before = versions(&cluster).await?;
@@ -206,8 +205,7 @@ fn unchanged(before: &BTreeMap<String, String>, now: &BTreeMap<String, String>) 
 #[ignore = "needs a cluster: make e2e"]
 async fn any_broker_is_a_door() {
     with_temp_ns("any", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let mut doors = vec![format!("{}-any.{}.svc", cluster.name, cluster.namespace)];
         for pod in cluster.pod_names(3) {
             doors.push(cluster.pod_ip(&pod).await?);

@@ -24,8 +24,7 @@ async fn a_new_cluster_starts_from_a_scheduled_backup() {
     with_temp_ns("backup", |space| async move {
         let _store = start_object_store(&space).await?;
         let access = json!({ "credentialsSecretName": "object-store" });
-        let source = space.create_cluster(small()).await?;
-        source.ready().await?;
+        let source = space.ready_cluster(small()).await?;
         let published = Load::start_backlog(&source.target().await?, "work").await?.stop_publishing().await?;
         let backup =
             json!({ "schedule": "* * * * *", "destination": "s3://backups/orders", "keep": 1, "access": access });

@@ -24,8 +24,7 @@ const NEXT_AFTER_ANNOTATION: &str = "understudy.dev/next-authority-after";
 async fn a_new_authority_and_its_certificates_disturb_nobody() {
     with_temp_ns("certificates", |space| async move {
         admit_tests_to_grpc(&space).await?;
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         no_single_files_are_mounted(&cluster).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (epoch, lives) = (cluster.epoch().await?, cluster.lives().await?);

@@ -24,8 +24,7 @@ async fn an_hour_between_pods_neither_hastens_nor_delays_a_failover() {
     with_temp_ns("clock_skew", |space| async move {
         let mut spec = small();
         spec["image"] = json!(IMAGE);
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
 
         // By both backups' clocks this Lease ran out long ago.
         let epoch = lead_with_skew(&cluster, BEHIND, 0).await?;

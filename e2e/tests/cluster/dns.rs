@@ -12,8 +12,7 @@ use crate::{PATIENCE, recovered, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn a_switchover_and_a_rolling_update_need_no_dns() {
     with_temp_ns("dns_silent", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target_by_ip().await?, "work").await?;
         let outage = Outage::silence_dns()?;
         let failure = Failure::now();
@@ -44,8 +43,7 @@ async fn a_switchover_and_a_rolling_update_need_no_dns() {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_primary_is_replaced_without_dns_and_without_the_operator() {
     with_temp_ns("dns_and_operator_away", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target_by_ip().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?, cluster.epoch().await?);
         let pause = OperatorPause::begin(&space.client).await?;

@@ -11,8 +11,7 @@ use crate::{recovered, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn all_pods_are_deleted() {
     with_temp_ns("all_deleted", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         survives(&cluster, "all pods deleted (longest silence)", async {
             let pods = cluster.api::<Pod>();
             pods.delete_collection(&DeleteParams::default(), &ListParams::default()).await?;
@@ -27,8 +26,7 @@ async fn all_pods_are_deleted() {
 #[ignore = "needs a cluster: make e2e"]
 async fn all_processes_are_killed() {
     with_temp_ns("all_killed", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         survives(&cluster, "all processes killed (longest silence)", async {
             kill_process(&cluster, &cluster.pod_names(3))
         })

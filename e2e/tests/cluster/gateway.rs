@@ -61,8 +61,7 @@ async fn a_rolling_update_disconnects_nobody() {
 async fn losing_the_primary_node_disconnects_nobody() {
     with_temp_ns("gateway_node_lost", |space| async move {
         // One gateway, so that the client's gateway is known and one node has neither it nor the operator.
-        let cluster = space.create_cluster(with_gateways(1)).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(with_gateways(1)).await?;
         let gateways = gateway_uids(&cluster).await?;
         let gateway = gateways.keys().next().context("there is no gateway")?;
         let spared = [node_of(&cluster, gateway).await?, operator_node(&cluster).await?];
@@ -88,8 +87,7 @@ async fn losing_the_primary_node_disconnects_nobody() {
 #[ignore = "needs a cluster: make e2e"]
 async fn the_sidecar_example_survives_a_primary_kill() {
     with_temp_ns("gateway_sidecar", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let (primary, epoch) = (cluster.primary().await?.name.to_string(), cluster.epoch().await?);
         let job: Job = serde_yaml::from_str(SIDECAR_EXAMPLE)?;
         cluster.api::<Job>().create(&PostParams::default(), &job).await?;
@@ -125,8 +123,7 @@ async fn tls_gateways_are_added_and_removed() {
     with_temp_ns("gateway_removed", |space| async move {
         let mut spec = small();
         spec["clients"] = json!({ "plaintext": "Refuse", "tls": { "minVersion": "1.3" } });
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let brokers = cluster.pod_uids().await?;
         cluster.patch(json!({ "gateway": {} })).await?;
         cluster.ready().await?;

@@ -82,8 +82,7 @@ async fn a_lost_node_fails_over_one_set_and_the_primaries_are_spread_again() {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_cluster_joins_and_a_set_is_added_and_removed() {
     with_temp_ns("group_resized", |space| async move {
-        let orders = space.create_cluster(small()).await?;
-        orders.ready().await?;
+        let orders = space.ready_cluster(small()).await?;
         let known = orders.target().await?;
         let backlog = Load::start_backlog(&known, "old").await?.stop_publishing().await?;
 

@@ -12,8 +12,7 @@ use crate::{PATIENCE, recovered, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_is_killed() {
     with_temp_ns("primary_killed", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         for round in 1..=3 {
             let target = cluster.target().await?;
             let load = Load::start(&target, "work").await?;
@@ -57,8 +56,7 @@ async fn events_name_each_primary(cluster: &Cluster, primaries: usize) -> Result
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_pod_is_deleted() {
     with_temp_ns("pod_deleted", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?, cluster.epoch().await?);
         let address = cluster.pod_ip(primary.name.as_str()).await?;
@@ -89,8 +87,7 @@ async fn the_primary_pod_is_deleted() {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_hung_primary_delays_nothing() {
     with_temp_ns("hung", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?.name.to_string(), cluster.epoch().await?);
         let before = cluster.lives().await?;

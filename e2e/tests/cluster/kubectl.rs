@@ -19,8 +19,7 @@ const CLI_VARIABLE: &str = "UNDERSTUDY_CLI";
 #[ignore = "needs a cluster: make e2e"]
 async fn kubectl_understudy() {
     with_temp_ns("kubectl", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         shows(&cluster).await?;
         orders(&cluster).await?;

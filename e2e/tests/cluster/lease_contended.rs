@@ -25,8 +25,7 @@ const ENOUGH_WRITES: u64 = 60;
 #[ignore = "needs a cluster: make e2e"]
 async fn others_write_the_lease_all_the_time() {
     with_temp_ns("lease_contended", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?, cluster.epoch().await?);
         let scribbler = Scribbler::start(&cluster);

@@ -12,8 +12,7 @@ use crate::{PATIENCE, recovered, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn the_lease_is_deleted_under_a_living_primary() {
     with_temp_ns("lease_deleted", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         load.confirms(100, PATIENCE).await?;
         let (primary, epoch, set) = (cluster.primary().await?, cluster.epoch().await?, cluster.in_sync().await?);
@@ -44,8 +43,7 @@ async fn the_lease_is_deleted_under_a_living_primary() {
 #[ignore = "needs a cluster: make e2e"]
 async fn the_lease_is_deleted_when_nobody_is_left() {
     with_temp_ns("lease_recovered", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let target = cluster.target().await?;
         let kept = Load::start_backlog(&target, "kept").await?;
         let load = Load::start(&target, "work").await?;

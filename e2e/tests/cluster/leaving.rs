@@ -15,8 +15,7 @@ const ENDS_WITHIN: Duration = Duration::from_secs(30);
 #[ignore = "needs a cluster: make e2e"]
 async fn a_primary_without_a_successor_ends_all_the_same() {
     with_temp_ns("no_successor", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?.name.to_string(), cluster.epoch().await?);
         let mut hung = Vec::new();
@@ -51,8 +50,7 @@ async fn a_single_broker_ends_at_once() {
     with_temp_ns("single_ends", |space| async move {
         let mut spec = small();
         spec["replicas"] = json!(1);
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let epoch = cluster.epoch().await?;
         let took = replaced(&cluster, "orders-0").await?;

@@ -23,8 +23,7 @@ async fn the_primary_freezes_with_the_operator() {
 
 async fn freeze(name: &'static str, with_operator: bool) {
     with_temp_ns(name, |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let operator = operator_node(&cluster).await?;
         let (_, node) = lead_from(&cluster, |_, node| (node == operator) == with_operator).await?;
         let epoch = cluster.epoch().await?;
@@ -53,8 +52,7 @@ async fn freeze(name: &'static str, with_operator: bool) {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_primary_that_is_cut_off_confirms_nothing() {
     with_temp_ns("node_cut_off", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let target = cluster.target().await?;
         let operator = operator_node(&cluster).await?;
         let (primary, node) = lead_from(&cluster, |_, node| node != operator).await?;

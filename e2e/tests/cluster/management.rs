@@ -19,8 +19,7 @@ pub(crate) const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::fro
 #[ignore = "needs a cluster: make e2e"]
 async fn the_api_answers_through_the_services_across_a_failover() {
     with_temp_ns("management", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         await_api(&cluster).await?;
         let epoch = cluster.epoch().await?;
         kill_process(&cluster, &[cluster.primary().await?.name.to_string()])?;

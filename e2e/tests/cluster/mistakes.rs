@@ -14,8 +14,7 @@ use crate::{PATIENCE, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn a_bad_image_hits_one_backup() {
     with_temp_ns("bad_image", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let epoch = cluster.epoch().await?;
         cluster.patch(json!({ "image": "understudy/broker:there-is-no-such", "imagePullPolicy": "Never" })).await?;
@@ -89,8 +88,7 @@ async fn a_growth_that_is_refused_is_taken_back() {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_password_is_rotated_and_nothing_else_happens() {
     with_temp_ns("password", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let old = cluster.target().await?;
         let load = Load::start(&old, "work").await?;
         let before = cluster.pod_uids().await?;
@@ -122,8 +120,7 @@ async fn a_password_is_rotated_and_nothing_else_happens() {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_namespace_goes_with_its_cluster() {
     with_temp_ns("namespace", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        space.ready_cluster(small()).await?;
         let namespaces: Api<Namespace> = Api::all(space.client.clone());
         namespaces.delete(&space.namespace, &DeleteParams::default()).await?;
         eventually("the namespace's end", PATIENCE * 2, async || {

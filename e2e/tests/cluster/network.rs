@@ -32,8 +32,7 @@ async fn an_api_server_that_hangs_costs_no_client_anything() {
         spec["podTemplate"] = json!({ "spec": { "containers": [{
             "name": "broker", "livenessProbe": { "periodSeconds": 1, "failureThreshold": LIVENESS_SECONDS },
         }] } });
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?, cluster.epoch().await?);
         let lives = cluster.lives().await?;
@@ -74,8 +73,7 @@ async fn an_api_server_that_hangs_costs_no_client_anything() {
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_is_lost_while_the_api_server_is_away() {
     with_temp_ns("api_outage_primary_lost", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let operator = operator_node(&cluster).await?;
         let (primary, node) = lead_from(&cluster, |_, node| node != operator).await?;
         let (target, epoch) = (cluster.target().await?, cluster.epoch().await?);
@@ -117,8 +115,7 @@ async fn the_primary_is_lost_while_the_api_server_is_away() {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_backup_is_lost_while_the_api_server_is_away() {
     with_temp_ns("api_outage_backup_lost", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let operator = operator_node(&cluster).await?;
         let (primary, primary_node) = lead_from(&cluster, |_, node| node == operator).await?;
         let epoch = cluster.epoch().await?;
@@ -173,8 +170,7 @@ const HELD_FOR: Duration = Duration::from_secs(5);
 #[ignore = "needs a cluster: make e2e"]
 async fn a_parted_backup_leaves_the_set_and_returns() {
     with_temp_ns("backup_parted", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let other = operator_node(&cluster).await?;
         let (name, node) = lead_from(&cluster, |_, node| node != other).await?;
         let mut backup = None;
@@ -221,8 +217,7 @@ async fn a_parted_backup_leaves_the_set_and_returns() {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_primary_without_backups_confirms_nothing() {
     with_temp_ns("backups_lost", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         // The operator stays, so that somebody can say what is wrong.
         let operator = operator_node(&cluster).await?;
         let (primary, _) = lead_from(&cluster, |_, node| node == operator).await?;

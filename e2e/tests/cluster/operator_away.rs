@@ -9,8 +9,7 @@ use crate::{recovered, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_is_killed_without_an_operator() {
     with_temp_ns("operator_away", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?, cluster.epoch().await?);
         let pause = OperatorPause::begin(&space.client).await?;

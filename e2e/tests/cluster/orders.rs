@@ -21,8 +21,7 @@ const QUIET: Duration = Duration::from_secs(8);
 #[ignore = "needs a cluster: make e2e"]
 async fn a_paused_cluster_is_left_as_it_is_and_fails_over() {
     with_temp_ns("paused", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         for (annotation, reason) in [(RECONCILE_ANNOTATION, "Paused"), (MAINTENANCE_ANNOTATION, "Maintenance")] {
             let word = if reason == "Paused" { "paused" } else { "on" };
@@ -66,8 +65,7 @@ async fn a_hibernated_cluster_wakes_with_all_its_messages() {
         let mut spec = small();
         // A scale-down would take the volumes away; hibernation is none.
         spec["storage"]["retention"] = json!({ "whenScaled": "Delete" });
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let load = Load::start_backlog(&cluster.target().await?, "kept").await?;
         let kept = load.stop_publishing().await?;
         cluster.annotate(HIBERNATION_ANNOTATION, Some("on")).await?;
@@ -100,8 +98,7 @@ async fn a_supervised_update_waits_for_a_person() {
     with_temp_ns("supervised", |space| async move {
         let mut spec = small();
         spec["update"] = json!({ "strategy": "Supervised" });
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (before, epoch) = (cluster.pod_uids().await?, cluster.epoch().await?);
         let primary = cluster.primary().await?.name.to_string();
@@ -130,8 +127,7 @@ async fn manual_promotion_waits_for_a_name() {
     with_temp_ns("manual", |space| async move {
         let mut spec = small();
         spec["failover"] = json!({ "promotion": "Manual" });
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let load = Load::start_backlog(&cluster.target().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?.name.to_string(), cluster.epoch().await?);
         understudy_e2e::kill_process(&cluster, std::slice::from_ref(&primary))?;

@@ -20,8 +20,7 @@ use crate::{PATIENCE, recovered, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn objects_without_owners_are_adopted() {
     with_temp_ns("adopted", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (pods, user) = (cluster.pod_uids().await?, cluster.read::<Secret>("orders-user").await?.data);
         let clusters = cluster.api::<BrokerCluster>();
@@ -105,8 +104,7 @@ async fn a_backup_on_a_lost_node_is_replaced() {
     with_temp_ns("backup_replaced", |space| async move {
         let mut spec = small();
         spec["failover"]["replaceLostBackups"] = json!({ "after": "30s" });
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let (primary, operator) = (cluster.primary().await?.name.to_string(), operator_node(&cluster).await?);
         let spared = [operator, node_of(&cluster, &primary).await?];
         let mut lost = None;
@@ -144,8 +142,7 @@ async fn the_standby_elects_when_the_primary_and_the_operator_share_the_lost_nod
         // With a long Lease, the backups cannot be the first to elect.
         let mut spec = small();
         spec["failover"]["leaseDuration"] = json!("20s");
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let operator = operator_node(&cluster).await?;
         lead_from(&cluster, |_, node| node == operator).await?;
         let epoch = cluster.epoch().await?;

@@ -21,8 +21,7 @@ async fn a_backup_that_serves_nobody_is_well_and_clients_spoil_nothing() {
     with_temp_ns("probes", |space| async move {
         let mut spec = small();
         spec["clients"] = json!({ "backupConnections": "Refuse" });
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let before = readiness(&cluster).await?;
         let backup = cluster.pod_ip(&cluster.backup().await?).await?;
         let target = cluster.target_at(|_, port| vec![host_port(&backup, port)]).await?;

@@ -27,8 +27,7 @@ async fn another_cluster_of_the_name_keeps_what_is_its_own() {
             let mut spec = small();
             spec["replicas"] = json!(1);
             spec["storage"]["retention"] = json!({ "whenDeleted": retention });
-            let old = space.create_cluster(spec.clone()).await?;
-            old.ready().await?;
+            let old = space.ready_cluster(spec.clone()).await?;
             let before = uids(&old).await?;
             old.api::<BrokerCluster>().delete(&old.name, &DeleteParams::default()).await?;
             let new = space.create_cluster(spec).await?;

@@ -28,8 +28,7 @@ async fn a_release_is_upgraded_under_load() {
         install(&space, &released, "understudy/operator:released").await?;
         let mut spec = small();
         spec["image"] = json!(RELEASED_BROKER);
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let target = cluster.target().await?;
         let backlog = Load::start_backlog(&target, "backlog").await?;
         let load = Load::start(&target, "work").await?;

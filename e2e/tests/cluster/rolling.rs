@@ -10,8 +10,7 @@ use crate::{PATIENCE, recovered, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn a_changed_spec_is_rolled_out() {
     with_temp_ns("rolling", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (before, epoch) = (cluster.pod_uids().await?, cluster.epoch().await?);
         cluster.patch(json!({ "resources": { "requests": { "memory": "96Mi" } } })).await?;

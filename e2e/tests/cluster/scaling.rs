@@ -21,8 +21,7 @@ async fn scaled_down_and_up_with_the_primary_among_those_that_go() {
     with_temp_ns("scaling", |space| async move {
         let mut spec = small();
         spec["storage"]["retention"] = json!({ "whenScaled": "Delete" });
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         lead_from(&cluster, |pod, _| pod == "orders-2").await?;
         let target = cluster.target().await?;
         let kept = Load::start_backlog(&target, "kept").await?;
@@ -78,8 +77,7 @@ async fn scaled_down_and_up_with_the_primary_among_those_that_go() {
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primarys_node_is_drained() {
     with_temp_ns("drained", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let epoch = cluster.epoch().await?;
         let primary = cluster.primary().await?.name.to_string();
@@ -120,8 +118,7 @@ async fn a_single_broker_can_be_drained() {
     with_temp_ns("single", |space| async move {
         let mut spec = small();
         spec["replicas"] = json!(1);
-        let cluster = space.create_cluster(spec).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(spec).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let epoch = cluster.epoch().await?;
         let budgets: Api<PodDisruptionBudget> = cluster.api();

@@ -16,8 +16,7 @@ async fn a_standby_is_promoted_and_fails_back() {
     with_temp_ns("standby", |space| async move {
         let mut spec = small();
         spec["standbyAccess"] = json!({});
-        let home = space.create_cluster(spec).await?;
-        home.ready().await?;
+        let home = space.ready_cluster(spec).await?;
         let load = Load::start_backlog(&home.target().await?, "work").await?;
         let away = create_standby(&space, "away", &home).await?;
 

@@ -14,8 +14,7 @@ const CLI_VARIABLE: &str = "UNDERSTUDY_CLI";
 #[ignore = "needs a cluster: make e2e"]
 async fn a_switchover_by_annotation() {
     with_temp_ns("switchover", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (epoch, target) = (cluster.epoch().await?, cluster.backup().await?);
         let failure = Failure::now();
@@ -42,8 +41,7 @@ async fn a_switchover_by_annotation() {
 #[ignore = "needs a cluster: make e2e"]
 async fn a_switchover_by_the_command_line() {
     with_temp_ns("switchover_cli", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (epoch, target) = (cluster.epoch().await?, cluster.backup().await?);
         let failure = Failure::now();

@@ -104,8 +104,7 @@ async fn repeat(
 ) {
     with_temp_ns(name, |space| async move {
         let wanted = rounds_wanted()?;
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let mut done = Ok(());
         for round in 1..=wanted {
             done = one(&cluster, &mut rounds, &fail).await.with_context(|| format!("round {round}"));

@@ -20,8 +20,7 @@ use crate::{PATIENCE, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn crd_and_operator_are_upgraded_under_a_living_cluster() {
     with_temp_ns("upgraded", |space| async move {
-        let cluster = space.create_cluster(much_set()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(much_set()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (epoch, lives, spec) = (cluster.epoch().await?, cluster.lives().await?, spec(&cluster).await?);
         let set: StatefulSet = cluster.read(&cluster.name).await?;

@@ -10,8 +10,7 @@ use crate::{PATIENCE, recovered, small};
 #[ignore = "needs a cluster: make e2e"]
 async fn a_backup_without_its_volume_catches_up() {
     with_temp_ns("volume_lost", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let target = cluster.target().await?;
         // Messages that are there before, and stay until the end: they come to the new disk by catch-up alone.
         let kept = Load::start_backlog(&target, "kept").await?;
@@ -43,8 +42,7 @@ async fn a_backup_without_its_volume_catches_up() {
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_loses_its_pod_and_its_volume() {
     with_temp_ns("primary_volume_lost", |space| async move {
-        let cluster = space.create_cluster(small()).await?;
-        cluster.ready().await?;
+        let cluster = space.ready_cluster(small()).await?;
         let target = cluster.target().await?;
         let kept = Load::start_backlog(&target, "kept").await?;
         kept.confirms(500, PATIENCE).await?;
