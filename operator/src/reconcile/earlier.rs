@@ -128,15 +128,9 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::reconcile::validate::{Defaults, validate};
 
     fn cluster() -> ValidatedCluster {
-        let object = json!({
-            "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
-            "metadata": {"name": "orders", "namespace": "shop", "uid": "u-2"}, "spec": {},
-        });
-        let object = serde_json::from_value(object).unwrap();
-        validate(&object, &Defaults { broker_image: "broker".into(), ..Defaults::default() }).unwrap().cluster
+        crate::reconcile::validate::example("u-2").cluster
     }
 
     fn metadata(name: &str, kind: &str, owner: Option<&str>) -> Value {

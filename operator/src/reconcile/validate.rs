@@ -31,3 +31,14 @@ pub(crate) fn go_on(last: Target, object: &ObjectMeta) -> Target {
 fn pods(cluster: &ValidatedCluster) -> u8 {
     if cluster.orders.hibernated { 0 } else { cluster.replicas }
 }
+
+/// A test fixture: the cluster `orders` in the namespace `shop`, with an empty spec.
+#[cfg(test)]
+pub(crate) fn example(uid: &str) -> Target {
+    let object = serde_json::json!({
+        "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
+        "metadata": {"name": "orders", "namespace": "shop", "uid": uid}, "spec": {},
+    });
+    let defaults = Defaults { broker_image: "broker".into(), ..Defaults::default() };
+    validate(&serde_json::from_value(object).unwrap(), &defaults).unwrap()
+}

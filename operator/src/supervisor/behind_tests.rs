@@ -15,21 +15,16 @@ use crate::model::assignment::{Applied, Assignment, Problem, TlsMaterial, Worklo
 use crate::model::pod::PodFacts;
 use crate::model::rollout::RolloutStep;
 use crate::model::scene::{Scene, hearing, name, pod, status};
-use crate::reconcile::validate::{Defaults, validate};
+use crate::reconcile::validate::example;
 use crate::supervisor::observe::nodes;
 use crate::supervisor::observe::peers::Peers;
 
 /// All are in sync, `orders-2` has an old template and old settings, and a PodMonitor cannot be made.
 fn task(is_behind: bool) -> Supervisor {
-    let object = serde_json::json!({
-        "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
-        "metadata": {"name": "orders", "namespace": "shop", "uid": "u-1"}, "spec": {},
-    });
-    let object = serde_json::from_value(object).unwrap();
     let tls = TlsMaterial { authorities: String::new(), certificate: String::new(), key: String::new() };
     let workload = Workload { pods: 3, update_revision: Some("new".into()), is_behind, ..Workload::default() };
     let assignment = Assignment {
-        target: validate(&object, &Defaults { broker_image: "broker".into(), ..Defaults::default() }).unwrap(),
+        target: example("u-1"),
         applied: Applied { tls, certificates_end: BTreeMap::new(), workload, slice_version: None },
         problem: Some(Problem { reason: "ApplyFailed", message: "no such kind".into() }),
         status: None,

@@ -208,15 +208,9 @@ pub(crate) fn percent_encoded(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::reconcile::build::service::client_ports;
-    use crate::reconcile::validate::{Defaults, validate};
 
     fn cluster() -> ValidatedCluster {
-        let json = serde_json::json!({
-            "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
-            "metadata": {"name": "orders", "namespace": "shop", "uid": "u-1"}, "spec": {},
-        });
-        let object = serde_json::from_value(json).unwrap();
-        validate(&object, &Defaults { broker_image: "broker".into(), ..Defaults::default() }).unwrap().cluster
+        crate::reconcile::validate::example("u-1").cluster
     }
 
     fn field(secret: &Secret, key: &str) -> String {

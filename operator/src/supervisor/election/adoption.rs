@@ -80,17 +80,10 @@ fn owned(mut lease: Lease, cluster: &ValidatedCluster) -> Option<Lease> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reconcile::validate::{Defaults, validate};
 
     #[test]
     fn an_orphan_gets_an_owner_and_keeps_everything_else() {
-        let json = serde_json::json!({
-            "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
-            "metadata": {"name": "orders", "namespace": "shop", "uid": "u-1"}, "spec": {},
-        });
-        let object = serde_json::from_value(json).unwrap();
-        let cluster =
-            validate(&object, &Defaults { broker_image: "broker".into(), ..Defaults::default() }).unwrap().cluster;
+        let cluster = crate::reconcile::validate::example("u-1").cluster;
         let lease: Lease = serde_json::from_value(serde_json::json!({
             "metadata": {"name": "orders", "resourceVersion": "7", "annotations": {"understudy.dev/in-sync": "a/b"}},
             "spec": {"leaseTransitions": 3, "holderIdentity": "orders-0/a/b"},
