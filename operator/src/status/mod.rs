@@ -14,6 +14,8 @@ mod remote;
 mod shared_store;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod timing_tests;
 mod warnings;
 
 use std::time::Duration;

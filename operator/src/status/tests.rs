@@ -1,9 +1,7 @@
 //! The conditions, by situation: what a person reads in `kubectl get` and `describe`.
 
-use std::time::Duration;
-
 use expect_test::{Expect, expect};
-use understudy_crds::{BrokerClusterStatus, CatchUpProgress, ConditionStatus, Timestamp, ValidatedCluster};
+use understudy_crds::{BrokerClusterStatus, ConditionStatus, Timestamp, ValidatedCluster};
 use understudy_election::Loss;
 use understudy_proto as wire;
 
@@ -14,7 +12,7 @@ use crate::model::rollout::{RolloutStep, RolloutWait};
 use crate::model::scale_down::HeldFor;
 use crate::model::scene::{Scene, hearing, name, pod, status};
 use crate::reconcile::validate::{Defaults, validate};
-use crate::status::{Problem, Snapshot, Turned, alarms_turned, assess, assess_problem, pause_before};
+use crate::status::{Problem, Snapshot, Turned, alarms_turned, assess, assess_problem};
 
 /// A scene with everything else that a status is made of.
 pub(super) struct Case {
@@ -220,7 +218,7 @@ fn below_min_in_sync() {
     "#]]);
 }
 
-fn condition<'a>(status: &'a BrokerClusterStatus, kind: &str) -> &'a understudy_crds::Condition {
+pub(super) fn condition<'a>(status: &'a BrokerClusterStatus, kind: &str) -> &'a understudy_crds::Condition {
     status.conditions.iter().find(|condition| condition.kind == kind).unwrap()
 }
 
@@ -491,33 +489,6 @@ fn volumes_that_do_not_grow_have_a_condition_of_their_own() {
     assert_eq!(told(&case), Some((ConditionStatus::False, "GrowthRefused".into(), "no".into())));
 }
 
-/// Looked at again, an idle cluster's status is the same, to the letter.
-#[test]
-fn nothing_changes_by_itself() {
-    let mut case = Case::new();
-    let first = case.assess(None, 1_000);
-    case.scene.after(400);
-    let second = case.assess(Some(&first), 2_000);
-    assert_eq!(second, first);
-    assert_eq!(second.conditions[0].last_transition_time, Timestamp::from_unix_ms(1_000));
-}
-
-#[test]
-fn a_condition_keeps_its_time_until_it_turns() {
-    let mut case = Case::new();
-    let first = case.assess(None, 1_000);
-    case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
-    let second = case.assess(Some(&first), 2_000);
-    assert_eq!(second.conditions[0].status, ConditionStatus::False);
-    for now in &second.conditions {
-        let before = first.conditions.iter().find(|before| before.kind == now.kind);
-        let at = if before.is_some_and(|before| before.status == now.status) { 1_000 } else { 2_000 };
-        assert_eq!(now.last_transition_time, Timestamp::from_unix_ms(at), "{}", now.kind);
-    }
-    assert_eq!(condition(&second, "ResourcesAvailable").last_transition_time, Timestamp::from_unix_ms(1_000));
-    assert_eq!(condition(&second, "Reconciling").last_transition_time, Timestamp::from_unix_ms(2_000));
-}
-
 /// What persons have ordered, as a status tells it.
 #[test]
 fn orders_are_told() {
@@ -575,45 +546,6 @@ fn a_primary_that_does_not_reach_the_api_server_is_told_of() {
         ControlPlaneReachable False LeaseNotRenewed: orders-0 has not renewed the Lease for more than 5 s. It keeps serving, but confirms stop if an in-sync backup fails: check its access to the API server
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
     "#]]);
-}
-
-#[test]
-fn a_position_alone_is_no_change_that_matters() {
-    let mut case = Case::new();
-    let first = case.assess(None, 1_000);
-    let mut further = status(0, 1, wire::Role::Primary);
-    further.last = Some(wire::Position { epoch: 1, index: 9_000 });
-    case.scene.observed.handle_status(&name(0), further, false, case.scene.now).unwrap();
-    let second = case.assess(Some(&first), 2_000);
-    assert_ne!(second, first);
-    assert_eq!(pause_before(&first, &second), Some(Duration::from_secs(30)));
-    assert_eq!(pause_before(&second, &second), None);
-}
-
-/// How soon it is written: what somebody waits for sooner than that all logs have grown.
-#[test]
-fn what_matters_is_written_sooner() {
-    let written = Case::new().assess(None, 1_000);
-    let pause = |change: &dyn Fn(&mut BrokerClusterStatus)| {
-        let mut status = written.clone();
-        status.replica_statuses[2].position = Some("1:9000".into());
-        change(&mut status);
-        pause_before(&written, &status).unwrap().as_secs()
-    };
-    assert_eq!(pause(&|_| {}), 30);
-    assert_eq!(pause(&|status| status.replica_statuses[2].catch_up = Some(CatchUpProgress::default())), 2);
-    assert_eq!(pause(&|status| status.conditions[1].message = "on its way".into()), 2);
-    assert_eq!(pause(&|status| status.conditions[1].reason = "Rolling".into()), 1);
-    assert_eq!(pause(&|status| status.replica_statuses[2].in_sync = false), 1);
-    assert_eq!(pause(&|status| status.conditions[0].status = ConditionStatus::False), 0);
-    assert_eq!(pause(&|status| status.primary = Some("orders-1".into())), 0);
-    // Who forces an election reads the positions.
-    let mut lost = Case::new();
-    lost.scene.observed.handle_lost(&name(0), Loss::Reset, lost.scene.now);
-    let written = lost.assess(None, 1_000);
-    let mut further = written.clone();
-    further.replica_statuses[2].position = Some("1:9000".into());
-    assert_eq!(pause_before(&written, &further), Some(Duration::from_secs(2)));
 }
 
 /// A person who has made the spec smaller sees what that waits for.
