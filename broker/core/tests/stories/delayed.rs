@@ -39,16 +39,6 @@ fn pending(core: &Core) -> Option<u64> {
     core.delayed_messages(&short("/"), &short("x"))
 }
 
-/// Empties the queue and returns the bodies.
-fn drain(story: &mut Story, queue: &str) -> Vec<String> {
-    let mut bodies = Vec::new();
-    loop {
-        let text = story.skip().say(8, 1, [get(queue, "no-ack")]).take_text();
-        let Some(line) = text.lines().find(|line| line.contains("get-ok")) else { return bodies };
-        bodies.push(line.split('\'').nth(1).unwrap().to_owned());
-    }
-}
-
 /// The message as a client gets it.
 fn next_message(story: &mut Story, queue: &str) -> Message {
     story.say(7, 1, []);

@@ -476,6 +476,21 @@ pub(crate) fn from_checkpoint(core: &Core) -> Core {
     loaded
 }
 
+/// Empties the queue and returns the bodies.
+pub(crate) fn drain(story: &mut Story, queue: &str) -> Vec<String> {
+    let mut bodies = Vec::new();
+    loop {
+        let text = story.skip().say(8, 1, [get(queue, "no-ack")]).take_text();
+        let Some(line) = text.lines().find(|line| line.contains("get-ok")) else { return bodies };
+        bodies.push(line.split('\'').nth(1).unwrap().to_owned());
+    }
+}
+
+/// The number of messages in each queue.
+pub(crate) fn lengths(core: &Core) -> Vec<u64> {
+    core.queues().into_iter().map(|(_, messages, _)| messages).collect()
+}
+
 pub(crate) fn short(text: &str) -> ShortStr {
     ShortStr::try_from(text).unwrap()
 }

@@ -26,11 +26,6 @@ fn small() -> Vec<Command> {
     vec![publish("q", "rejected")]
 }
 
-/// The number of messages in `q`, `dead` and `out`.
-fn lengths(core: &Core) -> Vec<u64> {
-    core.queues().into_iter().map(|(_, messages, _)| messages).collect()
-}
-
 fn replica_of(records: &[(Index, Record)]) -> Core {
     let mut core = Core::new(2);
     records.iter().for_each(|(index, record)| core.apply(*index, record).unwrap());

@@ -53,16 +53,6 @@ fn retry(story: &mut Story) -> &mut Story {
     story
 }
 
-/// Empties the queue and returns the bodies.
-fn drain(story: &mut Story, queue: &str) -> Vec<String> {
-    let mut bodies = Vec::new();
-    loop {
-        let text = story.skip().say(8, 1, [get(queue, "no-ack")]).take_text();
-        let Some(line) = text.lines().find(|line| line.contains("get-ok")) else { return bodies };
-        bodies.push(line.split('\'').nth(1).unwrap().to_owned());
-    }
-}
-
 fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }

@@ -43,10 +43,6 @@ fn primary_with(more: &[(&str, FieldValue)]) -> Story {
     story
 }
 
-fn lengths(core: &Core) -> Vec<u64> {
-    core.queues().into_iter().map(|(_, messages, _)| messages).collect()
-}
-
 /// Runs the commands, and tells whether the backups got fewer messages than the primary.
 fn is_withheld(story: &mut Story, commands: impl IntoIterator<Item = Command>) -> bool {
     let totals = |story: &Story| [&story.core, &story.replica()].map(|core| lengths(core).iter().sum::<u64>());
