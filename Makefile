@@ -274,10 +274,10 @@ failovers: need ## Time twenty failovers of each kind on Kubernetes (about 20 mi
 scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent", or "--sets 50" for a group
 	e2e/scale/run $(SCALE)
 
-bench: release ## Compare this build with the last release, RabbitMQ, NATS and the machine's limit: BENCH="--rows latency --sides understudy,released"
+bench: release ## Compare this build with the newest release, RabbitMQ, NATS and the machine's limit: BENCH="--rows latency --sides understudy,released"
 	target/release/understudy-bench compare $(BENCH)
 
-bench-recovery: release ## Compare this build with the last release on mass reconnection, memory per connection and catch-up
+bench-recovery: release ## Compare this build with the newest release on mass reconnection, memory per connection and catch-up
 	target/release/understudy-bench compare --rows reconnect,memory,catchup $(BENCH)
 
 bench-latency: release ## Plot confirm latency against offered load, as text and in target/latency.svg

@@ -32,7 +32,7 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a load against existing brokers and report rates, latencies and lost or duplicated messages
     Run(RunArgs),
-    /// Measure this build, the last release, RabbitMQ, NATS JetStream and the machine's limit in turns, and report the
+    /// Measure this build, the newest release, RabbitMQ, NATS JetStream and the machine's limit in turns, and report the
     /// ratios and goals
     Compare(CompareArgs),
     /// Compare log throughput with a plain write and fdatasync loop, by batch size; no broker is started

@@ -1,4 +1,4 @@
-//! Compares this build with the last release, RabbitMQ, NATS JetStream and the machine's limit.
+//! Compares this build with the newest release, RabbitMQ, NATS JetStream and the machine's limit.
 //!
 //! A [`Row`] is a workload and a [`Side`] is a system that runs it. In each round the sides take turns on every row, so
 //! that changes in the machine's speed affect them alike. Ratios are computed per round. The clusters run throughout,
@@ -98,7 +98,7 @@ pub struct Selection {
     pub rows: Vec<Row>,
     /// `None` selects every side, and skips the release and NATS if they cannot be installed.
     pub sides: Option<Vec<Side>>,
-    /// A directory with `understudy` and `understudy-broker`; `None` builds the last release.
+    /// A directory with `understudy` and `understudy-broker`; `None` builds the newest release.
     pub released: Option<PathBuf>,
     /// Extra arguments of `understudy dev` for [`Side::Understudy`].
     pub dev_arguments: Vec<String>,

@@ -41,7 +41,7 @@ const DEFAULT_BUDGET_PERCENT: u8 = 40;
 const MIN_MEMORY_WATERMARK: u8 = 10;
 
 /// A cluster has at most nine replicas, and so eight backups.
-const MOST_CATCH_UPS: usize = 8;
+const MAX_CATCH_UPS: usize = 8;
 
 /// The minimum bytes per second for each concurrent catch-up, so that its queued chunks are sent within seconds.
 const MIN_BANDWIDTH: u64 = 1 << 20;
@@ -338,7 +338,7 @@ impl Memory {
 
 /// Validates the catch-up bandwidth. `None` means no limit.
 fn bandwidth(given: u64, catch_ups: usize) -> Result<Option<NonZeroU64>, ConfigError> {
-    if !(1..=MOST_CATCH_UPS).contains(&catch_ups) {
+    if !(1..=MAX_CATCH_UPS).contains(&catch_ups) {
         return Err(ConfigError::MaxCatchUps(catch_ups));
     }
     let least = MIN_BANDWIDTH * catch_ups as u64;

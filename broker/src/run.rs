@@ -387,7 +387,7 @@ impl Broker {
         tokio::spawn(lease_requests::watch(lease.clone(), self.events.clone()));
         let (settings, changes) = watch::channel(self.config.settings.clone());
         if let Some(file) = self.config.settings_file.clone() {
-            tokio::spawn(file.keep_up(settings));
+            tokio::spawn(file.reload_on_change(settings));
         }
         tokio::spawn(pass_settings(changes.clone(), self.events.clone()));
         let elector = BackupElector {
@@ -497,7 +497,7 @@ fn listen(config: &Config, address: std::net::SocketAddr, option: &str) -> anyho
 fn watch_tls(directory: &std::path::Path, option: &str) -> anyhow::Result<Tls> {
     let tls = Tls::read(directory)
         .map_err(|error| anyhow!("{error}; --{option} must hold ca.crt, tls.crt and tls.key, in PEM"))?;
-    tokio::spawn(tls.clone().keep_up());
+    tokio::spawn(tls.clone().reload_on_change());
     Ok(tls)
 }
 

@@ -62,7 +62,7 @@ pub(crate) struct CompareArgs {
     /// Write the plot of the row `curve` to this SVG file
     #[arg(long, value_name = "PATH")]
     pub(crate) svg: Option<PathBuf>,
-    /// Path of the script that installs the last release, NATS and PerfTest
+    /// Path of the script that installs the newest release, NATS and PerfTest
     #[arg(long, value_name = "PATH", default_value = "bench/install")]
     install_script: PathBuf,
     /// Path of the script that starts and stops RabbitMQ

@@ -14,7 +14,7 @@ use crate::peers::{RABBITMQ, UNDERSTUDY};
 pub enum Side {
     /// This build
     Understudy,
-    /// The last release, or the build in --released
+    /// The newest release, or the build in --released
     Released,
     /// RabbitMQ with quorum queues
     Rabbitmq,

@@ -17,7 +17,7 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 use tokio::sync::{mpsc, oneshot};
 use understudy_core::{ChannelId, Command, ConnectionId, ConnectionInfo, Effect, EffectKind};
-use understudy_node::{ClientEvent, Door, Outbox, Outgoing, Upload};
+use understudy_node::{ClientEvent, ClientRoute, Outbox, Outgoing, Upload};
 use understudy_record::{Body, Epoch};
 
 use self::consumer::Gets;
@@ -228,7 +228,7 @@ impl World {
         let now = self.schedule.now;
         let serving = (0..self.machines.len()).find(|&machine| {
             let process = self.machines[machine].process.as_ref();
-            process.is_some_and(|process| *process.shared.door.borrow() == Door::Here)
+            process.is_some_and(|process| *process.shared.door.borrow() == ClientRoute::Here)
         });
         let anyone = self.rng.random_range(0..self.machines.len());
         let machine = serving.filter(|_| self.rng.random_bool(0.9)).unwrap_or(anyone);

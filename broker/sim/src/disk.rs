@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::Rng;
-use understudy_node::{Brakes, Event, JournalEvent};
+use understudy_node::{Event, JournalEvent, Throttles};
 
 use crate::faults::POWER_IS_BACK;
 use crate::network::Place;
@@ -35,7 +35,7 @@ impl World {
         }
         let Some(process) = self.process_at(place) else { return Ok(()) };
         process.batch_since = None;
-        process.around.shelf().stalled_for = Duration::ZERO;
+        process.io.shelf().stalled_for = Duration::ZERO;
         let Some(first) = process.orders.pop_front() else { return Ok(()) };
         let who = process.identity.clone();
         let (orders, journal) = (&mut process.orders, &mut process.journal);
@@ -74,11 +74,11 @@ impl World {
         process.checkpoint_busy = false;
         let Some((id, order)) = process.checkpoint_orders.pop_front() else { return Ok(()) };
         let given_up = {
-            let mut shelf = process.around.shelf();
+            let mut shelf = process.io.shelf();
             shelf.waiting_checkpoints -= 1;
             shelf.given_up
         };
-        let mut brakes = Brakes { keep: |_| given_up < id.0, rest: || {} };
+        let mut brakes = Throttles { keep: |_| given_up < id.0, rest: || {} };
         let event = process.checkpoints.carry_out(id, order, &mut brakes);
         if self.machines[place.machine].disk.is_dead() {
             self.lose_power(place.machine, POWER_IS_BACK);

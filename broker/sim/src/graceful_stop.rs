@@ -1,7 +1,7 @@
 //! Graceful stops with `durability: Replicated`. The machine loses its cache afterwards, so only what was synced is left.
 
 use rand::Rng;
-use understudy_node::{ControlEvent, Order};
+use understudy_node::{ControlEvent, JournalCommand};
 
 use crate::network::Place;
 use crate::world::World;
@@ -21,7 +21,7 @@ impl World {
         let is_recorded = process.node.finish();
         if is_recorded {
             let (orders, journal) = (&mut process.orders, &mut process.journal);
-            orders.push_back(Order::MarkStopped(process.identity.process, std::sync::mpsc::channel().0));
+            orders.push_back(JournalCommand::MarkStopped(process.identity.process, std::sync::mpsc::channel().0));
             while let Some(first) = orders.pop_front() {
                 journal.batch(first, || orders.pop_front(), |_| {}, &mut |_| {})?;
             }

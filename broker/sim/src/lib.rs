@@ -15,7 +15,6 @@
 
 mod absence;
 mod api;
-mod around;
 mod bodies;
 mod bounds;
 mod client;
@@ -34,6 +33,7 @@ mod looks;
 mod machine;
 mod moves;
 mod network;
+mod node_io;
 mod plan;
 mod report;
 mod run;

@@ -11,15 +11,15 @@ use understudy_election::LeaseTracker;
 use understudy_journal::sim::SimStorage;
 use understudy_journal::{Journal, LogReader, Options};
 use understudy_node::{
-    BacklogReply, CheckpointId, CheckpointOrder, CheckpointWorker, JournalWorker, Node, NodeConfig, Order, Outgoing,
-    Rebuild, Shared,
+    BacklogReply, CheckpointCommand, CheckpointId, CheckpointWorker, JournalCommand, JournalWorker, Node, NodeConfig,
+    Outgoing, Rebuild, Shared,
 };
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Frame, Identity, Index, ProcessId, ReplicaName, Replicate, StoreId};
 
-use crate::around::SimAround;
 use crate::elector::Sight;
 use crate::network::Place;
+use crate::node_io::SimIo;
 use crate::plan::{BACKUP_TIMEOUT, LEASE_DURATION, Plan, STALL_TIMEOUT};
 use crate::world::ForProcess;
 
@@ -65,13 +65,13 @@ pub(crate) struct Process {
     pub(crate) identity: Identity,
     pub(crate) node: Node,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) around: SimAround,
+    pub(crate) io: SimIo,
     pub(crate) journal: JournalWorker,
-    pub(crate) orders: VecDeque<Order>,
+    pub(crate) orders: VecDeque<JournalCommand>,
     /// A batch is under way since then.
     pub(crate) batch_since: Option<Duration>,
     pub(crate) checkpoints: CheckpointWorker,
-    pub(crate) checkpoint_orders: VecDeque<(CheckpointId, CheckpointOrder)>,
+    pub(crate) checkpoint_orders: VecDeque<(CheckpointId, CheckpointCommand)>,
     pub(crate) checkpoint_busy: bool,
     pub(crate) reader: LogReader,
     /// The backup's own elector.
@@ -198,14 +198,14 @@ impl Machine {
         let (reader, log_bytes) = (journal.reader(), journal.log_bytes());
         let checkpoints = CheckpointWorker::new(journal.checkpointer());
         let shared = Arc::new(Shared::new(identity.clone()));
-        let around = SimAround::default();
-        around.shelf().stopped = journal.stopped();
-        around.shelf().build = self.build;
+        let io = SimIo::default();
+        io.shelf().stopped = journal.stopped();
+        io.shelf().build = self.build;
         let mut node = Node::new(
             self.clock(now),
             config,
             identity.clone(),
-            Box::new(around.clone()),
+            Box::new(io.clone()),
             shared.clone(),
             recovered,
             log_bytes,
@@ -222,7 +222,7 @@ impl Machine {
             identity,
             node,
             shared,
-            around,
+            io,
             journal: JournalWorker::new(journal),
             orders: VecDeque::new(),
             batch_since: None,

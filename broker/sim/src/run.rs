@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use understudy_node::{Door, NodeStatus, RoleStatus};
+use understudy_node::{ClientRoute, NodeStatus, RoleStatus};
 use understudy_record::Member;
 
 use crate::group;
@@ -243,7 +243,7 @@ pub(crate) fn is_whole(world: &World) -> bool {
     let serving = |machine: &crate::machine::Machine| {
         let process = machine.process.as_ref();
         process.is_some_and(|process| {
-            *process.shared.door.borrow() == Door::Here && Some(&process.identity) == lease.holder()
+            *process.shared.door.borrow() == ClientRoute::Here && Some(&process.identity) == lease.holder()
         })
     };
     lease.in_sync().len() == world.machines.len() && world.machines.iter().any(serving)

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use rand::Rng;
 use understudy_core::Time;
-use understudy_node::{Order, Writer};
+use understudy_node::{JournalCommand, Writer};
 use understudy_record::{Epoch, Frame, Record};
 
-use crate::around::Act;
 use crate::machine::Process;
 use crate::network::Place;
+use crate::node_io::Act;
 use crate::world::{Asker, ForProcess, Happening, World};
 
 impl World {
@@ -26,7 +26,7 @@ impl World {
 
     pub(crate) fn after_turn(&mut self, place: Place) -> Result<(), String> {
         let Some(process) = self.process_at(place) else { return Ok(()) };
-        let acts = std::mem::take(&mut process.around.shelf().acts);
+        let acts = std::mem::take(&mut process.io.shelf().acts);
         // Before the process can be killed, because it may have sent these records to the standby already.
         let confirmable = process.node.core().confirmable();
         self.standby.iter_mut().for_each(|standby| standby.note_confirmable(confirmable));
@@ -44,7 +44,7 @@ impl World {
         let process = self.machines[place.machine].process.as_mut().filter(|process| process.key == place.process);
         let Some(process) = process else { return Ok(()) };
         if process.node.has_ended() {
-            let (status, flaw) = (process.shared.status.borrow().clone(), process.around.shelf().flaw);
+            let (status, flaw) = (process.shared.status.borrow().clone(), process.io.shelf().flaw);
             self.tell(|_| format!("machine {} ends: {:?}", place.machine, status.failure));
             if let Some(flaw) = flaw
                 && !self.accept_flaw(place, flaw)?
@@ -74,16 +74,16 @@ impl World {
 
     fn carry_out(&mut self, place: Place, act: Act) -> Result<(), String> {
         match act {
-            Act::Order(order) => {
+            Act::JournalCommand(order) => {
                 let Some(process) = self.process_at(place) else { return Ok(()) };
                 let identity = process.identity.clone();
-                if let Order::Append(Writer::Primary(epoch), frames) = &order {
+                if let JournalCommand::Append(Writer::Primary(epoch), frames) = &order {
                     self.check_records(place, *epoch, frames)?;
                 }
                 self.volumes.check_order(place.machine, &order)?;
                 self.versions.check_order(place.machine, &order)?;
                 self.witness.ordered(place.machine, &identity, &order)?;
-                if let Order::Truncate(_) = &order {
+                if let JournalCommand::Truncate(_) = &order {
                     self.counts.tails_cut += 1;
                     self.recheck_members("a truncation")?;
                 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use understudy_election::Lease;
-use understudy_node::Order;
+use understudy_node::JournalCommand;
 use understudy_record::version::{ClusterVersion, VersionRange};
 
 #[derive(Debug, Default)]
@@ -29,14 +29,14 @@ impl Versions {
     /// # Errors
     /// If the store would get a version that the build does not support, or a frame that is newer than the stored version. An
     /// older build relies on the stored version to refuse the store.
-    pub(crate) fn check_order(&mut self, machine: usize, order: &Order) -> Result<(), String> {
+    pub(crate) fn check_order(&mut self, machine: usize, order: &JournalCommand) -> Result<(), String> {
         let Replica { build, stored, .. } = self.replicas.entry(machine).or_default();
         match order {
-            Order::PersistVersion(version) if !build.contains(*version) => {
+            JournalCommand::PersistVersion(version) if !build.contains(*version) => {
                 return Err(format!("machine {machine} stores cluster version {version}, and supports only {build}"));
             }
-            Order::PersistVersion(version) => *stored = (*stored).max(*version),
-            Order::Append(_, frames) => {
+            JournalCommand::PersistVersion(version) => *stored = (*stored).max(*version),
+            JournalCommand::Append(_, frames) => {
                 if let Some(since) = frames.iter().filter_map(|frame| frame.since()).find(|since| since > stored) {
                     return Err(format!("machine {machine} writes a frame of version {since} to a store at {stored}"));
                 }

@@ -8,7 +8,7 @@ use rand::Rng;
 use understudy_election::{Decision, Elector, Force, Lease, LeaseTracker, decide};
 use understudy_journal::Flaw;
 use understudy_journal::sim::SimStorage;
-use understudy_node::{NodeStatus, Order};
+use understudy_node::{JournalCommand, NodeStatus};
 use understudy_record::{Index, Position};
 
 use crate::elector::{Sight, report, view};
@@ -83,8 +83,8 @@ impl Volumes {
 
     /// # Errors
     /// If the order would change another cluster's log.
-    pub(crate) fn check_order(&self, machine: usize, order: &Order) -> Result<(), String> {
-        let is_change = !matches!(order, Order::Install(_) | Order::Barrier(_));
+    pub(crate) fn check_order(&self, machine: usize, order: &JournalCommand) -> Result<(), String> {
+        let is_change = !matches!(order, JournalCommand::Install(_) | JournalCommand::Barrier(_));
         if is_change && self.kind_on(machine) == Some(Replacement::Foreign) {
             return Err(format!("machine {machine} writes to the volume of another cluster"));
         }
@@ -227,7 +227,7 @@ impl World {
         }
         let Some(process) = self.process_at(place) else { return Ok(false) };
         let (noted, _) = std::sync::mpsc::channel();
-        process.journal.batch(Order::MarkFlawed(flaw, noted), || None, |_| {}, &mut |_| {})?;
+        process.journal.batch(JournalCommand::MarkFlawed(flaw, noted), || None, |_| {}, &mut |_| {})?;
         Ok(true)
     }
 

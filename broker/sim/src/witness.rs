@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_election::Lease;
-use understudy_node::{JournalEvent, Order, Writer};
+use understudy_node::{JournalCommand, JournalEvent, Writer};
 use understudy_record::{BasePiece, Epoch, FRAME_HEADER_BYTES, Frame, FrameKind, Identity, Index, Position, Record};
 use understudy_replication::{Hello, Session};
 
@@ -141,10 +141,10 @@ impl Witness {
 
     /// # Errors
     /// If what is committed would be cut.
-    pub(crate) fn ordered(&mut self, place: usize, who: &Identity, order: &Order) -> Result<(), String> {
+    pub(crate) fn ordered(&mut self, place: usize, who: &Identity, order: &JournalCommand) -> Result<(), String> {
         let store = self.stores.entry(place).or_default();
         match order {
-            Order::Append(_, frames) => {
+            JournalCommand::Append(_, frames) => {
                 let log = store.building.as_mut().unwrap_or(&mut store.log);
                 for frame in frames {
                     let sum = checksum(frame);
@@ -162,18 +162,20 @@ impl Witness {
                     log.records.insert(frame.position.index, (frame.position.epoch, sum));
                 }
             }
-            Order::Truncate(after) => {
+            JournalCommand::Truncate(after) => {
                 _ = store.log.records.split_off(&after.next());
                 store.log.durable = store.log.durable.min(*after);
                 if store.compared > *after {
                     return Err(format!("{who} cuts its log after {after}, and {} is committed", store.compared));
                 }
             }
-            Order::BeginBase => {
+            JournalCommand::BeginBase => {
                 let earlier = store.building.replace(Mirror::default());
                 store.completing.extend(earlier.filter(|log| log.completed.is_some()));
             }
-            Order::CompleteBase(session) => store.building.iter_mut().for_each(|log| log.completed = Some(*session)),
+            JournalCommand::CompleteBase(session) => {
+                store.building.iter_mut().for_each(|log| log.completed = Some(*session))
+            }
             _ => {}
         }
         Ok(())

@@ -70,7 +70,7 @@ impl Authenticator {
     /// Reads the users file, and starts the tasks that reload it and fetch the keys of token issuers.
     pub(crate) fn start(config: &Config, shared: &Shared, metrics: &Metrics) -> anyhow::Result<Self> {
         let passwords = Arc::new(Passwords::read(&config.users, shared.login.subscribe())?);
-        tokio::spawn(passwords.clone().keep_up());
+        tokio::spawn(passwords.clone().reload_on_change());
         Ok(Self {
             passwords,
             tokens: Tokens::start(&config.tokens, &TokenMetrics::register(metrics.registry())?)?,

@@ -47,9 +47,9 @@ impl Passwords {
     }
 
     /// Reloads the users file for as long as the process runs.
-    pub(crate) async fn keep_up(self: Arc<Self>) {
+    pub(crate) async fn reload_on_change(self: Arc<Self>) {
         if let Some(file) = &self.file {
-            file.keep_up().await;
+            file.reload_on_change().await;
         }
     }
 

@@ -40,7 +40,7 @@ impl UsersFile {
     }
 
     /// Reloads the file for as long as the process runs.
-    pub(super) async fn keep_up(&self) {
+    pub(super) async fn reload_on_change(&self) {
         let file = self.clone();
         let reload = move || -> Result<(), UsersError> {
             if file.take(read(&file.path)?) {

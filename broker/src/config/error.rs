@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use understudy_record::ReplicaName;
 
-use super::{MIN_MEMORY_WATERMARK, MOST_CATCH_UPS, SettingsError};
+use super::{MAX_CATCH_UPS, MIN_MEMORY_WATERMARK, SettingsError};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -51,7 +51,7 @@ pub enum ConfigError {
          or publishers would stay blocked"
     )]
     MemoryBudget { budget: u64, mark: u64 },
-    #[error("--max-catch-ups is {0}; it must be between 1 and {MOST_CATCH_UPS}")]
+    #[error("--max-catch-ups is {0}; it must be between 1 and {MAX_CATCH_UPS}")]
     MaxCatchUps(usize),
     #[error(
         "--catch-up-bandwidth is {given}; it must be 0 (no limit) or at least {least} bytes per second with this \

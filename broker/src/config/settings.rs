@@ -74,7 +74,7 @@ impl SettingsFile {
     }
 
     /// Reloads the file for as long as the process runs, and sends changed settings to `current`.
-    pub(crate) async fn keep_up(self, current: watch::Sender<Settings>) {
+    pub(crate) async fn reload_on_change(self, current: watch::Sender<Settings>) {
         let reload = move || -> Result<(), SettingsError> {
             let settings = self.read()?;
             if current.send_if_modified(|current| std::mem::replace(current, settings) != *current) {

@@ -77,7 +77,7 @@ pub(crate) enum TlsError {
     #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
     #[error("{} {what}", path.display())]
-    Senseless { path: PathBuf, what: String },
+    Invalid { path: PathBuf, what: String },
 }
 
 impl Tls {
@@ -88,7 +88,7 @@ impl Tls {
     }
 
     /// Reloads the files for as long as the process runs.
-    pub(crate) async fn keep_up(self) {
+    pub(crate) async fn reload_on_change(self) {
         let reload = move || -> Result<(), TlsError> {
             if self.reload(|| std::thread::sleep(SETTLE_DELAY))? {
                 tracing::info!("loaded a new TLS certificate for replicas and the operator");
@@ -199,7 +199,7 @@ fn contents(directory: &Path) -> Result<[Vec<u8>; 3], TlsError> {
 
 impl Material {
     fn of(directory: &Path, contents: [Vec<u8>; 3]) -> Result<Self, TlsError> {
-        let invalid = |file: &str, what: String| TlsError::Senseless { path: directory.join(file), what };
+        let invalid = |file: &str, what: String| TlsError::Invalid { path: directory.join(file), what };
         let [authority, certificate, key] = &contents;
         let roots = roots(authority).map_err(|what| invalid("ca.crt", what))?;
         let chain = certificates(certificate).map_err(|what| invalid("tls.crt", what))?;

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use understudy_core::ConnectionId;
-use understudy_node::Door;
+use understudy_node::ClientRoute;
 use understudy_protocol::{ChannelId, ReplyCode};
 use understudy_record::Epoch;
 use understudy_session::{Fault, Session, SessionConfig, SessionEvent};
@@ -224,7 +224,7 @@ impl World {
         let processes = awake.filter_map(|(machine, state)| Some((machine, state.process.as_ref()?)));
         processes
             .filter(|(machine, process)| {
-                self.volumes.takes_clients(*machine) && *process.shared.door.borrow() == Door::Here
+                self.volumes.takes_clients(*machine) && *process.shared.door.borrow() == ClientRoute::Here
             })
             .map(|(machine, process)| (process.shared.status.borrow().epoch, Place { machine, process: process.key }))
             .collect()

@@ -6,7 +6,7 @@ use rand::Rng;
 use tokio::sync::mpsc;
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{Journal, Options, StandbyState};
-use understudy_node::{Door, Event, FollowerEvent, ObserverEvent, Rebuild, Recovered, fork};
+use understudy_node::{ClientRoute, Event, FollowerEvent, ObserverEvent, Rebuild, Recovered, fork};
 use understudy_record::version::VersionRange;
 use understudy_record::{Identity, Index, LogId, Member, ProcessId, ReplicaName, StoreId};
 use understudy_replication::{Backup, BackupConfig, Hello, PrimaryMessage, StreamId};
@@ -100,7 +100,7 @@ impl World {
             let is_refused =
                 std::iter::from_fn(|| messages.try_recv().ok()).any(|it| matches!(it, PrimaryMessage::Refusal(_)));
             let serves =
-                self.machines[machine].process.as_ref().is_some_and(|it| *it.shared.door.borrow() == Door::Here);
+                self.machines[machine].process.as_ref().is_some_and(|it| *it.shared.door.borrow() == ClientRoute::Here);
             if !is_refused || !serves {
                 return Err(format!(
                     "a promoted standby connected to its source; refused: {is_refused}, the primary serves: {serves}"

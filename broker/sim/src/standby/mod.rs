@@ -19,14 +19,14 @@ use std::time::Duration;
 use rand::Rng;
 use understudy_core::{QueueFilter, Time};
 use understudy_journal::sim::SimStorage;
-use understudy_node::{Brakes, Event, JournalEvent, Order};
+use understudy_node::{Event, JournalCommand, JournalEvent, Throttles};
 use understudy_record::version::VersionRange;
 use understudy_record::{Frame, FrameKind, Index, StoreId};
 
 use self::link::Link;
 use self::seal::Seal;
-use crate::around::Act;
 use crate::machine::{Machine, Process};
+use crate::node_io::Act;
 use crate::report::Situation;
 use crate::world::{Happening, World};
 
@@ -219,9 +219,9 @@ impl World {
             done.map_err(|reason| format!("the standby's journal fails on a working disk: {reason}"))?;
         }
         while let Some((id, order)) = process.checkpoint_orders.pop_front() {
-            process.around.shelf().waiting_checkpoints -= 1;
-            let given_up = process.around.shelf().given_up;
-            let mut brakes = Brakes { keep: |_| given_up < id.0, rest: || {} };
+            process.io.shelf().waiting_checkpoints -= 1;
+            let given_up = process.io.shelf().given_up;
+            let mut brakes = Throttles { keep: |_| given_up < id.0, rest: || {} };
             events.extend(process.checkpoints.carry_out(id, order, &mut brakes).map(Event::Checkpoint));
         }
         for event in events {
@@ -230,12 +230,12 @@ impl World {
             }
             standby.handle(now, event);
         }
-        let acts = standby.machine.process.as_ref().map(|process| std::mem::take(&mut process.around.shelf().acts));
+        let acts = standby.machine.process.as_ref().map(|process| std::mem::take(&mut process.io.shelf().acts));
         for act in acts.into_iter().flatten() {
             let Some(process) = &mut standby.machine.process else { break };
             match act {
-                Act::Order(order) => {
-                    if let Order::Append(_, frames) = &order {
+                Act::JournalCommand(order) => {
+                    if let JournalCommand::Append(_, frames) = &order {
                         standby.received.extend(frames.iter().filter(|frame| frame.kind == FrameKind::Record).cloned());
                     }
                     process.orders.push_back(order);

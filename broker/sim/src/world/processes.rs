@@ -205,7 +205,7 @@ impl World {
     pub(crate) fn note_stall(&mut self, place: Place, now: Duration) {
         if let Some(process) = self.process_at(place) {
             let since = process.batch_since;
-            process.around.shelf().stalled_for = since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
+            process.io.shelf().stalled_for = since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::Flaw;
-use understudy_node::{BacklogReply, CheckpointId, CheckpointOrder, ChunkToSend, Order, Surroundings, Target};
+use understudy_node::{BacklogReply, CheckpointCommand, CheckpointId, ChunkToSend, JournalCommand, NodeIo, Target};
 use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
@@ -16,8 +16,8 @@ const CHECKPOINT_INBOX: usize = 8;
 
 #[derive(Debug)]
 pub(crate) enum Act {
-    Order(Order),
-    Checkpoint(CheckpointId, CheckpointOrder),
+    JournalCommand(JournalCommand),
+    Checkpoint(CheckpointId, CheckpointCommand),
     Dial(u64, Target),
     HangUp,
     ReadLog(StreamId, Index),
@@ -42,17 +42,17 @@ pub(crate) struct Shelf {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SimAround(Arc<Mutex<Shelf>>);
+pub(crate) struct SimIo(Arc<Mutex<Shelf>>);
 
-impl SimAround {
+impl SimIo {
     pub(crate) fn shelf(&self) -> MutexGuard<'_, Shelf> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Surroundings for SimAround {
-    fn order(&mut self, order: Order) {
-        self.shelf().acts.push(Act::Order(order));
+impl NodeIo for SimIo {
+    fn order(&mut self, order: JournalCommand) {
+        self.shelf().acts.push(Act::JournalCommand(order));
     }
 
     fn journal_stalled_for(&self) -> Duration {
@@ -71,7 +71,7 @@ impl Surroundings for SimAround {
         self.shelf().build
     }
 
-    fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder) {
+    fn checkpoint(&mut self, id: CheckpointId, order: CheckpointCommand) {
         let mut shelf = self.shelf();
         shelf.waiting_checkpoints += 1;
         shelf.acts.push(Act::Checkpoint(id, order));
@@ -85,7 +85,7 @@ impl Surroundings for SimAround {
         let mut shelf = self.shelf();
         shelf.given_up = shelf.given_up.max(id.0);
         drop(shelf);
-        self.checkpoint(id, CheckpointOrder::GiveUp);
+        self.checkpoint(id, CheckpointCommand::GiveUp);
     }
 
     fn address_of(&self, replica: &ReplicaName) -> Option<String> {
