@@ -33,15 +33,16 @@
 //! If no member can be elected, [`decide()`] waits or reports that it is [blocked](Decision::Blocked). It never
 //! accepts data loss. With [`Promotion::Manual`], an administrator names the member that replaces a failed primary,
 //! which is just as safe. With [`Force`], an administrator allows the election of a replica that may lack confirmed
-//! messages. Those messages are then lost, and [`MayBeLost`] reports what the elector knows about them.
+//! messages. Those messages are then lost, and [`MayBeLost`] reports what the elector knows about them. A replica from
+//! outside the set does not fence the old primary, which may confirm more until it or a member learns of the new epoch.
 //!
 //! # A missing Lease
 //!
 //! A missing Lease is first created [blank](Stored::Blank), and then filled by compare-and-swap (rule 7). A running
 //! primary restores it with [`Lease::as_it_was`]. Otherwise the elector waits until every replica has answered after
-//! seeing the blank Lease. It elects the longest durable log, and skips [`RECOVERY_EPOCH_GAP`] epochs. If a store that
-//! may hold other confirmed messages is missing or damaged, only [`Force`] lets the recovery proceed. A new cluster,
-//! whose logs are all empty, starts in the same way at epoch 1.
+//! seeing the blank Lease. It elects the longest log (on disk, or in memory with `durability: Replicated`), and skips
+//! [`RECOVERY_EPOCH_GAP`] epochs. If a store that may hold other confirmed messages is missing or damaged, only [`Force`]
+//! lets the recovery proceed. A new cluster, whose logs are all empty, starts in the same way at epoch 1.
 
 mod candidate;
 mod decide;

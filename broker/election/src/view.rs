@@ -27,7 +27,7 @@ pub enum Elector {
     /// The operator or the `understudy` CLI. It watches every replica, and need not wait for the Lease to expire.
     Operator,
     /// This replica, as a fallback for the operator. It never replaces a primary that it still follows, and waits for
-    /// the Lease to expire unless the primary's process has exited and it reaches all other members.
+    /// the Lease to expire unless a new process answers under the primary's name and it reaches all other members.
     Backup(Identity),
 }
 

@@ -18,8 +18,8 @@
 //!    ([`Backup::handle_durable`]). With `durability: Replicated`, receipt is enough.
 //! 3. The primary collects its own progress ([`Primary::handle_durable`]) and that of the backups
 //!    ([`Primary::handle_acknowledge`]). The lowest index in the set is the commit index ([`Commit`], rule 3).
-//! 4. [`PrimaryOutput::Committed`] releases the confirms, provided that the set has `minInSync` members. Backups learn
-//!    the commit index from the next [`Records`], and only then apply the records.
+//! 4. [`PrimaryOutput::Committed`] releases the confirms, provided that the set has `minInSync` members. With fewer,
+//!    only the confirms wait. Backups learn the commit index from the next [`Records`], and only then apply the records.
 //!
 //! # Leaving and joining the set (rule 4)
 //!

@@ -22,7 +22,7 @@ use crate::peers::AddressBook;
 
 const SESSIONS_SINCE: ClusterVersion = ClusterVersion(4);
 
-/// The limit on watchers if `--max-connections` is lower than this. Each costs a socket and a task.
+/// This many watchers are allowed even if `--max-connections` is lower. Each costs a socket and a task.
 const MIN_WATCHERS: usize = 1024;
 
 pub(crate) struct Discovery {

@@ -83,7 +83,7 @@ pub(super) enum Notice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wake {
     Never,
-    /// An idle publisher is notified of a block, which explains a missing confirm.
+    /// Only when publishers become blocked, so that an idle publisher learns why its confirm is missing.
     WhenBlocked,
     OnChange,
 }

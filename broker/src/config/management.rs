@@ -1,4 +1,4 @@
-//! The listeners of the management API, and per-queue metrics.
+//! Flags for the management API's listeners and for per-queue metrics.
 
 use std::net::SocketAddr;
 

@@ -4,6 +4,8 @@ use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
 use understudy_core::MoveStatus;
 use understudy_group::{Held, Peers, Role, SetState};
 
+use crate::metrics::register;
+
 pub(crate) struct GroupMetrics {
     sets: IntGaugeVec,
     unreachable: IntGauge,
@@ -15,13 +17,9 @@ pub(crate) struct GroupMetrics {
 
 impl GroupMetrics {
     pub(crate) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let gauge = |name: &str, help: &str| {
-            let gauge = IntGauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone())).map(|()| gauge)
-        };
+        let gauge = |name: &str, help: &str| register(registry, IntGauge::new(name, help));
         let help = "Resource sets of the group by state; 0 except on the first set's primary";
-        let sets = IntGaugeVec::new(Opts::new("group_sets", help), &["state"])?;
-        registry.register(Box::new(sets.clone()))?;
+        let sets = register(registry, IntGaugeVec::new(Opts::new("group_sets", help), &["state"]))?;
         let metrics = Self {
             sets,
             unreachable: gauge(

@@ -93,7 +93,7 @@ impl Running {
                 warn_if_given_up(id, entry);
                 finished.records.extend(entry.record().cloned());
             }
-            // If the source has changed again, the current link may be using this queue.
+            // Drop the predecessor if the source has changed again: the current link may use the queue that it removes.
             let is_valid = plan.links.get(id).is_none_or(|it| it.setup.uris[0] == *successor);
             is_valid && !plan.unserved.contains(&id.vhost) && entry.has_task()
         });

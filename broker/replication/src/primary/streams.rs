@@ -126,7 +126,7 @@ impl Primary {
             follower.in_flight_bytes += bytes;
         }
         if is_observer {
-            // Rule 10: its log may be forked at its end, and must not mark the indexes beyond that as committed.
+            // Rule 10: report no commit beyond what it was sent. If it is promoted, it writes other records there.
             committed = committed.min(follower.next.previous());
         }
         let records = Records { epoch: self.epoch, committed, frames };
