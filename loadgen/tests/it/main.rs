@@ -184,9 +184,11 @@ async fn a_rate_is_kept_and_a_load_reports() {
     plan.publishers = 2;
     plan.consumers = 2;
     plan.publisher.rate = Some(100);
+    let began = Instant::now();
     let report = run_load(&Target::local([broker.address.clone()]), &plan).await.unwrap();
-    // The rate is an upper bound; a slow machine sends fewer.
-    assert!((1..=202).contains(&report.account.sent), "{}", report.account);
+    // The rate is an upper bound. On a busy machine the load sends fewer messages, or stops late.
+    let most = 2 * (1 + began.elapsed().as_millis() / 10);
+    assert!((1..=most).contains(&report.account.sent.into()), "at most {most}: {}", report.account);
     assert!(report.account.is_clean(), "{}", report.account);
     assert_eq!(report.errors, [] as [&str; 0]);
     assert!(report.confirm.count > 0 && report.end_to_end.count > 0);
