@@ -92,6 +92,8 @@ spec:
             - --queue=invoices
             - --rate=200
             - --duration=60
+            # Without the gateway, a failover may deliver a message again if its acknowledgement was in flight.
+            - --allow-repeats
             - --json
           env:
             - name: AMQP_HOST
