@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
-use understudy_protocol::{ClientEvent, Delivery, DeliveryTag, basic};
+use understudy_protocol::{ClientEvent, Delivery, basic};
 
 use crate::latency::Latencies;
 use crate::ledger::{Arrival, ConnectionId, Ledger};
@@ -235,24 +235,14 @@ impl Task {
         {
             link.acknowledge(tag, true);
         }
-        self.enter(connection, now, arrivals, latest, foreign, link.saw_traffic());
-        outcome
-    }
-
-    fn enter(
-        &self,
-        connection: ConnectionId,
-        now: Duration,
-        arrivals: &[Arrival],
-        latest: Option<DeliveryTag>,
-        foreign: u64,
-        saw_traffic: bool,
-    ) {
-        if !saw_traffic {
-            return;
+        if !link.saw_traffic() {
+            return outcome;
         }
         let mut book = self.ledger.book();
-        book.note_traffic(connection, now);
+        // A primary that switches over drops acknowledgements for a while, and then closes the connection.
+        if outcome.is_ok() {
+            book.note_traffic(connection, now);
+        }
         book.note_foreign(foreign);
         if let Some(tag) = latest {
             book.deliver(connection, arrivals);
@@ -260,6 +250,7 @@ impl Task {
             self.shared.delivered.store(self.report.delivered, Ordering::Release);
             self.shared.newest.store(u64::try_from(self.newest.as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
         }
+        outcome
     }
 
     fn arrival(&mut self, delivery: &Delivery, now: Duration) -> Option<Arrival> {

@@ -167,7 +167,7 @@ impl Book {
         self.foreign += count;
     }
 
-    /// Records that the broker sent data, which may be a heartbeat.
+    /// Records that the broker sent data, which may be a heartbeat but not a close.
     pub(crate) fn note_traffic(&mut self, connection: ConnectionId, now: Duration) {
         self.connection(connection).last_traffic = now;
     }

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use understudy_protocol::{
-    ChannelId, DeliverRef, DeliveryTag, Event, Method, Properties, ServerConfig, ServerConnection, basic, confirm,
-    queue,
+    ChannelId, DeliverRef, DeliveryTag, Event, Method, MethodId, Properties, ReplyCode, ServerConfig, ServerConnection,
+    basic, confirm, queue,
 };
 use understudy_record::{Body, ShortStr};
 
@@ -27,6 +27,8 @@ pub(crate) enum Behaviour {
     Refuses,
     /// Never replies to a publish.
     NeverConfirms,
+    /// Closes the connection instead of processing an acknowledgement, like a primary that has switched over.
+    Closes,
 }
 
 #[derive(Clone)]
@@ -185,6 +187,9 @@ impl Session {
                     }),
                 }
                 connection.send_ack(channel, tag, false);
+            }
+            Event::Method(_, Method::BasicAck(_)) if self.behaviour == Behaviour::Closes => {
+                connection.close_connection(now, ReplyCode::ConnectionForced, "switchover", MethodId::NONE);
             }
             Event::Method(channel, method) => self.take_method(connection, channel, method),
             _ => {}

@@ -51,14 +51,18 @@ impl Pair {
     }
 }
 
+async fn publish_1000(behaviour: Behaviour, message_bytes: usize, ack: AckPolicy) -> (PublisherReport, Account) {
+    let broker = FakeBroker::start(&Shared::default(), behaviour).await;
+    let pair = start(&[&broker], PublisherPlan { message_bytes, ..PublisherPlan::default() }, ack);
+    assert!(pair.publisher.wait_confirmed(1000, LIMIT).await);
+    pair.finish(behaviour != Behaviour::Forgets).await
+}
+
 #[tokio::test]
 async fn everything_confirmed_arrives_once() {
     for ack in [AckPolicy::Each, AckPolicy::PerRead] {
         for message_bytes in [32, 1024, 300_000] {
-            let broker = FakeBroker::start(&Shared::default(), Behaviour::Right).await;
-            let pair = start(&[&broker], PublisherPlan { message_bytes, ..PublisherPlan::default() }, ack);
-            assert!(pair.publisher.wait_confirmed(1000, LIMIT).await);
-            let (report, account) = pair.finish(true).await;
+            let (report, account) = publish_1000(Behaviour::Right, message_bytes, ack).await;
             assert_eq!(report.errors, [] as [&str; 0]);
             assert_eq!(account.confirmed, report.confirmed);
             assert_eq!(account.sent, account.delivered);
@@ -92,10 +96,7 @@ async fn a_consumer_recovers_only_with_a_message_created_after_the_failure() {
 
 #[tokio::test]
 async fn a_broker_that_forgets_is_found_out() {
-    let broker = FakeBroker::start(&Shared::default(), Behaviour::Forgets).await;
-    let pair = start(&[&broker], PublisherPlan::default(), AckPolicy::Each);
-    assert!(pair.publisher.wait_confirmed(1000, LIMIT).await);
-    let (report, account) = pair.finish(false).await;
+    let (report, account) = publish_1000(Behaviour::Forgets, 1024, AckPolicy::Each).await;
     assert_eq!(account.lost, report.confirmed / 10, "{account}");
     assert_eq!(account.lost_examples[0].1.0, 9);
     assert!(!account.is_clean());
@@ -103,19 +104,24 @@ async fn a_broker_that_forgets_is_found_out() {
 
 #[tokio::test]
 async fn a_broker_that_repeats_what_was_acknowledged_is_found_out() {
-    let broker = FakeBroker::start(&Shared::default(), Behaviour::Repeats).await;
-    let pair = start(&[&broker], PublisherPlan::default(), AckPolicy::PerRead);
-    assert!(pair.publisher.wait_confirmed(1000, LIMIT).await);
-    let (_, account) = pair.finish(true).await;
+    let (_, account) = publish_1000(Behaviour::Repeats, 1024, AckPolicy::PerRead).await;
     assert!(account.duplicated > 0 && account.redelivered == 0 && account.lost == 0, "{account}");
 }
 
 #[tokio::test]
+async fn a_close_does_not_show_that_the_broker_processed_an_acknowledgement() {
+    let broker = FakeBroker::start(&Shared::default(), Behaviour::Closes).await;
+    let (target, queue) = (Target::local([&broker.address]), QueuePlan::durable("q"));
+    let ledger = Ledger::with_ack_grace(Duration::from_nanos(1));
+    let consumer = Consumer::start(&ledger, target.clone(), queue.clone(), ConsumerPlan::default());
+    let _publisher = Publisher::start(&ledger, target, queue, PublisherPlan { limit: Some(1), ..Default::default() });
+    assert!(consumer.wait_delivered(2, LIMIT).await);
+    assert!(ledger.account().is_clean() && ledger.account().redelivered > 0, "{}", ledger.account());
+}
+
+#[tokio::test]
 async fn what_a_broker_refuses_is_sent_again() {
-    let broker = FakeBroker::start(&Shared::default(), Behaviour::Refuses).await;
-    let pair = start(&[&broker], PublisherPlan::default(), AckPolicy::Each);
-    assert!(pair.publisher.wait_confirmed(1000, LIMIT).await);
-    let (report, account) = pair.finish(true).await;
+    let (report, account) = publish_1000(Behaviour::Refuses, 1024, AckPolicy::Each).await;
     assert!(account.nacked >= 100, "{account}");
     assert_eq!(account.confirmed, report.confirmed);
     assert_eq!(account.sent, account.confirmed + account.nacked);
