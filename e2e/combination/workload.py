@@ -47,9 +47,10 @@ class Step:
         return self.is_full
 
     def may_skip_drops(self, queues: Iterable[Queue]) -> bool:
-        """Whether a publish has two outcomes: a new primary drops nothing from a queue that no session uses."""
+        """Whether an event could leave a publish over a length limit (docs/failover.md), giving it two outcomes."""
         used = {queue for client in self.workload.clients if client.is_open for queue in client.used_queues}
-        return self.may_have_event and any(queue.drops_oldest and queue not in used for queue in queues)
+        exact = {queue for queue in used if not queue.has("x-max-priority")}
+        return self.may_have_event and any(queue.drops_oldest and queue not in exact for queue in queues)
 
     def pick_queue(self) -> Queue:
         """Returns a queue that the channel may use, preferring those that applications publish to."""
