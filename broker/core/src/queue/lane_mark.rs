@@ -37,9 +37,9 @@ impl LaneMark {
         (self.inherited, self.committed) = (self.logged, self.logged);
     }
 
-    /// Treats the messages up to `index` like inherited ones, as far as the mark covers them.
+    /// Treats the messages up to `index` like inherited ones, as far as the mark covers them, if there is one.
     pub(crate) fn inherit_up_to(&mut self, index: Index) {
-        self.inherited = self.inherited.max(index.min(self.logged));
+        self.inherited = self.inherited.max(if self.logged == Index(0) { index } else { index.min(self.logged) });
     }
 
     /// No earlier primary has delivered a message above `index` that is not accounted for.

@@ -170,7 +170,9 @@ fn flags_outlast_further_changes_of_primary() {
 #[test]
 fn raising_the_cluster_version_keeps_the_flags_of_earlier_deliveries() {
     let mut story = with_backlog(story(), 3).restarted();
-    story.say(1, 1, publishes(3..10)).say(2, 1, (0..5).map(|_| get("a", "")));
+    story.say(1, 1, publishes(3..10)).say(2, 1, (0..4).map(|_| get("a", ""))).skip();
+    story.say(understudy_core::ConnectionId::FIRST_LINK.0, 1, [get("a", ""), nack(1, false, true), get("a", "")]);
+    assert_eq!(story.take_text().matches("redelivered").count(), 1, "a requeue that is not logged");
     assert_eq!(flagged(&story), numbers(0..10), "raised after the failover");
     story.core.set_cluster_version(DELIVERY_MARKS_SINCE);
     assert_eq!(flagged(story.wait(0)), numbers(0..5), "raised before it");
