@@ -291,5 +291,8 @@ pub const MAX_MOVE_PAUSE: std::time::Duration = std::time::Duration::from_secs(5
 /// A moved message keeps its delivery count up to this number. Each count costs eight bytes of log.
 pub const MAX_MOVED_DELIVERY_COUNT: u32 = 1024;
 
+/// The moves that a queue's deduplication key survives without its message. Each adds a hash to the queue's later checks.
+pub(crate) const MAX_KEY_MOVES: u8 = 16;
+
 /// A request that waits longer is logged. This exceeds the default timeouts, so an ordinary failure of a backup logs nothing.
 pub const LONG_WAIT: std::time::Duration = std::time::Duration::from_secs(5);

@@ -72,7 +72,8 @@ pub enum TransferStep<T> {
 pub struct TransferRecord {
     /// The ID of what the record creates, if anything.
     pub index: Index,
-    /// The deadline of a published message, in Unix milliseconds, or 0.
+    /// The deadline of a published message, in Unix milliseconds, or 0. With an empty [`Record::Marks`], it is the expiry of
+    /// the deduplication key of the message `index`, which follows.
     pub expires_ms: u64,
     pub record: Record,
 }

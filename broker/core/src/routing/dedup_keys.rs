@@ -17,11 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
-use understudy_protocol::{FieldTable, FieldValue, Properties};
-use understudy_record::{BasePiece, HeldKey, Index, KeyedBy, MessageKey, ShortStr};
+use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Properties};
+use understudy_record::{BasePiece, Body, HeldKey, Index, KeyedBy, Message, MessageKey, ShortStr};
 
 use crate::arguments::{self, CACHE_SIZE, CACHE_TTL, DEDUPLICATION_HEADER};
 use crate::bounds::SEEN_PER_RECORD;
+use crate::routing::moved_keys::{Lifetime, stand_in_value};
 
 /// The header that is hashed, unless the arguments name another.
 const DEFAULT_HEADER: &str = "x-deduplication-header";
@@ -51,7 +52,7 @@ impl KeyRules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct StoredKey {
     key: MessageKey,
-    /// 0: never expires.
+    /// See [`Lifetime`].
     expires_ms: u64,
 }
 
@@ -64,11 +65,13 @@ pub(crate) struct Keys {
     places: BTreeSet<(MessageKey, u64)>,
     /// A checksum of the entries, equal on every replica: the wrapping sum of [`number_of`].
     sum: u64,
+    /// The number of stand-ins, by their number of moves.
+    moved: BTreeMap<u8, usize>,
 }
 
 impl Keys {
     pub(crate) fn new(rules: KeyRules) -> Self {
-        Self { rules, kept: BTreeMap::new(), places: BTreeSet::new(), sum: 0 }
+        Self { rules, kept: BTreeMap::new(), places: BTreeSet::new(), sum: 0, moved: BTreeMap::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -98,11 +101,35 @@ impl Keys {
         own.or(self.rules.ttl).map_or(0, |ttl| now_ms.saturating_add(ttl))
     }
 
-    /// The places that hold `key` and have not expired at `now_ms`.
+    /// The places that hold `key` or a stand-in for it, and have not expired at `now_ms`.
     pub(crate) fn find(&self, key: MessageKey, now_ms: u64) -> impl Iterator<Item = u64> {
-        let places = self.places.range((key, 0)..=(key, u64::MAX)).map(|(_, place)| *place);
-        places.filter(move |place| {
-            self.kept.get(place).is_some_and(|kept| kept.expires_ms == 0 || kept.expires_ms > now_ms)
+        let most = self.moved.last_key_value().map_or(0, |(moves, _)| *moves);
+        let next = move |(moves, key): &(u8, MessageKey)| match *moves < most {
+            true => key_of(&stand_in_value(*key)).map(|hash| (moves + 1, hash)),
+            false => None,
+        };
+        let places = std::iter::successors(Some((0, key)), next).flat_map(move |(_, key)| self.places_of(key));
+        places.filter(move |place| self.kept.get(place).is_some_and(|kept| Lifetime::of(kept.expires_ms).lasts(now_ms)))
+    }
+
+    fn places_of(&self, key: MessageKey) -> impl Iterator<Item = u64> {
+        self.places.range((key, 0)..=(key, u64::MAX)).map(|(_, place)| *place)
+    }
+
+    /// The message that leaves a [stand-in](super::moved_keys) for this key, if it is published at the logged time 0. `None`
+    /// if the key has moved too often.
+    pub(crate) fn stand_in(&self, key: MessageKey, expires_ms: u64) -> Option<Message> {
+        let ttl = i64::try_from(Lifetime::of(expires_ms).after_move()?).ok()?;
+        let mut headers = FieldTable::new().with(CACHE_TTL, FieldValue::I64(ttl));
+        headers.insert(self.rules.header.clone(), stand_in_value(key));
+        let properties = BasicProperties { headers: Some(headers), ..BasicProperties::default() }.encode();
+        Some(Message {
+            exchange: ShortStr::EMPTY,
+            routing_key: ShortStr::EMPTY,
+            properties: properties.as_bytes().clone(),
+            persistent: false,
+            parts: None,
+            body: Body::default(),
         })
     }
 
@@ -123,7 +150,7 @@ impl Keys {
     /// expired.
     fn add(&mut self, held: HeldKey, now_ms: u64) {
         if let Some(size) = self.rules.size {
-            let former = self.find(held.key, 0).next();
+            let former = self.places_of(held.key).next();
             former.into_iter().for_each(|former| self.forget(former));
             let due = |kept: &StoredKey| (1..=now_ms).contains(&kept.expires_ms);
             while let Some((first, kept)) = self.kept.first_key_value()
@@ -142,6 +169,9 @@ impl Keys {
         let kept = StoredKey { key, expires_ms };
         self.kept.insert(place, kept);
         self.sum = self.sum.wrapping_add(number_of(place, kept));
+        if let moves @ 1.. = Lifetime::of(expires_ms).moves {
+            *self.moved.entry(moves).or_default() += 1;
+        }
     }
 
     /// Adds the key of a message from a snapshot's backlog.
@@ -155,6 +185,10 @@ impl Keys {
         let Some(kept) = self.kept.remove(&place) else { return };
         self.sum = self.sum.wrapping_sub(number_of(place, kept));
         self.places.remove(&(kept.key, place));
+        if let Some(count) = self.moved.get_mut(&Lifetime::of(kept.expires_ms).moves) {
+            *count -= 1;
+            self.moved.retain(|_, count| *count > 0);
+        }
     }
 
     /// Called when a message is removed from the queue.
@@ -165,12 +199,18 @@ impl Keys {
     }
 
     pub(crate) fn clear(&mut self) {
-        (self.kept, self.places, self.sum) = (BTreeMap::new(), BTreeSet::new(), 0);
+        *self = Self::new(self.rules.clone());
     }
 
     /// Oldest first.
     pub(crate) fn held(&self) -> impl Iterator<Item = HeldKey> {
-        self.kept.iter().map(|(place, kept)| HeldKey { place: *place, key: kept.key, expires_ms: kept.expires_ms })
+        self.held_from(0)
+    }
+
+    /// The keys at or above this place, oldest first.
+    pub(crate) fn held_from(&self, place: u64) -> impl Iterator<Item = HeldKey> {
+        let kept = self.kept.range(place..);
+        kept.map(|(place, kept)| HeldKey { place: *place, key: kept.key, expires_ms: kept.expires_ms })
     }
 
     /// The keys as snapshot pieces.
@@ -332,6 +372,23 @@ mod tests {
         assert_eq!(keys.held().map(|held| held.place).collect::<Vec<_>>(), [4, 5]);
         note(&mut keys, 6, 8, 2000);
         assert_eq!(keys.held().map(|held| held.place).collect::<Vec<_>>(), [6]);
+    }
+
+    #[test]
+    fn a_stand_in_is_found_by_its_key_for_a_limited_number_of_moves() {
+        let mut source = keys(Some(2), Some(100));
+        note(&mut source, 1, 7, 1000);
+        for moves in 1..=crate::bounds::MAX_KEY_MOVES {
+            let (held, mut target) = (source.held().next().unwrap(), keys(Some(2), Some(100)));
+            target.note(Index(1), &headers_of(&source.stand_in(held.key, held.expires_ms).unwrap().properties), 0);
+            assert!(has(&target, 7, 1099) && !has(&target, 7, 1100) && !has(&target, 8, 0), "{moves} moves");
+            source = target;
+        }
+        let held = source.held().next().unwrap();
+        assert_eq!(source.stand_in(held.key, held.expires_ms), None);
+        note(&mut source, 2, 8, 1000);
+        note(&mut source, 3, 9, 1000);
+        assert!(!has(&source, 7, 1000) && source.moved.is_empty(), "an evicted stand-in costs nothing");
     }
 
     #[test]

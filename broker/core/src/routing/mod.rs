@@ -11,4 +11,5 @@ pub(crate) mod delay;
 pub(crate) mod exchange;
 pub(crate) mod header_index;
 pub(crate) mod headers;
+mod moved_keys;
 pub(crate) mod topic;

@@ -420,8 +420,14 @@ impl Story {
 
     /// A second replica that has applied the whole log, as followers get it.
     pub(crate) fn replica(&self) -> Core {
+        self.replica_at(Index(u64::MAX))
+    }
+
+    /// The same with the log up to `last`.
+    pub(crate) fn replica_at(&self, last: Index) -> Core {
         let mut core = Core::new(2);
-        self.log.iter().for_each(|(index, record)| core.apply(*index, &as_followed(record)).unwrap());
+        let records = self.log.iter().take_while(|(index, _)| *index <= last);
+        records.for_each(|(index, record)| core.apply(*index, &as_followed(record)).unwrap());
         core
     }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde_json::json;
+use understudy_protocol::{BasicProperties, FieldTable};
 
 use super::{GROUP, Group};
 
@@ -46,4 +47,29 @@ fn a_backlog_moves_in_order_while_both_primaries_are_killed() {
         assert!(delivery.body.to_contiguous() == body(number) && !delivery.redelivered, "message {number}");
     }
     group.await_status("no copy is left", |status| status.sets.iter().all(|set| set.messages == 0));
+}
+
+#[test]
+fn a_resent_message_is_dropped_after_two_moves_and_a_restart() {
+    let mut group = Group::start(&[1, 1]);
+    let send = |group: &Group, keys: &[&'static str]| {
+        let mut client = group.client("/");
+        let cache = FieldTable::new().with("x-message-deduplication", true).with("x-cache-size", 10_i32);
+        client.declare_with("q", cache.with("x-cache-ttl", 600_000_i32)).unwrap();
+        client.select_confirms();
+        for key in keys {
+            let headers = Some(FieldTable::new().with("x-deduplication-header", *key));
+            client.publish_as("q", BasicProperties { delivery_mode: Some(2), headers, ..Default::default() }, *key);
+        }
+        client.await_confirms().unwrap();
+        client
+    };
+    assert!(send(&group, &["consumed", "queued"]).get("q", true).is_some());
+    group.move_vhost("/", 1);
+    group.move_vhost("/", 0);
+    group.sets[0].brokers_mut()[0].kill();
+    group.sets[0].brokers_mut()[0].restart();
+    let mut client = send(&group, &["consumed", "queued", "new"]);
+    let bodies = std::iter::from_fn(|| client.get("q", true)).map(|message| message.body.to_contiguous());
+    assert_eq!(Vec::from_iter(bodies), ["queued", "new"]);
 }

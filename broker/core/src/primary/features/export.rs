@@ -2,11 +2,14 @@
 //!
 //! Each batch has the changes to the topology, the changes to messages that were copied earlier, and further messages, oldest
 //! first. After a complete batch the copy equals the virtual host at that moment. Exclusive queues are left out.
+//!
+//! A queue's deduplication cache is copied with its messages, in their common order, so the target evicts what the source has
+//! evicted. A key whose message has left travels as a stand-in (`routing::moved_keys`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hashbrown::HashSet;
-use understudy_record::{Binding, Destination, Index, QueueId, Record, SeenKey, ShortStr, VhostId};
+use understudy_record::{Binding, Destination, HeldKey, Index, QueueId, Record, SeenKey, ShortStr, VhostId};
 
 use crate::bounds::{
     MARKS_PER_RECORD, MAX_MESSAGES_PER_RECORD, MAX_MOVED_DELIVERY_COUNT, SEEN_PER_RECORD, TRANSFER_BATCH_BYTES,
@@ -145,27 +148,48 @@ impl Export {
 }
 
 impl Batch {
-    /// Adds the queue's next messages, and their delivery counts to `changes`. Returns the newest copied message, and whether
-    /// the queue has none beyond it.
+    /// Adds the queue's next messages and cached keys, and their delivery counts to `changes`. Returns the newest that is copied,
+    /// and whether the queue has none beyond it.
     fn add_messages(&mut self, queue: &Queue, state: &State, changes: &mut CopiedChanges) -> (Index, bool) {
         let mut up_to = queue.copied_up_to();
-        for (index, entry) in queue.entries_from(up_to.next()) {
+        let (from, cache) = (up_to.next(), queue.keys.as_deref().filter(|keys| keys.outlive_messages()));
+        let mut keys = cache.into_iter().flat_map(|cache| cache.held_from(from.0)).peekable();
+        let mut entries = queue.entries_from(from).peekable();
+        loop {
+            let next = [entries.peek().map(|(index, _)| *index), keys.peek().map(|held| Index(held.place))];
+            let Some(index) = next.into_iter().flatten().min() else { return (up_to, true) };
             if self.messages >= TRANSFER_BATCH_MESSAGES || self.bytes >= TRANSFER_BATCH_BYTES {
                 return (up_to, false);
             }
-            self.items.push(TransferItem::Message {
-                queue: queue.id,
-                index,
-                expires_ms: queue.expires(index).map_or(0, |deadline| deadline.get()),
-                message: entry.message().cloned(),
-                parts: state.parts().of(index).cloned(),
-            });
-            changes.returned.extend((entry.delivery_count > 0).then_some((index, entry.delivery_count)));
-            changes.retained.extend(queue.retained.reason(index).map(|_| index));
-            (self.messages, self.bytes, up_to) = (self.messages + 1, self.bytes + u64::from(entry.bytes()), index);
+            let held = keys.next_if(|held| held.place == index.0);
+            if let Some((_, entry)) = entries.next_if(|(next, _)| *next == index) {
+                self.items.extend(held.map(key_notice));
+                self.items.push(TransferItem::Message {
+                    queue: queue.id,
+                    index,
+                    expires_ms: queue.expires(index).map_or(0, |deadline| deadline.get()),
+                    message: entry.message().cloned(),
+                    parts: state.parts().of(index).cloned(),
+                });
+                changes.returned.extend((entry.delivery_count > 0).then_some((index, entry.delivery_count)));
+                changes.retained.extend(queue.retained.reason(index).map(|_| index));
+                self.bytes += u64::from(entry.bytes());
+            } else if let Some(message) = cache.zip(held).and_then(|(cache, it)| cache.stand_in(it.key, it.expires_ms))
+            {
+                let record = Record::Publish { targets: vec![queue.id], message };
+                self.items.push(TransferItem::Record(Box::new(TransferRecord { index, expires_ms: 0, record })));
+                changes.removed.push(index);
+            }
+            (self.messages, up_to) = (self.messages + 1, index);
         }
-        (up_to, true)
     }
+}
+
+/// Tells the target that the next message has a key in its queue's cache, and when that expires. A target of release 0.1.1
+/// ignores an empty list of marks.
+fn key_notice(HeldKey { place, expires_ms, .. }: HeldKey) -> TransferItem {
+    let record = Record::Marks { marks: Vec::new() };
+    TransferItem::Record(Box::new(TransferRecord { index: Index(place), expires_ms, record }))
 }
 
 fn add_changes(

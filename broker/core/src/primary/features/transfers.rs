@@ -9,6 +9,9 @@ use understudy_record::{Index, PartRef, QueueId, VhostId};
 use crate::primary::features::export::Export;
 use crate::transfer::TransferTicket;
 
+/// The operator policy with which a target restores deadlines. It exists only within one step.
+pub(crate) const TEMPORARY_POLICY: &str = "amq.understudy.move";
+
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
     attempt: Option<Box<Attempt>>,
@@ -45,6 +48,8 @@ pub(crate) struct Import {
     pub(crate) queues: BTreeMap<QueueId, ImportedQueue>,
     /// Parts whose message has not arrived yet.
     pub(crate) parts: BTreeMap<Index, PartRef>,
+    /// The next message, if its queue's cache has its key, and when the key expires (0: never).
+    pub(crate) next_key: Option<(Index, u64)>,
 }
 
 #[derive(Debug)]

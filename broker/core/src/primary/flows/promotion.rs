@@ -17,6 +17,10 @@ impl Primary {
         for id in staged.collect::<Vec<_>>() {
             self.state.queue_mut(id).into_iter().for_each(Queue::hold);
         }
+        let in_group = self.state.vhosts().iter().filter(|vhost| vhost.placement.is_some()).map(|vhost| vhost.id);
+        for vhost in in_group.collect::<Vec<_>>() {
+            self.remove_temporary_ttl(vhost, out);
+        }
         self.inherit_sessions(out);
         let exclusive = self.state.queues().values().filter(|it| it.spec.exclusive && !self.sessions.has_owner(it.id));
         let exclusive: BTreeSet<QueueId> = exclusive.map(|queue| queue.id).collect();

@@ -1,13 +1,14 @@
 //! Decides whether this set serves a virtual host, and closes its clients when that ends.
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{VhostId, VhostRole};
+use understudy_record::{Admin, Record, ShortStr, VhostId, VhostRole};
 
 use crate::bounds::MAX_MOVE_PAUSE;
 use crate::command::{Account, ConnectionId, ConnectionInfo, LINK_USER};
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
+use crate::primary::features::transfers::TEMPORARY_POLICY;
 use crate::primary::session::connection::Connection;
 use crate::primary::session::requeue::RequeueReason;
 
@@ -65,6 +66,15 @@ impl Primary {
         attempt.export.end(&mut self.state);
         if attempt.paused_at.is_some() {
             self.restart_timers_of(attempt.vhost);
+        }
+    }
+
+    /// Ends a step of a move into this set. A new primary calls it too, because its log may end in the middle of a step.
+    pub(in crate::primary) fn remove_temporary_ttl(&mut self, vhost: VhostId, out: &mut Outputs) {
+        let name = ShortStr::from_static(TEMPORARY_POLICY);
+        if self.state.vhost(vhost).policies.specs_named(&name).any(|(is_operator, _)| is_operator) {
+            self.state.write(Record::Admin(Admin::PolicyDelete { vhost, operator: true, name }), out);
+            self.follow_changed_rules();
         }
     }
 

@@ -11,9 +11,8 @@ use understudy_record::{
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Import, ImportedQueue};
+use crate::primary::group::deadlines::Deadlines;
 use crate::queue::Queue;
-use crate::routing::dedup_keys::headers_of;
-use crate::state::incoming::{Placement, release_time};
 use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
 
 const RESTARTED: &str = "the target no longer has this attempt's copy; its primary may have changed";
@@ -85,6 +84,7 @@ impl Primary {
     fn import(&mut self, vhost: VhostId, records: Vec<TransferRecord>, out: &mut Outputs) -> Result<(), String> {
         let mut import = self.transfers.take_import(vhost).ok_or(RESTARTED)?;
         let outcome = records.into_iter().try_for_each(|record| self.import_record(vhost, &mut import, record, out));
+        self.remove_temporary_ttl(vhost, out);
         self.write_wall_ms(self.cx.time.wall_ms, out);
         self.transfers.put_import(vhost, import);
         outcome.inspect_err(|_| self.forget_transfers(vhost, out))
@@ -112,10 +112,17 @@ impl Primary {
         TransferRecord { index: source, expires_ms, record }: TransferRecord,
         out: &mut Outputs,
     ) -> Result<(), String> {
+        let key = import.next_key.take_if(|_| !matches!(record, Record::Part { .. }));
+        if key.is_some_and(|(message, _)| message != source) {
+            return Err("a message left the source's log before its deduplication key was copied".to_owned());
+        }
         match record {
+            Record::Marks { marks } if marks.is_empty() => import.next_key = Some((source, expires_ms)),
             Record::Publish { targets, message } => {
                 let [queue] = targets[..] else { return Err(unexpected("a message for several queues")) };
-                let index = self.import_message(import, queue, message, expires_ms, out)?;
+                let deadlines =
+                    Deadlines { message_ms: expires_ms, key_ms: key.map_or(0, |(_, expires_ms)| expires_ms) };
+                let index = self.import_message(import, queue, message, deadlines, out)?;
                 queue_of(import, queue)?.messages.insert(source, index);
             }
             Record::Part { body } if !import.parts.contains_key(&source) => {
@@ -206,7 +213,7 @@ impl Primary {
         import: &mut Import,
         source: QueueId,
         mut message: Message,
-        expires_ms: u64,
+        deadlines: Deadlines,
         out: &mut Outputs,
     ) -> Result<Index, String> {
         let id = queue_of(import, source)?.id;
@@ -219,11 +226,7 @@ impl Primary {
             .check_publish(self.state.last_index().next(), &[id], &[], &message)
             .map_err(|error| unexpected(&error.to_string()))?;
         claimed.iter().flat_map(|parts| parts.iter()).for_each(|part| _ = import.parts.remove(&part.index));
-        // Without a deadline, the time is logged as unknown. The message then gets none from a TTL that was set after its publish,
-        // and a deduplication key that may have expired does not come back to life.
-        let wall_ms = self.state.queue(id).and_then(|queue| published_at(queue, &message, expires_ms));
-        self.write_wall_ms(wall_ms.unwrap_or(0), out);
-        let index = self.state.write_message(vec![id], message, false, out);
+        let index = self.write_with_deadlines(id, message, deadlines, out);
         self.note_published(id, index);
         Ok(index)
     }
@@ -248,25 +251,9 @@ impl Primary {
         Ok(())
     }
 
-    fn write_wall_ms(&mut self, wall_ms: u64, out: &mut Outputs) {
-        if self.state.wall_ms() != wall_ms {
-            self.state.write(Record::Time { wall_ms }, out);
-        }
-    }
-
     fn write_imported(&mut self, record: Record, out: &mut Outputs) -> Result<Index, String> {
         self.state.try_write(record, out).map_err(|error| unexpected(&error.to_string()))
     }
-}
-
-/// The time at which a publish gives the message this deadline. Replicas compute deadlines from the logged time.
-fn published_at(queue: &Queue, message: &Message, expires_ms: u64) -> Option<u64> {
-    let from_one = match queue.is_internal() {
-        _ if expires_ms == 0 => None,
-        true => release_time(&headers_of(&message.properties), 1),
-        false => Placement::of(&message.properties).deadline(queue, 1),
-    };
-    Some(expires_ms.saturating_sub(from_one?.get()) + 1)
 }
 
 fn queue_of(import: &mut Import, source: QueueId) -> Result<&mut ImportedQueue, String> {
