@@ -15,7 +15,7 @@ use understudy_proto::replica_server::ReplicaServer;
 
 use crate::control::{ControlService, DisasterRecoveryService, HibernationService};
 use crate::group::{CatalogService, TransferService};
-use crate::links::{self, FragmentService};
+use crate::links::{self, BacklogService, FragmentService};
 use crate::management::{Management, ViaGroupPort};
 use crate::peers::{MAX_MESSAGE_BYTES, ReplicaService, Tls, server_builder};
 
@@ -63,6 +63,7 @@ pub(crate) fn serve_group(listener: TcpListener, host: &Arc<links::Host>, manage
             CatalogServer::new(CatalogService(host.group.clone())).max_decoding_message_size(MAX_MESSAGE_BYTES),
         )
         .add_service(FragmentService::server(host.clone()))
+        .add_service(BacklogService::server(host.clone()))
         .add_service(TransferService::server(host.group.clone()))
         .add_service(management.into_service());
     let incoming = tls.incoming(listener);

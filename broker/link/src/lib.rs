@@ -21,7 +21,7 @@ mod spec;
 mod window;
 
 pub use batch::{Batch, RequestFailure};
-pub use demand::{Demand, FederatedDemand, Reading};
+pub use demand::{Backlog, Demand, FederatedDemand, Reading, Rounds};
 pub use id::{LinkId, LinkKind};
 pub use link::{End, Link, Status};
 pub use removal::Removal;

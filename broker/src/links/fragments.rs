@@ -16,6 +16,7 @@ use understudy_record::{QueueId, ShortStr, VhostRole};
 
 use super::Host;
 use super::LinkMetrics;
+use super::backlogs::{Fragment, Survey};
 use super::task::{Address, Control, Task};
 
 /// How often the demand is read. An idle consumer waits up to this long for a message from another set.
@@ -47,13 +48,6 @@ struct Entry {
     ended_at: Option<Instant>,
     /// The number of messages that the link had moved before the demand was last read.
     forwarded: u64,
-}
-
-/// A local queue that may receive messages.
-struct Fragment {
-    id: QueueId,
-    vhost: ShortStr,
-    name: ShortStr,
 }
 
 /// The number of messages that one link may pull in an interval.
@@ -98,7 +92,7 @@ impl Fragments {
     pub(super) async fn supervise(&self) -> Option<()> {
         let (mut index, mut demands) = (self.host.core.shared().links.subscribe(), BTreeMap::<QueueId, Demand>::new());
         let (mut read_for, mut is_receiving, mut all) = (None, false, Vec::new());
-        let started = Instant::now();
+        let (started, mut survey) = (Instant::now(), Survey::default());
         loop {
             // While publishers are blocked, a link could not publish, and would only withhold messages from other sets.
             let is_blocked = self.host.core.blocks_publishers();
@@ -111,20 +105,27 @@ impl Fragments {
             if !is_receiving && self.entries().is_empty() {
                 index.changed().await.ok()?;
             }
-            self.entries().values_mut().for_each(|entry| entry.forwarded = entry.status.borrow().forwarded);
+            for ((into, from), entry) in self.entries().iter_mut() {
+                let before = std::mem::replace(&mut entry.forwarded, entry.status.borrow().forwarded);
+                survey.note_pulled(*into, from, entry.forwarded.saturating_sub(before));
+            }
             let read = if is_receiving { self.host.core.inspect(read_demands).await? } else { Vec::new() };
 
+            let now = started.elapsed();
+            survey.advance(now, &self.host, &read, &active).await;
+
             let (mut pulls, mut earlier) = (Vec::new(), std::mem::take(&mut demands));
-            for (into, FragmentDemand { ready, credit, taken, is_receiving, .. }) in &read {
+            for (into, reading) in &read {
                 let demand = demands.entry(into.id).or_insert_with(|| earlier.remove(&into.id).unwrap_or_default());
-                let reading = Reading { ready: *ready, credit: *credit, taken: *taken, is_receiving: *is_receiving };
-                let messages = demand.wanted(reading);
-                pulls.extend(active.iter().map(|from| Pull { into, from, messages }));
+                let wanted = demand.wanted(*reading);
+                for from in &active {
+                    pulls.push(Pull { into, from, messages: wanted.max(survey.wanted(now, into.id, from)) });
+                }
             }
             pulls.extend(
                 all.iter().flat_map(|into| draining.iter().map(move |from| Pull { into, from, messages: u64::MAX })),
             );
-            take_turns(&mut pulls, started.elapsed());
+            take_turns(&mut pulls, now);
             self.limit_to_room(&mut pulls).await?;
             self.apply(&pulls, |set| is_receiving && (active.contains(set) || draining.contains(set)));
             tokio::time::sleep(INTERVAL).await;
@@ -222,8 +223,11 @@ fn read_topology(core: &Core, lists_queues: bool) -> (bool, Vec<Fragment>) {
     (!vhosts.is_empty(), ids.filter_map(|id| fragment(core, id)).collect())
 }
 
-fn read_demands(core: &Core) -> Vec<(Fragment, FragmentDemand)> {
-    core.fragment_demands().into_iter().filter_map(|demand| Some((fragment(core, demand.queue)?, demand))).collect()
+fn read_demands(core: &Core) -> Vec<(Fragment, Reading)> {
+    let read = |FragmentDemand { queue, ready, credit, taken, is_receiving }| {
+        Some((fragment(core, queue)?, Reading { ready, credit, taken, is_receiving }))
+    };
+    core.fragment_demands().into_iter().filter_map(read).collect()
 }
 
 /// Keeps at most [`MAX_PULLING`] items, and selects the next ones after every [`LINGER`].

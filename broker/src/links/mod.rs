@@ -3,6 +3,7 @@
 //! [`understudy_link_plan`] decides which links should run. `supervisor` requests plans, `running` starts and stops
 //! links to match, and `task` drives each [`understudy_link::Link`]. `fragments` supervises links between fragments.
 
+mod backlogs;
 mod dial;
 mod entry;
 mod federated_queues;
@@ -24,6 +25,7 @@ use tokio::io::DuplexStream;
 use understudy_core::Core;
 pub(crate) use understudy_net::pump::Socket;
 
+pub(crate) use self::backlogs::BacklogService;
 pub(crate) use self::dial::dial;
 pub(crate) use self::group_port::FragmentService;
 pub(crate) use self::metrics::LinkMetrics;

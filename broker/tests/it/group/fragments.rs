@@ -96,6 +96,36 @@ fn messages_move_only_on_demand_and_arrive_unchanged() {
 }
 
 #[test]
+fn busy_consumers_get_the_messages_of_a_fragment_without_consumers_and_no_others() {
+    let group = spread_group(&[1, 1, 1]);
+    // Each worker replaces every local message before it acknowledges it, so its fragment is never empty.
+    let mut workers = [0, 1].map(|set| {
+        let mut worker = group.sets[set].client("/").publishing_to(QUEUE);
+        (0..5).for_each(|_| worker.publish_confirmed(QUEUE, "new").unwrap());
+        worker
+    });
+    workers.iter_mut().for_each(|worker| worker.consume(QUEUE, 1).unwrap());
+    let mut publisher = group.sets[2].client("/").publishing_to(QUEUE);
+    (0..5).for_each(|_| publisher.publish_confirmed(QUEUE, "old").unwrap());
+
+    let (mut old, deadline) = (0, Instant::now() + PATIENCE);
+    while old < 5 {
+        assert!(Instant::now() < deadline, "the workers got {old} of the 5 oldest messages");
+        for worker in &mut workers {
+            let delivery = next(worker);
+            match &delivery.body.to_contiguous()[..] {
+                b"old" => old += 1,
+                _ => worker.publish_confirmed(QUEUE, "new").unwrap(),
+            }
+            worker.ack(delivery.delivery_tag, false);
+        }
+    }
+    assert_stays(&group, [5, 5, 0]);
+    let pulled = group.sets.iter().filter_map(|set| set.primary().metric("link_messages_total"));
+    assert_eq!(pulled.sum::<u64>(), 5);
+}
+
+#[test]
 fn a_draining_set_is_emptied_without_consumers() {
     let group = spread_group(&[1, 1, 1]);
     let mut client = group.sets[1].client("/");
