@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use understudy_protocol::ClientConfig;
+use understudy_text::url::host_and_port;
 
 use crate::connection::Connection;
 use crate::driver::{Driver, Listener, Settings};
 use crate::error::{Error, Result, short};
 use crate::event::Failure;
 use crate::locator::{Locator, LocatorConfig};
+use crate::router::{Router, SET_PLACEHOLDER};
 use crate::transport::Tls;
 use crate::upstream::UpstreamConfig;
 use crate::url::{Host, PLAIN_PORT, TLS_PORT, Url};
@@ -61,6 +63,8 @@ pub struct ConnectionBuilder {
     is_amqps: Option<bool>,
     tls: Option<Tls>,
     locator: Option<Locator>,
+    router: Option<Router>,
+    set_address: Option<String>,
     user: String,
     password: String,
     virtual_host: String,
@@ -77,7 +81,7 @@ pub struct ConnectionBuilder {
 
 impl ConnectionBuilder {
     /// Adds the hosts of a URL, and takes its user, password and virtual host if it has them. Call it again to add more
-    /// brokers of the same cluster.
+    /// brokers of the same cluster or group.
     ///
     /// The form is `amqp[s]://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]...][/VHOST]`. The default port is 5672, or 5671
     /// with TLS. Percent-encode reserved characters in the user, password and virtual host. An empty path does not
@@ -98,7 +102,8 @@ impl ConnectionBuilder {
     }
 
     /// Adds brokers, each as `HOST` or `HOST:PORT`. A name may resolve to several brokers. One reachable broker is
-    /// enough, if the client can reach the addresses that it announces for the others.
+    /// enough, if the client can reach the addresses that it announces for the others. In a group, add a broker of every
+    /// set, or use [`set_address`](Self::set_address).
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         for host in hosts {
             match Host::parse(host.as_ref()) {
@@ -144,6 +149,23 @@ impl ConnectionBuilder {
     /// keeps one extra socket to every broker; connections that share a locator share those sockets.
     pub fn locator(self, locator: Locator) -> Self {
         Self { locator: Some(locator), ..self }
+    }
+
+    /// Sets the address of the sets of a group that are not among the hosts, as `HOST:PORT` with `{set}` for the set's name,
+    /// such as `{set}-nodes.shop.svc:5672`.
+    pub fn set_address(self, template: impl Into<String>) -> Self {
+        let template = template.into();
+        let example = template.replace(SET_PLACEHOLDER, "set");
+        if example == template || !matches!(host_and_port(&example), Ok((_, Some(_)))) {
+            return self.refuse(Error::invalid("the set address must be HOST:PORT with {set} in the host"));
+        }
+        Self { set_address: Some(template), ..self }
+    }
+
+    /// Finds the sets of a group through `router`, which has its own addresses and TLS settings for each set. Connections
+    /// that share a router share its sockets, and take turns among the sets of a spread virtual host.
+    pub fn router(self, router: Router) -> Self {
+        Self { router: Some(router), ..self }
     }
 
     /// Sets the failover mode. The default is [`Failover::Transparent`].
@@ -201,12 +223,25 @@ impl ConnectionBuilder {
         }
         let settings = Settings {
             virtual_host: short("virtual host", &self.virtual_host)?,
-            locator: self.start_locator()?,
+            router: self.start_router()?,
             upstream: self.upstream_config(),
             failover: self.failover,
             listener: self.listener.clone(),
         };
         Driver::start(settings, self.connect_timeout).await
+    }
+
+    fn start_router(&self) -> Result<Router> {
+        let Some(router) = &self.router else {
+            return Ok(Router::discovering(self.start_locator()?, self.set_address.clone()));
+        };
+        if !self.hosts.is_empty() || self.tls.is_some() || self.locator.is_some() || self.set_address.is_some() {
+            return Err(Error::invalid(
+                "a router has its own addresses and TLS settings; do not also set a URL, hosts, TLS, a locator or a set \
+                 address",
+            ));
+        }
+        Ok(router.clone())
     }
 
     fn start_locator(&self) -> Result<Locator> {
@@ -258,6 +293,8 @@ impl Default for ConnectionBuilder {
             is_amqps: None,
             tls: None,
             locator: None,
+            router: None,
+            set_address: None,
             user: "guest".to_owned(),
             password: "guest".to_owned(),
             virtual_host: "/".to_owned(),
@@ -302,6 +339,8 @@ mod tests {
             (builder().url("amqp://127.0.0.1:1").url("amqps://127.0.0.1:2"), "cannot be mixed"),
             (builder().hosts(["127.0.0.1:port"]), "a port must be"),
             (builder().session_timeout(Duration::from_secs(301)), "use 1 ms to 300 s"),
+            (builder().set_address("broker:5672"), "with {set} in the host"),
+            (builder().set_address("{set}.shop.svc"), "must be HOST:PORT"),
             (builder().max_buffered_bytes(0), "nothing could be published"),
             (builder().virtual_host("v".repeat(256)), "AMQP allows 255"),
         ] {

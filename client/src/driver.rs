@@ -14,7 +14,7 @@ use crate::builder::Failover;
 use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::event::{Event, Failure};
-use crate::locator::Locator;
+use crate::router::Router;
 use crate::shared::Shared;
 use crate::state::State;
 use crate::upstream::{self, FailureKind, Offer, Upstream, UpstreamConfig, UpstreamEvent};
@@ -22,7 +22,7 @@ use crate::upstream::{self, FailureKind, Offer, Upstream, UpstreamConfig, Upstre
 pub(crate) type Listener = Arc<dyn Fn(&Failure) + Send + Sync>;
 
 pub(crate) struct Settings {
-    pub(crate) locator: Locator,
+    pub(crate) router: Router,
     pub(crate) upstream: UpstreamConfig,
     pub(crate) virtual_host: ShortStr,
     pub(crate) failover: Failover,
@@ -50,7 +50,7 @@ impl Driver {
     pub(crate) async fn start(settings: Settings, timeout: Duration) -> Result<Connection> {
         let mut upstream = settings.new_upstream()?;
         let offer = tokio::time::timeout(timeout, open(&mut upstream)).await.unwrap_or_else(|_| {
-            let problem = settings.locator.problem().unwrap_or_else(|| "the primary does not answer".to_owned());
+            let problem = upstream.problem().unwrap_or_else(|| "the primary does not answer".to_owned());
             Err(Error::Unreachable(format!("no primary was available for {} ms: {problem}", timeout.as_millis())))
         })?;
         let failover = settings.failover;
@@ -185,7 +185,7 @@ impl Drop for Driver {
 
 impl Settings {
     fn new_upstream(&self) -> Result<Upstream> {
-        let mut upstream = Upstream::new(self.locator.clone(), self.upstream.clone())
+        let mut upstream = Upstream::routed(&self.router, self.upstream.clone())
             .map_err(|error| Error::Unreachable(format!("cannot create a session secret: {error}")))?;
         upstream.open(&self.virtual_host);
         Ok(upstream)

@@ -29,6 +29,8 @@
 //! - **Cancellation.** Every future may be dropped, for example by `tokio::time::timeout` or `select!`.
 //! - **Memory.** Publishing waits while the send buffer is full, and every consumer has a prefetch limit.
 //!
+//! In a group, a connection reaches the set that serves its virtual host; see [`ConnectionBuilder::hosts`].
+//!
 //! The library needs the sessions of an Understudy cluster, so it does not work with other brokers or through the gateway.
 //! It logs in with a password; client certificates are not supported.
 //!

@@ -5,6 +5,7 @@
 //! frozen primary delays nothing. This module opens sockets but does not speak AMQP.
 
 mod backoff;
+mod other_sets;
 mod resolver;
 mod supervisor;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 use understudy_protocol::FieldTable;
 
+use self::other_sets::OtherSets;
 use self::supervisor::{Outputs, Supervisor};
 use self::view::Route;
 use crate::transport::{Stream, Tls};
@@ -38,7 +40,8 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 /// Where a [`Locator`] starts looking.
 #[derive(Clone, Debug, Default)]
 pub struct LocatorConfig {
-    /// `HOST:PORT` of brokers or load balancers of one cluster. A name may resolve to many brokers.
+    /// `HOST:PORT` of brokers or load balancers of one cluster. A name may resolve to many brokers. Of several sets of a
+    /// group, the locator follows the first that answers.
     pub addresses: Vec<String>,
     /// `None` for unencrypted connections.
     pub tls: Option<Tls>,
@@ -89,6 +92,14 @@ impl Locator {
     /// reachable, and if no broker supports the watch protocol.
     pub fn primary(&self) -> watch::Receiver<Option<Primary>> {
         self.0.outputs.primary.subscribe()
+    }
+
+    pub(crate) fn other_sets(&self) -> OtherSets {
+        self.0.outputs.other_sets.borrow().clone()
+    }
+
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        self.0.tls.as_ref()
     }
 
     /// Whether another clone exists.

@@ -3,6 +3,7 @@
 //! Everything here is a hint. A set refuses a virtual host that it does not serve and names the set that does, so a stale
 //! choice only costs another login.
 
+mod discovered;
 mod membership;
 mod placements;
 
@@ -17,6 +18,8 @@ use understudy_record::ShortStr;
 use understudy_text::escape;
 
 use crate::locator::{Locator, LocatorConfig};
+use discovered::Discovered;
+pub(crate) use discovered::SET_PLACEHOLDER;
 use membership::Membership;
 use placements::Placements;
 
@@ -31,6 +34,11 @@ pub trait SetAddresses: Send + Sync + 'static {
     /// # Errors
     /// If the set has no address. The text is shown to the client.
     fn locate(&self, set: &str) -> Result<LocatorConfig, String>;
+
+    /// Whether a set without an address may still get one. A session then waits for it instead of failing.
+    fn is_searching(&self) -> bool {
+        false
+    }
 }
 
 /// Tracks the sets of one group, with a [`Locator`] for each. Clones share their state.
@@ -81,8 +89,18 @@ impl Router {
     /// # Panics
     /// Outside a Tokio runtime.
     pub fn start(first: LocatorConfig, addresses: Option<Box<dyn SetAddresses>>) -> Self {
+        Self::around(Locator::start(first), addresses)
+    }
+
+    /// Routes among the sets that answer at the locator's addresses, and those that `template` locates. The locator's own set
+    /// takes the place of the first.
+    pub(crate) fn discovering(locator: Locator, template: Option<String>) -> Self {
+        Self::around(locator.clone(), Some(Box::new(Discovered { locator, template })))
+    }
+
+    fn around(first: Locator, addresses: Option<Box<dyn SetAddresses>>) -> Self {
         let names = addresses.as_ref().map(|addresses| addresses.names()).unwrap_or_default();
-        let router = Self(Arc::new(Inner { first: Locator::start(first), addresses, state: Mutex::default() }));
+        let router = Self(Arc::new(Inner { first, addresses, state: Mutex::default() }));
         router.watch_all(&mut router.state(), &names);
         router
     }
@@ -118,6 +136,10 @@ impl Router {
         self.0.addresses.is_some()
     }
 
+    pub(crate) fn is_searching(&self) -> bool {
+        self.0.addresses.as_ref().is_some_and(|addresses| addresses.is_searching())
+    }
+
     pub(crate) fn first_set(&self) -> Set {
         Set { name: None, locator: self.0.first.clone() }
     }
@@ -129,6 +151,7 @@ impl Router {
     /// The next active set that has a primary. If there is none, any member that has one, because it can redirect.
     pub(crate) fn next_for_login(&self, except: Option<&Set>) -> Option<Set> {
         let state = &mut *self.state();
+        self.watch_late_sets(state);
         self.learn_from_watches(state);
         let is_usable = |set: &Set| set.has_primary() && !except.is_some_and(|except| except.is_same(set));
         let usable = |names: &[String]| {
@@ -185,6 +208,14 @@ impl Router {
         Ok(set)
     }
 
+    /// While the first set is down, watches the sets whose addresses have become known since the start.
+    fn watch_late_sets(&self, state: &mut State) {
+        let Some(addresses) = self.0.addresses.as_ref().filter(|_| !self.0.first.has_primary()) else { return };
+        let mut names = addresses.names();
+        names.retain(|name| state.membership.as_ref().is_none_or(|membership| membership.sets().contains(name)));
+        names.iter().for_each(|name| _ = self.watch(state, name));
+    }
+
     /// Uses the primaries' announcements for what no login has told yet.
     fn learn_from_watches(&self, state: &mut State) {
         let unknown: Vec<_> = match (&state.first_name, &state.membership) {
@@ -221,7 +252,10 @@ impl Router {
         for name in names {
             // Until the first set has reported its name, any of these may be it.
             if let (Err(problem), Some(_)) = (self.watch(state, name), &state.first_name) {
-                tracing::warn!("cannot watch a set of the group: {}", escape(&problem));
+                match self.is_searching() {
+                    true => tracing::debug!("set '{}' has no address yet", escape(name)),
+                    false => tracing::warn!("cannot watch a set of the group: {}", escape(&problem)),
+                }
             }
         }
     }

@@ -28,6 +28,7 @@ use understudy_net::timer::Timer;
 use understudy_protocol::{ChannelId, ClientConnection, sasl};
 use understudy_record::ShortStr;
 use understudy_session::{Request, Session, SessionConfig};
+use understudy_text::escape;
 
 use crate::locator::{Locator, Primary};
 use crate::router::Router;
@@ -260,6 +261,11 @@ impl Upstream {
     /// Whether the session has a link on which it is attached.
     pub fn is_attached(&self) -> bool {
         self.stage == Stage::Opened && self.outage.is_none()
+    }
+
+    /// Why the session is not attached, if that is known.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.locator.problem().or_else(|| Some(escape(self.outage.as_ref()?.last_error()?).into_owned()))
     }
 
     /// Whether the session is over. Its last event may still have to be polled.

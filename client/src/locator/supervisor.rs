@@ -11,6 +11,7 @@ use understudy_protocol::FieldTable;
 use understudy_text::escape;
 
 use super::backoff::Backoff;
+use super::other_sets::OtherSets;
 use super::resolver::{Lookup, resolve};
 use super::view::{Decision, Report, Route, View};
 use super::watcher::Watcher;
@@ -32,6 +33,7 @@ pub(super) struct Outputs {
     pub(super) route: watch::Sender<Option<Route>>,
     pub(super) server_properties: watch::Sender<Option<FieldTable>>,
     pub(super) problem: watch::Sender<Option<String>>,
+    pub(super) other_sets: watch::Sender<OtherSets>,
 }
 
 type Tasks<K> = BTreeMap<K, AbortOnDropHandle<()>>;
@@ -96,6 +98,7 @@ impl Supervisor {
             server_properties.send_replace(Some(properties.clone()));
         }
         problem.send_replace(route.is_none().then(|| self.view.describe()));
+        self.outputs.other_sets.send_replace(self.view.other_sets());
         let is_searching = route.is_none();
         let has_moved = send_if_changed(&self.outputs.primary, primary.clone());
         if let Some(Primary { epoch, name, address }) = primary.filter(|_| has_moved) {

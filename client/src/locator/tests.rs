@@ -302,3 +302,32 @@ async fn a_malformed_address_is_explained() {
     let explains = |problem: &String| problem.contains("no-port: ") && problem.contains("expected HOST:PORT");
     soon(problem.wait_for(|problem| problem.as_ref().is_some_and(explains))).await.unwrap();
 }
+
+#[test]
+fn other_sets_at_the_seeds_are_named_and_do_not_replace_the_own_one() {
+    let of_set = |set: &str, name: &str, primary: &str, known: u16| {
+        let group = understudy_protocol::FieldValue::Table(FieldTable::new().with("set", set));
+        let server_properties =
+            if name == primary { FieldTable::new().with("group", group) } else { FieldTable::new() };
+        let known_hosts = vec![at(known).to_string()];
+        Announcement { cluster: set.into(), server_properties, known_hosts, ..says(name, 1, primary) }
+    };
+    let mut story = Story::new();
+    assert_eq!(story.hear(1, of_set("a", "a-0", "a-0", 1)), Some((1, 1)));
+    story.hear(3, of_set("a", "a-1", "a-0", 1));
+    // A backup does not know its set's name, so its primary is asked.
+    story.hear(2, of_set("b", "b-1", "b-0", 9));
+    assert!(story.view.other_sets().is_incomplete && story.view.hosts().contains("127.0.0.1:9"));
+    story.view.handle_resolved("127.0.0.1:9", Ok(vec![at(9)]));
+    story.hear(9, of_set("b", "b-0", "b-0", 9));
+    let sets = story.view.other_sets();
+    assert!(!sets.is_incomplete && !story.view.hosts().contains("127.0.0.1:9"));
+    assert_eq!(sets.addresses, [("b".to_owned(), vec![at(2).to_string(), at(9).to_string()])].into());
+
+    story.lose(1);
+    assert_eq!(story.lose(3), None);
+    assert_eq!((story.view.decide(story.now).primary, story.view.other_sets()), (None, sets));
+    // Another cluster at all of its addresses does replace it.
+    story.hear(1, of_set("b", "b-0", "b-0", 1));
+    assert_eq!(story.hear(3, of_set("b", "b-2", "b-0", 1)), Some((1, 1)));
+}

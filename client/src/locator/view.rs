@@ -9,6 +9,7 @@ use understudy_protocol::FieldTable;
 use understudy_protocol::discovery::Announcement;
 
 use super::Primary;
+use super::other_sets::{OtherSets, set_of};
 
 /// Bounds the announced hosts that are followed, and the addresses of each host. A cluster has at most nine replicas.
 const MAX_ENTRIES: usize = 32;
@@ -62,13 +63,26 @@ struct Resolution {
     error: Option<String>,
 }
 
+struct AtSeed {
+    cluster: String,
+    known_hosts: Vec<String>,
+}
+
 pub(super) struct View {
     seeds: BTreeSet<String>,
     /// The seeds and the announced hosts.
     hosts: BTreeMap<String, Resolution>,
+    /// The hosts that the cluster has announced.
+    own_hosts: Vec<String>,
     reports: BTreeMap<SocketAddr, Report>,
     /// The cluster that answers at the seeds. Another cluster's broker may have taken over an announced IP address.
     cluster: Option<String>,
+    /// The seeds at which that cluster has answered.
+    own_seeds: BTreeSet<String>,
+    /// The cluster that has answered last at each address of a seed.
+    at_seeds: BTreeMap<SocketAddr, AtSeed>,
+    /// The set names of those clusters that are in a group.
+    set_names: BTreeMap<String, String>,
     /// The last accepted epoch, and since when no broker has reported its primary.
     epoch: (u64, Option<Instant>),
     /// Since when the primary has not been directly reachable.
@@ -80,8 +94,12 @@ impl View {
         Self {
             hosts: seeds.iter().map(|seed| (seed.clone(), Resolution::default())).collect(),
             seeds: seeds.into_iter().collect(),
+            own_hosts: Vec::new(),
             reports: BTreeMap::new(),
             cluster: None,
+            own_seeds: BTreeSet::new(),
+            at_seeds: BTreeMap::new(),
+            set_names: BTreeMap::new(),
             epoch: (0, None),
             indirect_since: None,
         }
@@ -188,20 +206,89 @@ impl View {
         format!("no primary is reachable ({})", understudy_text::escape(&states))
     }
 
+    /// The other sets that answer at the seeds, or have answered there.
+    pub(super) fn other_sets(&self) -> OtherSets {
+        let mut sets = OtherSets::default();
+        for seed in &self.seeds {
+            let addresses = self.hosts.get(seed).map_or(&[][..], |host| &host.addresses);
+            let found = Vec::from_iter(addresses.iter().filter_map(|at| Some((at, self.at_seeds.get(at)?))));
+            sets.is_incomplete |= found.len() < addresses.len().max(1);
+            // A name that leads to several sets is of no use for one of them.
+            let is_of_one_set = found.iter().all(|(_, it)| it.cluster == found[0].1.cluster);
+            for (address, it) in found.iter().filter(|(_, it)| self.cluster.as_ref() != Some(&it.cluster)) {
+                let Some(name) = self.set_names.get(&it.cluster) else {
+                    sets.is_incomplete = true;
+                    continue;
+                };
+                let own = if is_of_one_set { seed.clone() } else { address.to_string() };
+                let known = sets.addresses.entry(name.clone()).or_default();
+                known.extend(it.known_hosts.iter().cloned().chain([own]));
+                known.sort_unstable();
+                known.dedup();
+            }
+        }
+        sets
+    }
+
+    /// Notes which cluster answers at each seed, and chooses the one to follow.
+    fn identify_clusters(&mut self) {
+        let seeded = self.seeds.iter().filter_map(|seed| self.hosts.get(seed)).flat_map(|host| &host.addresses);
+        let seeded = Vec::from_iter(seeded.copied());
+        let mut answering = Vec::new();
+        for address in &seeded {
+            let Some(Report::Announced(report)) = self.reports.get(address) else { continue };
+            let known_hosts = report.known_hosts.iter().take(MAX_ENTRIES).cloned().collect();
+            self.at_seeds.insert(*address, AtSeed { cluster: report.cluster.clone(), known_hosts });
+            answering.push(report.cluster.clone());
+        }
+        self.at_seeds.retain(|address, _| seeded.contains(address));
+        let is_at_seed = |cluster: &String| self.at_seeds.values().any(|it| it.cluster == *cluster);
+        for report in self.reports.values() {
+            if let Report::Announced(report) = report
+                && let Some(name) = set_of(report)
+            {
+                self.set_names.insert(report.cluster.clone(), name.to_owned());
+            }
+        }
+        self.set_names.retain(|cluster, _| is_at_seed(cluster) || self.cluster.as_ref() == Some(cluster));
+        let stays = |own: &String| answering.contains(own) || self.set_names.contains_key(own) && !self.is_replaced();
+        if !self.cluster.as_ref().is_some_and(stays) && !answering.is_empty() {
+            (self.cluster, self.own_seeds) = (Some(answering.swap_remove(0)), BTreeSet::new());
+        }
+        let own = self.seeds.iter().filter(|seed| self.reports_at(seed).flatten().any(|it| self.is_member(it)));
+        let own = Vec::from_iter(own.cloned());
+        self.own_seeds.extend(own);
+    }
+
+    /// Whether only other clusters answer at a seed of this one. The other seeds may be other sets of its group, which do not
+    /// replace it while it is down.
+    fn is_replaced(&self) -> bool {
+        let is_foreign = |report: Option<&Announcement>| report.is_some_and(|it| !self.is_member(it));
+        self.own_seeds
+            .iter()
+            .any(|seed| self.reports_at(seed).next().is_some() && self.reports_at(seed).all(is_foreign))
+    }
+
+    /// One item for each address of the host.
+    fn reports_at(&self, host: &str) -> impl Iterator<Item = Option<&Announcement>> {
+        self.hosts.get(host).into_iter().flat_map(|host| &host.addresses).map(|address| self.announced(address))
+    }
+
     /// Updates the cluster's identity and the announced hosts, and forgets addresses that are no longer watched.
     fn follow_announcements(&mut self) {
-        let at_seeds = self.seeds.iter().filter_map(|seed| self.hosts.get(seed)).flat_map(|host| &host.addresses);
-        let clusters: Vec<_> = at_seeds.filter_map(|address| Some(&self.announced(address)?.cluster)).collect();
-        if let Some(first) = clusters.first().filter(|_| !clusters.iter().any(|it| self.cluster.as_ref() == Some(it))) {
-            self.cluster = Some((*first).clone());
-        }
+        self.identify_clusters();
         // While no broker answers, the hosts that were announced last are the best guess.
         if self.members().next().is_some() {
             let announced: BTreeSet<_> = self.members().flat_map(|(_, report)| report.known_hosts.clone()).collect();
-            let announced: BTreeSet<_> = announced.into_iter().take(MAX_ENTRIES).collect();
-            self.hosts.retain(|host, _| self.seeds.contains(host) || announced.contains(host));
-            announced.into_iter().for_each(|host| _ = self.hosts.entry(host).or_default());
+            self.own_hosts = announced.into_iter().take(MAX_ENTRIES).collect();
         }
+        // Another cluster's first host is its primary, which is watched until it has told the name of its set.
+        let is_unnamed =
+            |it: &&AtSeed| self.cluster.as_ref() != Some(&it.cluster) && !self.set_names.contains_key(&it.cluster);
+        let others = self.at_seeds.values().filter(is_unnamed).filter_map(|it| it.known_hosts.first());
+        let announced: BTreeSet<_> = self.own_hosts.iter().chain(others).cloned().collect();
+        self.hosts.retain(|host, _| self.seeds.contains(host) || announced.contains(host));
+        announced.into_iter().for_each(|host| _ = self.hosts.entry(host).or_default());
         let watched = self.addresses();
         self.reports.retain(|address, _| watched.contains(address));
     }

@@ -39,6 +39,10 @@ impl Outage {
         self.last_error = Some(error);
     }
 
+    pub(super) fn last_error(&self) -> Option<&str> {
+        self.last_error.as_deref()
+    }
+
     /// `problem`: why the locator knows no primary, if it knows none.
     pub(super) fn timed_out(&self, problem: Option<String>) -> Failure {
         let error = problem.as_deref().or(self.last_error.as_deref()).unwrap_or("the primary does not answer");

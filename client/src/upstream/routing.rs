@@ -84,11 +84,17 @@ impl Upstream {
             // Sessions do not move with their virtual host.
             return self.handle_refusal(FailureKind::SessionLost, fault);
         };
+        // Read first, because the search may succeed in between.
+        let is_searching = routing.router.is_searching();
         match routing.router.handle_redirect(virtual_host, routing.set_state.unwrap_or(SetState::Outside), &set) {
             Ok(next) => {
                 self.take_detour(next, format!("redirected to set '{set}'"));
                 self.routing.iter_mut().for_each(|routing| routing.is_named = true);
                 self.events.push_back(UpstreamEvent::Redirected { set });
+            }
+            Err(text) if is_searching => {
+                let set = routing.set.clone();
+                self.take_detour(set, text);
             }
             Err(text) => self.fail(Failure::new(FailureKind::Refused, Fault { text, ..fault })),
         }

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use understudy_client::{Connection, ConsumeOptions, Event, Failover, Message, QueueOptions};
 use understudy_protocol::{ClientConfig, ClientEnd, PROTOCOL_HEADER};
 
 use super::{Gateway, assert_closed};
 use crate::harness::raw::Raw;
-use crate::harness::{Client, Dev, Places, await_true, understudy};
+use crate::harness::{Client, Dev, PATIENCE, Places, await_true, understudy};
 
 /// Three sets of two brokers.
 const BROKERS: usize = 6;
@@ -168,6 +169,44 @@ fn a_move_closes_clients_once_and_the_gateway_follows_it() {
     assert_eq!(take_all(group.addresses("set-0")[0], "other"), ["stays"; 2]);
     group.run("group drain set-1 --cancel").unwrap();
     await_true("both sets are active", || group.of_sets("state") == ["active"; 2]);
+}
+
+#[test]
+fn the_library_finds_the_owner_and_follows_a_move() {
+    let (_places, dir) = (Places::take(4), tempfile::tempdir().unwrap());
+    let group = Group::start(dir.path(), &["--sets=2", "--place=^shop$=set-1"]);
+    group.run("vhost add shop").unwrap();
+    let broker = |set, is_primary| group.brokers(set).find(|it| (it["role"] == "primary") == is_primary).unwrap();
+    let through = |brokers: &[&Value]| {
+        let hosts = brokers.iter().map(|broker| broker["amqp"].as_str().unwrap());
+        Connection::builder().hosts(hosts).virtual_host("shop").connect_timeout(PATIENCE)
+    };
+    let test = async {
+        let refusal = through(&[broker("set-0", true)]).connect().await.err().unwrap().to_string();
+        assert!(refusal.contains("no address for set 'set-1'"), "{refusal}");
+
+        // One broker of each set, of which the owner's is a backup.
+        let builder = through(&[broker("set-0", true), broker("set-1", false)]);
+        let automatic = builder.clone().failover(Failover::Automatic).connect().await.unwrap();
+        let (mut events, channel) = (automatic.events(), automatic.channel().await.unwrap());
+        channel.queue_declare("work", QueueOptions::durable()).await.unwrap();
+        let mut consumer = channel.consume("work", ConsumeOptions::default()).await.unwrap();
+        let transparent = builder.connect().await.unwrap();
+
+        group.run("vhost move shop --to set-0").unwrap();
+        while !matches!(events.recv().await.unwrap(), Event::Recovered) {}
+        assert!(transparent.closed().await.is_err());
+        let transparent = builder.connect().await.unwrap();
+        let publisher = transparent.channel().await.unwrap();
+        publisher.confirm_select().await.unwrap();
+
+        // The only listed broker of the new owner fails. The other set must not be taken for its successor.
+        signal(broker("set-0", true), Signal::KILL);
+        assert!(publisher.publish("", "work", Message::new("moved")).await.unwrap().await.unwrap().is_ack());
+        assert_eq!(&consumer.recv().await.unwrap().unwrap().body()[..], b"moved");
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    runtime.block_on(async { tokio::time::timeout(2 * PATIENCE, test).await.expect("the test did not finish") });
 }
 
 #[test]
