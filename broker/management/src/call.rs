@@ -144,6 +144,11 @@ impl Call {
         Self { names_set: true, part, ..self.clone() }
     }
 
+    /// The same route with another query or body.
+    pub(crate) fn with_request(&self, request: Request<Bytes>) -> Self {
+        Self { query: QueryPairs::parse(request.uri().query().unwrap_or_default()), request, ..self.clone() }
+    }
+
     /// The value for the field `set` of the objects in the answer.
     pub(crate) fn answering_set(&self) -> Option<&str> {
         self.members().filter(|_| self.names_set).map(|members| members.own.as_str())

@@ -18,6 +18,8 @@ use crate::error::{ApiError, Result};
 /// Payload bytes in one response. A list of messages ends early once it has this much.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 16 << 20;
 
+pub(crate) const DEFAULT_BROWSE_COUNT: usize = 20;
+
 /// A payload with more control characters is given as Base64.
 const MAX_ESCAPES: usize = 1000;
 

@@ -8,11 +8,10 @@ use understudy_record::Index;
 
 use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
-use crate::message::{self, MAX_PAYLOAD_BYTES, number};
+use crate::message::{self, DEFAULT_BROWSE_COUNT, MAX_PAYLOAD_BYTES, number};
 use crate::response::{self, Response};
 use crate::warnings::Fields;
 
-const DEFAULT_COUNT: usize = 20;
 const MAX_COUNT: usize = 500;
 const DEFAULT_TRUNCATE: usize = 50_000;
 
@@ -20,7 +19,7 @@ const DEFAULT_TRUNCATE: usize = 50_000;
 const MAX_READ_BYTES: usize = 1 << 20;
 
 pub(super) async fn list(call: Call) -> Result<Response> {
-    let count = call.number("count")?.unwrap_or(DEFAULT_COUNT);
+    let count = call.number("count")?.unwrap_or(DEFAULT_BROWSE_COUNT);
     let truncate = call.number("truncate")?.unwrap_or(DEFAULT_TRUNCATE);
     if !(1..=MAX_COUNT).contains(&count) || truncate > MAX_PAYLOAD_BYTES {
         return Err(format!("'count' must be from 1 to {MAX_COUNT}, and 'truncate' at most {MAX_PAYLOAD_BYTES}").into());

@@ -20,7 +20,7 @@ use crate::list::{self, Query};
 use crate::response::{self, Response};
 
 /// For a set that the answer can do without. A set waits up to one second for its own replicas.
-const OPTIONAL_SET_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const OPTIONAL_SET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One set's object or list of nodes. The largest is a queue with tens of thousands of consumers.
 const MAX_OBJECT_BYTES: usize = 16 << 20;
@@ -229,7 +229,7 @@ async fn read_json(set: &str, response: Response) -> Answer<Value> {
 }
 
 /// Describes an error response.
-async fn failure(set: &str, response: Response) -> String {
+pub(super) async fn failure(set: &str, response: Response) -> String {
     let status = response.status();
     let error = body(response).await.unwrap_or_default();
     format!("set '{set}': {}", error["reason"].as_str().unwrap_or(status.as_str()))

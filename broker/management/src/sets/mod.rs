@@ -6,6 +6,8 @@
 mod figures;
 mod gather;
 mod lists;
+mod messages;
+mod moves;
 mod owner;
 mod placement;
 mod scope;

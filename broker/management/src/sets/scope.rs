@@ -24,7 +24,18 @@ pub(super) enum InSpread {
     Publish,
     /// The first set, and then all others.
     Removal,
+    /// One set after another, or the one that `?set=` names.
+    Messages(Tool),
     All(Merge),
+}
+
+/// A route that handles a queue's messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tool {
+    Get,
+    Browse,
+    /// Also a redrive.
+    Move,
 }
 
 /// How the answers of all sets become one.
@@ -55,7 +66,7 @@ pub(super) enum Kind {
 
 /// `path` is a route's, with placeholders. The first matching row counts.
 pub(super) fn of(method: &Method, path: &str) -> Option<Scope> {
-    use InSpread::{Publish, Removal};
+    use InSpread::{Messages, Publish, Removal};
     use Kind::{Bindings, Clients, Exchanges, Queues, Vhosts};
     use Merge::{Check, Each, Find, List, Nodes, Object, Overview};
     use Scope::{All, Chosen, First, Local, Vhost};
@@ -83,6 +94,9 @@ pub(super) fn of(method: &Method, path: &str) -> Option<Scope> {
         ("GET", ["exchanges", _, _]) => summed(Object(Exchanges)),
         ("GET", ["bindings"]) => All(List(Bindings)),
         ("POST", ["exchanges", _, _, "publish"]) => Vhost(Publish),
+        ("POST", ["queues", _, _, "get"]) => Vhost(Messages(Tool::Get)),
+        ("GET", ["queues", _, _, "messages"]) => Vhost(Messages(Tool::Browse)),
+        ("POST", ["queues", _, _, "move" | "redrive"]) => Vhost(Messages(Tool::Move)),
         ("DELETE", ["queues" | "exchanges" | "bindings", "{vhost}", ..]) => Vhost(Removal),
         // Every set has the same topology, and any set passes a declaration to the catalog.
         (_, ["queues" | "exchanges" | "bindings", "{vhost}", ..]) => anywhere,

@@ -19,6 +19,7 @@ impl Routed<'_> {
         match in_spread {
             InSpread::Chosen => self.relay(self.chosen_set()?.unwrap_or(own)).await,
             InSpread::Publish => self.relay(successor.as_deref().unwrap_or(own)).await,
+            InSpread::Messages(tool) => self.in_fragments(tool).await,
             InSpread::All(merge) => self.gather(merge).await,
             InSpread::Removal => {
                 // Until the first set has settled, the catalog would create the object again.

@@ -170,6 +170,67 @@ fn a_fragmented_queue_is_one_queue() {
     second.expect(404, "DELETE", queue, NONE);
 }
 
+/// Runs a move to its end. Returns the total of the first answer, and the number of messages moved.
+fn move_all(api: &Api, path: &str, mut body: Value) -> (Value, u64) {
+    let (mut answer, mut moved) = (api.expect(200, "POST", path, body.clone()), 0);
+    let total = answer["total"].clone();
+    while !answer["cursor"].is_null() {
+        body["cursor"] = answer["cursor"].take();
+        answer = api.expect(200, "POST", path, body.clone());
+        moved += answer["moved"].as_u64().unwrap();
+        assert_eq!(answer["total"], total);
+    }
+    (total, moved)
+}
+
+#[test]
+fn the_message_tools_cover_all_fragments_also_of_a_later_set() {
+    let (mut group, [first, second]) = start([1, 1]);
+    let (work, parked) = ("/api/queues/jobs/work", "/api/queues/jobs/parked");
+    ["work", "parked"].into_iter().for_each(|queue| declare(&first, "jobs", queue, 0));
+    group.add_set(1, |_| {});
+    group.form();
+    let third = Api::guest(group.sets[2].management());
+    for (api, payloads) in [(&first, ["a", "b"]), (&third, ["c", "d"])] {
+        payloads.into_iter().for_each(|payload| publish(api, "jobs", "work", payload));
+    }
+    let browse = |queue: &str, query: &str| second.get(&format!("{queue}/messages?{query}"));
+    let payloads = |page: &Value| column(&page["items"], "payload");
+
+    let all = browse(work, "");
+    assert_eq!((payloads(&all), &all["next"]), (json!(["a", "b", "c", "d"]), &NONE));
+    assert_eq!(column(&all["items"], "set"), json!(["shop-0", "shop-0", "shop-2", "shop-2"]));
+    for (count, rest) in [(1, json!(["b", "c", "d"])), (2, json!(["c", "d"])), (3, json!(["d"]))] {
+        let next = browse(work, &format!("count={count}"))["next"].take();
+        assert_eq!(payloads(&browse(work, &format!("after={}", next.as_str().unwrap()))), rest);
+    }
+    second.expect(400, "GET", &format!("{work}/messages?count=0"), NONE);
+    second.expect(404, "GET", "/api/queues/jobs/none/messages", NONE);
+
+    let (park, back) = (format!("{work}/move"), format!("{parked}/move"));
+    let ids = [&all["items"][1]["id"], &all["items"][2]["id"]];
+    assert_eq!(move_all(&second, &park, json!({"destination": "parked", "ids": ids})), (json!(2), 2));
+    assert_eq!(payloads(&browse(parked, "")), json!(["b", "c"]));
+    assert_eq!(move_all(&second, &back, json!({"destination": "work"})), (json!(2), 2));
+    assert_eq!(move_all(&second, &park, json!({"destination": "parked", "count": 3})), (json!(3), 3));
+    assert_eq!(move_all(&second, &format!("{back}?set=shop-2"), json!({"destination": "work"})), (json!(1), 1));
+    for (field, reason) in [
+        (json!({"cursor": "1~shop-0"}), "malformed"),
+        (json!({"cursor": "1~other~1~1"}), "not in the group"),
+        (json!({"ids": [ids[0], 1]}), "no current fragment"),
+    ] {
+        assert_reason(&second.expect(400, "POST", &format!("{work}/redrive"), field), reason);
+    }
+
+    // A set that is down does not hide the messages of the others, and the queue does not pass for empty.
+    publish(&first, "jobs", "work", "e");
+    let (get, take) = (format!("{work}/get"), |count: u8| json!({"count": count, "ackmode": "ack_requeue_false"}));
+    assert_eq!(column(&second.expect(200, "POST", &get, take(2)), "payload"), json!(["e", "c"]));
+    group.kill_set(1);
+    assert_eq!(column(&first.expect(200, "POST", &get, take(9)), "payload"), json!(["d"]));
+    assert_reason(&first.expect(503, "POST", &get, take(9)), "shop-1");
+}
+
 #[test]
 fn a_queue_that_is_declared_during_its_deletion_ends_up_in_every_set() {
     let (_group, [first, second]) = start([1, 1]);

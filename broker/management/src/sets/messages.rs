@@ -1,0 +1,196 @@
+//! Gets and browses the messages of all fragments of a queue, one set after another.
+//!
+//! Each set numbers its messages itself, so an answer for the whole queue has *qualified* IDs, which include the position of
+//! the set. A request with a plain ID is for one fragment.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::CONTENT_LENGTH;
+use http::{Request, StatusCode};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+use tokio::time::Instant;
+use understudy_definitions::members;
+use understudy_group::SetState;
+
+use super::gather::{OPTIONAL_SET_TIMEOUT, failure};
+use super::scope::Tool;
+use super::{Asked, Routed, SET_TIMEOUT};
+use crate::error::{ApiError, Result};
+use crate::message::{DEFAULT_BROWSE_COUNT, MAX_PAYLOAD_BYTES};
+use crate::response::{self, Response};
+
+/// A qualified ID is a set's own ID plus a multiple of this. At a million records a second, a log gets there in 31 years.
+const IDS_PER_SET: u64 = 1_000_000_000_000_000;
+
+/// One set's answer. Its last message may have the largest payload, and JSON may need six bytes for each of that.
+const MAX_ANSWER_BYTES: usize = 9 * MAX_PAYLOAD_BYTES;
+
+/// What one set has answered.
+pub(super) enum Answer {
+    Text(String),
+    /// It does not have the queue.
+    Missing(Response),
+    Refused(Response),
+    /// The text names the set.
+    Failed(String),
+}
+
+impl Routed<'_> {
+    pub(super) async fn in_fragments(&self, tool: Tool) -> Result<Response> {
+        let chosen = self.chosen_set()?;
+        let for_all = match tool {
+            Tool::Get if chosen.is_some() => None,
+            Tool::Get => self.get_from_all().await?,
+            Tool::Browse => self.browse_all(chosen.is_some()).await?,
+            Tool::Move => self.move_in_all(chosen.is_some()).await?,
+        };
+        match for_all {
+            Some(response) => Ok(response),
+            None => self.relay(chosen.unwrap_or(&self.members.own)).await,
+        }
+    }
+
+    /// The sets that may have messages, with their positions.
+    pub(super) fn fragment_sets(&self) -> Vec<(u64, &str)> {
+        let sets = (0..).zip(&self.members.sets);
+        let holding = sets.filter(|(_, (_, state))| matches!(state, SetState::Active | SetState::Draining));
+        holding.map(|(position, (name, _))| (position, name.as_str())).collect()
+    }
+
+    pub(super) fn with_body(&self, fields: Map<String, Value>) -> Request<Bytes> {
+        let mut request = self.call.request().clone();
+        request.headers_mut().remove(CONTENT_LENGTH);
+        *request.body_mut() = Value::Object(fields).to_string().into();
+        request
+    }
+
+    pub(super) async fn ask_fragment(&self, set: &str, request: Request<Bytes>, timeout: Duration) -> Answer {
+        let routed = Routed { call: self.call.with_request(request), ..*self };
+        let response = match routed.ask(set, Asked::Directly, Instant::now() + timeout).await {
+            Ok(response) if response.status().is_success() => response,
+            Ok(response) if response.status() == StatusCode::NOT_FOUND => return Answer::Missing(response),
+            Ok(response) if response.status().is_client_error() => return Answer::Refused(response),
+            Ok(response) => return Answer::Failed(failure(set, response).await),
+            Err(problem) => return Answer::Failed(problem),
+        };
+        let body = tokio::time::timeout(SET_TIMEOUT, axum::body::to_bytes(response.into_body(), MAX_ANSWER_BYTES));
+        let text = body.await.ok().and_then(|body| String::from_utf8(body.ok()?.into()).ok());
+        text.map_or_else(|| Answer::Failed(unreadable(set)), Answer::Text)
+    }
+
+    /// Starts with the local fragment. Messages that were taken are always returned, so a later failure is only a warning.
+    /// `None`: the count is invalid, which the handler explains.
+    async fn get_from_all(&self) -> Result<Option<Response>> {
+        let Ok(mut fields) = self.call.object() else { return Ok(None) };
+        let Some(count) = fields.get("count").and_then(whole).filter(|count| *count > 0) else { return Ok(None) };
+        let mut sets = self.fragment_sets();
+        sets.sort_by_key(|(_, set)| *set != self.members.own);
+        let (mut messages, mut problems, mut is_found) = (Vec::<String>::new(), Vec::new(), false);
+        for (_, set) in sets {
+            let left = count.saturating_sub(messages.len() as u64);
+            if left == 0 || is_full(&messages) {
+                break;
+            }
+            fields.insert("count".to_owned(), left.into());
+            match self.ask_fragment(set, self.with_body(fields.clone()), OPTIONAL_SET_TIMEOUT).await {
+                Answer::Text(text) => {
+                    is_found = true;
+                    match serde_json::from_str::<Vec<&RawValue>>(&text) {
+                        Ok(taken) => messages.extend(taken.iter().map(|message| message.get().to_owned())),
+                        Err(_) => problems.push(unreadable(set)),
+                    }
+                }
+                Answer::Missing(_) => {}
+                Answer::Refused(response) if messages.is_empty() => return Ok(Some(response)),
+                Answer::Refused(response) => problems.push(failure(set, response).await),
+                Answer::Failed(problem) => problems.push(problem),
+            }
+        }
+        match (problems.is_empty(), messages.is_empty()) {
+            (false, true) => return Err(ApiError::unavailable(problems.join("; "))),
+            (false, false) => self.call.warn(&format!("some fragments were not read: {}", problems.join("; "))),
+            (true, _) if !is_found => return Ok(None),
+            (true, _) => {}
+        }
+        Ok(Some(response::json_body(format!("[{}]", messages.join(",")).into())))
+    }
+
+    /// `None`: the request is for one fragment, or no set has the queue.
+    async fn browse_all(&self, is_chosen: bool) -> Result<Option<Response>> {
+        let (first, after) = match self.call.number("after")?.map(unqualified) {
+            Some(Some(start)) => start,
+            None if !is_chosen => (0, 0),
+            _ => return Ok(None),
+        };
+        let count = self.call.number("count")?.unwrap_or(DEFAULT_BROWSE_COUNT);
+        let (mut items, mut rest) = (Vec::new(), None);
+        for (position, set) in self.fragment_sets().into_iter().filter(|(position, _)| *position >= first) {
+            if !items.is_empty() && (items.len() >= count || is_full(&items)) {
+                rest.iter_mut().for_each(|rest: &mut Value| rest["next"] = qualified(position, 0).into());
+                break;
+            }
+            let request = self.browsing(count - items.len(), if position == first { after } else { 0 })?;
+            let text = match self.ask_fragment(set, request, SET_TIMEOUT).await {
+                Answer::Text(text) => text,
+                Answer::Missing(_) => continue,
+                Answer::Refused(response) => return Ok(Some(response)),
+                Answer::Failed(problem) => return Err(ApiError::unavailable(problem)),
+            };
+            let next = add_page(&mut items, &text, position, set);
+            let next = next.ok_or_else(|| ApiError::unavailable(unreadable(set)))?;
+            rest = Some(json!({"next": next, "set": set}));
+            if !next.is_null() {
+                break;
+            }
+        }
+        let page = |rest: Value| format!("{{\"items\":[{}],{}", items.join(","), &rest.to_string()[1..]);
+        Ok(rest.map(|rest| response::json_body(page(rest).into())))
+    }
+
+    fn browsing(&self, count: usize, after: u64) -> Result<Request<Bytes>> {
+        let truncate = self.call.number::<usize>("truncate")?.map(|bytes| format!("&truncate={bytes}"));
+        let mut request = self.call.request().clone();
+        let target = format!("{}?count={count}&after={after}{}", request.uri().path(), truncate.unwrap_or_default());
+        *request.uri_mut() = target.parse().map_err(ApiError::internal)?;
+        Ok(request)
+    }
+}
+
+/// Adds the items of one set's page, and returns its `next`, with qualified IDs. `None` if the page is malformed.
+fn add_page(items: &mut Vec<String>, page: &str, position: u64, set: &str) -> Option<Value> {
+    let fields = members(page).ok()?;
+    let field = |wanted: &str| fields.get(wanted).map(|value| value.get());
+    // One at a time, because parsed JSON is many times as large.
+    for item in serde_json::from_str::<Vec<&RawValue>>(field("items")?).ok()? {
+        let mut item: Map<String, Value> = serde_json::from_str(item.get()).ok()?;
+        let id = qualified(position, whole(item.get("id")?)?);
+        item.extend([("id".to_owned(), id.into()), ("set".to_owned(), set.into())]);
+        items.push(Value::Object(item).to_string());
+    }
+    let next: Value = serde_json::from_str(field("next")?).ok()?;
+    Some(whole(&next).map(|next| qualified(position, next)).into())
+}
+
+fn is_full(messages: &[String]) -> bool {
+    messages.iter().map(String::len).sum::<usize>() >= MAX_PAYLOAD_BYTES
+}
+
+pub(super) fn qualified(position: u64, id: u64) -> String {
+    ((position + 1) * IDS_PER_SET).saturating_add(id).to_string()
+}
+
+/// The position of the set, and its own ID. `None` for a plain ID.
+pub(super) fn unqualified(id: u64) -> Option<(u64, u64)> {
+    Some(((id / IDS_PER_SET).checked_sub(1)?, id % IDS_PER_SET))
+}
+
+/// Clients send numbers also as text.
+pub(super) fn whole(value: &Value) -> Option<u64> {
+    value.as_u64().or_else(|| value.as_str()?.parse().ok())
+}
+
+pub(super) fn unreadable(set: &str) -> String {
+    format!("cannot read the answer of set '{set}'")
+}
