@@ -11,9 +11,10 @@ use crate::Error;
 
 const MAGIC: &[u8; 8] = b"undrbkup";
 const FORMAT: u32 = 1;
+pub(crate) const HEADER_BYTES: u64 = 12;
 
 /// Frames are split between blocks, so that a damaged length cannot make a reader allocate more.
-const MAX_PAYLOAD_BYTES: usize = 1 << 20;
+pub(crate) const MAX_PAYLOAD_BYTES: usize = 1 << 20;
 
 const FRAMES: u8 = 1;
 const TRAILER: u8 = 2;
@@ -31,6 +32,10 @@ pub struct Trailer {
     pub finished_ms: u64,
 }
 
+pub(crate) fn header(format: u32) -> Bytes {
+    [&MAGIC[..], &format.to_le_bytes()].concat().into()
+}
+
 /// Encodes a file. Every method returns the file's next bytes.
 pub struct Writer {
     checksum: u32,
@@ -38,7 +43,11 @@ pub struct Writer {
 
 impl Writer {
     pub fn begin() -> (Self, Bytes) {
-        let header = Bytes::from([&MAGIC[..], &FORMAT.to_le_bytes()].concat());
+        Self::begin_format(FORMAT)
+    }
+
+    pub(crate) fn begin_format(format: u32) -> (Self, Bytes) {
+        let header = header(format);
         (Self { checksum: crc32c::crc32c(&header) }, header)
     }
 
@@ -53,7 +62,7 @@ impl Writer {
         self.block(TRAILER, &serde_json::to_vec(trailer).expect("strings and numbers are always JSON"))
     }
 
-    fn block(&mut self, kind: u8, payload: &[u8]) -> Bytes {
+    pub(crate) fn block(&mut self, kind: u8, payload: &[u8]) -> Bytes {
         let mut block = BytesMut::with_capacity(payload.len() + 9);
         block.put_u8(kind);
         block.put_u32_le(u32::try_from(payload.len()).expect("a payload is at most 1 MiB"));
@@ -78,6 +87,10 @@ pub(crate) struct Reader<R> {
 
 impl<R: Read> Reader<R> {
     pub(crate) fn open(input: R) -> Result<Self, Error> {
+        Self::open_format(input, FORMAT)
+    }
+
+    pub(crate) fn open_format(input: R, expected: u32) -> Result<Self, Error> {
         let mut reader = Self { input, checksum: 0, position: 0, block_start: 0 };
         match reader.take(MAGIC.len()) {
             Ok(magic) if magic == MAGIC => {}
@@ -85,10 +98,10 @@ impl<R: Read> Reader<R> {
             Err(error) => return Err(error),
         }
         let format = reader.take_u32()?;
-        if format != FORMAT {
+        if format != expected {
             return Err(Error::Newer(format!("file format {format}")));
         }
-        reader.checksum = Writer::begin().0.checksum;
+        reader.checksum = crc32c::crc32c(&header(format));
         Ok(reader)
     }
 
@@ -103,6 +116,18 @@ impl<R: Read> Reader<R> {
     }
 
     pub(crate) fn next(&mut self) -> Result<Block, Error> {
+        match self.next_block()? {
+            (FRAMES, payload) => Ok(Block::Frames(payload)),
+            (TRAILER, payload) => {
+                let trailer = serde_json::from_slice(&payload).map_err(|error| self.damaged(error))?;
+                self.expect_end().map(|()| Block::Trailer(trailer))
+            }
+            (kind, _) => Err(Error::Newer(format!("a block of kind [{kind}]"))),
+        }
+    }
+
+    /// The kind and the payload of the next block.
+    pub(crate) fn next_block(&mut self) -> Result<(u8, Bytes), Error> {
         self.block_start = self.position;
         let (kind, length) = (self.take(1)?, self.take_u32()?);
         if length as usize > MAX_PAYLOAD_BYTES {
@@ -114,18 +139,15 @@ impl<R: Read> Reader<R> {
         if self.take_u32()? != self.checksum {
             return Err(self.damaged("checksum mismatch"));
         }
-        match kind[..] {
-            [FRAMES] => Ok(Block::Frames(payload.into())),
-            [TRAILER] => {
-                let trailer = serde_json::from_slice(&payload).map_err(|error| self.damaged(error))?;
-                self.block_start = self.position;
-                match self.take(1) {
-                    Err(Error::Truncated { .. }) => Ok(Block::Trailer(trailer)),
-                    Err(error) => Err(error),
-                    Ok(_) => Err(self.damaged("data follows the last block")),
-                }
-            }
-            _ => Err(Error::Newer(format!("a block of kind {kind:?}"))),
+        Ok((kind[0], payload.into()))
+    }
+
+    pub(crate) fn expect_end(&mut self) -> Result<(), Error> {
+        self.block_start = self.position;
+        match self.take(1) {
+            Err(Error::Truncated { .. }) => Ok(()),
+            Err(error) => Err(error),
+            Ok(_) => Err(self.damaged("data follows the last block")),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use understudy_core::Core;
+use understudy_core::{Core, Holding};
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{BasePiece, Epoch, Frame, FrameKind, Index, Position, Rope};
 
@@ -22,12 +22,30 @@ pub struct Summary {
     pub message_bytes: u64,
 }
 
+/// A [`Summary`], and the cluster's place in a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Contents {
+    pub summary: Summary,
+    /// What the cluster has stored about its group, as JSON. `None` outside a group.
+    pub group: Option<String>,
+    pub vhosts: Vec<Holding>,
+}
+
 /// Checks every checksum, and that the contents form a complete state. It keeps the queues' entries in memory, but no bodies.
 /// `progress` receives the number of bytes read.
 ///
 /// # Errors
 /// If the file cannot be restored, with the reason.
 pub fn verify(input: impl Read, progress: &mut dyn FnMut(u64)) -> Result<Summary, Error> {
+    inspect(input, progress).map(|contents| contents.summary)
+}
+
+/// Like [`verify`], with more detail.
+///
+/// # Errors
+/// If the file cannot be restored, with the reason.
+pub fn inspect(input: impl Read, progress: &mut dyn FnMut(u64)) -> Result<Contents, Error> {
     replay(input, progress, &mut |_| Ok(()))
 }
 
@@ -36,7 +54,7 @@ pub(crate) fn replay(
     input: impl Read,
     progress: &mut dyn FnMut(u64),
     store: &mut dyn FnMut(&[Frame]) -> Result<(), Error>,
-) -> Result<Summary, Error> {
+) -> Result<Contents, Error> {
     let mut reader = Reader::open(input)?;
     let (mut state, mut bytes) = (State { core: Core::new(0), last: None, floor: None }, Rope::default());
     let trailer = loop {
@@ -64,14 +82,15 @@ pub(crate) fn replay(
     }
     state.core.update_stats();
     let stats = state.core.stats();
-    Ok(Summary {
+    let summary = Summary {
         trailer,
         file_bytes: reader.position(),
         vhosts: state.core.vhost_names().len() as u64,
         queues: stats.queues as u64,
         messages: stats.messages_ready as u64,
         message_bytes: stats.message_bytes,
-    })
+    };
+    Ok(Contents { summary, group: state.core.group().map(str::to_owned), vhosts: state.core.holdings() })
 }
 
 struct State {

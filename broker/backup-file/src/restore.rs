@@ -3,12 +3,13 @@
 use std::io::Read;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use understudy_journal::{Journal, Options, StandbyState, Storage};
-use understudy_record::StoreId;
 use understudy_record::version::ClusterVersion;
+use understudy_record::{Admin, Frame, Position, Record, StoreId};
 
 use crate::replay::replay;
-use crate::{Error, Summary};
+use crate::{Contents, Error, Summary};
 
 /// Creates the store `id` in `storage`, and checks the file like [`verify`](crate::verify) on the way. The store is marked like a
 /// promoted standby's, so the first broker that opens it starts a new cluster.
@@ -22,19 +23,65 @@ pub fn restore(
     id: StoreId,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Summary, Error> {
-    // Opening an existing store could change it.
-    if StandbyState::read(&*storage).is_ok() {
-        return Err(Error::NotEmpty);
+    PendingStore::fill(input, storage, id, progress)?.finish().map(|contents| contents.summary)
+}
+
+/// A store that has a file's contents, but from which no broker serves until it is finished.
+pub struct PendingStore {
+    journal: Journal,
+    contents: Contents,
+}
+
+impl PendingStore {
+    /// The first half of [`restore`].
+    ///
+    /// # Errors
+    /// As those of [`restore`].
+    pub fn fill(
+        input: impl Read,
+        storage: Arc<dyn Storage>,
+        id: StoreId,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Self, Error> {
+        // Opening an existing store could change it.
+        if StandbyState::read(&*storage).is_ok() {
+            return Err(Error::NotEmpty);
+        }
+        let (mut journal, recovery) = Journal::open(storage, Options::default(), id, &mut |_| Ok(()))?;
+        if !recovery.fresh {
+            return Err(Error::NotEmpty);
+        }
+        journal.persist_standby_state(Some(StandbyState::Following))?;
+        journal.begin_base()?;
+        let contents = replay(input, progress, &mut |frames| Ok(journal.append(frames)?))?;
+        journal.persist_version(ClusterVersion(contents.summary.trailer.cluster_version))?;
+        journal.complete_base()?;
+        Ok(Self { journal, contents })
     }
-    let (mut journal, recovery) = Journal::open(storage, Options::default(), id, &mut |_| Ok(()))?;
-    if !recovery.fresh {
-        return Err(Error::NotEmpty);
+
+    /// What the file contained.
+    pub fn contents(&self) -> &Contents {
+        &self.contents
     }
-    journal.persist_standby_state(Some(StandbyState::Following))?;
-    journal.begin_base()?;
-    let summary = replay(input, progress, &mut |frames| Ok(journal.append(frames)?))?;
-    journal.persist_version(ClusterVersion(summary.trailer.cluster_version))?;
-    journal.complete_base()?;
-    journal.persist_standby_state(Some(StandbyState::Promoted))?;
-    Ok(summary)
+
+    /// Replaces [`Contents::group`] in the store. It does nothing outside a group.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn replace_group(&mut self, state: String) -> Result<(), Error> {
+        if self.contents.group.is_some() {
+            let (last, record) = (self.journal.last(), Record::Admin(Admin::Group { state }));
+            let position = Position::new(last.epoch, last.index.next());
+            self.journal.append(&[Frame::record(position, last.index, &record, &mut BytesMut::new())])?;
+            self.journal.sync()?;
+        }
+        Ok(())
+    }
+
+    /// # Errors
+    /// If the disk fails.
+    pub fn finish(mut self) -> Result<Contents, Error> {
+        self.journal.persist_standby_state(Some(StandbyState::Promoted))?;
+        Ok(self.contents)
+    }
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use understudy_backup_file::{Error, Summary, Trailer, Writer, restore, verify};
+use understudy_backup_file::{Backup, Error, GroupWriter, Summary, Trailer, Writer, restore, verify};
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{Journal, Options, StandbyState};
 use understudy_record::*;
@@ -186,4 +186,57 @@ fn a_power_loss_never_leaves_a_partial_store_that_could_be_served() {
         }
     }
     assert!(interrupted > 10, "{interrupted}");
+}
+
+/// A group's backup that lists the sets `a` and `b`, and has files of these.
+fn group_file(sets: &[&str]) -> Vec<u8> {
+    let (mut writer, start) = GroupWriter::begin(&["a".into(), "b".into()]);
+    let mut blocks = vec![start];
+    for set in sets {
+        blocks.push(writer.set(set));
+        blocks.extend(file().chunks(400).flat_map(|part| writer.data(part)));
+    }
+    blocks.push(writer.finish());
+    blocks.concat()
+}
+
+/// Verifies the files of `a`, and skips the others. Returns the sets in the order of their files.
+fn read_group(bytes: &[u8]) -> Result<String, Error> {
+    let Backup::Group(mut group) = Backup::open(bytes)? else { return Err(Error::NotABackup) };
+    let mut sets = String::new();
+    while let Some(set) = group.next_set()? {
+        if set == "a" {
+            assert_eq!(group.read_set(|input| verify(input, &mut |_| {}))?.file_bytes, file().len() as u64);
+        }
+        sets += &set;
+    }
+    Ok(sets)
+}
+
+#[test]
+fn a_group_needs_a_file_of_each_listed_set_and_no_other() {
+    assert_eq!(read_group(&group_file(&["b", "a", "b"])).unwrap(), "bab");
+    let error = |sets| read_group(&group_file(sets)).unwrap_err().to_string();
+    assert!(error(&["a"]).contains("no file of set \"b\""));
+    assert!(error(&["a", "b", "c"]).contains("a set that it does not list"));
+}
+
+#[test]
+fn any_damage_to_the_backup_of_a_group_is_detected() {
+    let good = group_file(&["b", "a"]);
+    for at in 0..good.len() {
+        let error = read_group(&good[..at]).unwrap_err();
+        assert!(at < 12 || matches!(error, Error::Truncated { bytes } if bytes == at as u64), "{at}: {error}");
+        let mut changed = good.clone();
+        changed[at] ^= 0x10;
+        assert!(read_group(&changed).is_err(), "{at}");
+    }
+    assert!(matches!(read_group(&[&good[..], b"x"].concat()), Err(Error::Damaged { .. })));
+}
+
+#[test]
+fn the_bytes_of_a_group_are_the_same_in_every_release() {
+    let (mut writer, start) = GroupWriter::begin(&["a".into()]);
+    let blocks = [start, writer.set("a"), writer.data(b"file").remove(0), writer.finish()];
+    expect_test::expect![[r#"undrbkup\x02\x00\x00\x00\x01\x0e\x00\x00\x00{\"sets\":[\"a\"]}\x18\xb4\x88|\x02\x01\x00\x00\x00a\x8c\x02\x95\xc9\x03\x04\x00\x00\x00file\xe2%\xd5\xec\x04\x00\x00\x00\x00WS\xb2I"#]].assert_eq(&blocks.concat().escape_ascii().to_string());
 }

@@ -74,7 +74,7 @@ pub(crate) struct DevGroupOptions {
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Backups and standbys")]
 pub(crate) struct DevRecoveryOptions {
-    /// Start a new cluster from this backup: a file, an s3://, gs:// or az:// URL, or - for standard input. A URL that
+    /// Start a new cluster or group from this backup: a file, an s3://, gs:// or az:// URL, or - for standard input. A URL that
     /// ends with / selects the newest backup under it, unless it has backups of several logs. --dir must not hold a cluster
     #[arg(long, value_name = "FILE", conflicts_with = "replica_of")]
     pub(crate) restore: Option<PathBuf>,

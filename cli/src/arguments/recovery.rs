@@ -14,7 +14,10 @@ pub(crate) struct BackupOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Write a running cluster's replicated messages, topology and users to a new file or object, and verify it
+    /// Write a running cluster's or group's replicated messages, topology and users to a new file or object, and verify it
+    ///
+    /// To reach a group with --brokers, write each entry as SET=HOST:PORT and start with the first set. Each set's
+    /// certificates are then in a subdirectory of --tls-dir with the set's name.
     Create(CreateBackupOptions),
     /// Check that a backup is complete and undamaged, and show what it contains
     Verify {
@@ -33,6 +36,9 @@ pub(crate) enum BackupCommand {
         /// The broker's --data-dir, which must be empty
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
+        /// The set to restore, if the backup is of a group; otherwise ignored
+        #[arg(long, value_name = "SET", env = "UNDERSTUDY_RESTORE_SET")]
+        set: Option<String>,
         /// Succeed without a change if the directory already holds a store, unless that was restored from another source
         #[arg(long)]
         skip_existing: bool,
@@ -44,6 +50,9 @@ pub(crate) struct CreateBackupOptions {
     /// A new file, an s3://, gs:// or az:// URL, or - for standard output. A URL that ends with / is a prefix, under which
     /// the backup gets a generated name
     pub(crate) file: PathBuf,
+    /// Back up only this set of a group (default: every set)
+    #[arg(long, value_name = "SET")]
+    pub(crate) set: Option<String>,
     /// After a successful backup, delete all but the newest N backups of this cluster's log under the prefix
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: Option<u32>,

@@ -8,18 +8,24 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::arguments::DevOptions;
-use crate::backup_file;
 use crate::local::{self, Config, Event, Events, LocalCluster, LocalStandby};
 
 /// Limits the wait for the last events to be printed, in case the output is blocked.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(options: DevOptions) -> anyhow::Result<ExitCode> {
-    let config = Config::try_from(&options)?;
-    if let Some(file) = &options.recovery.restore {
-        eprintln!("restored {}", backup_file::describe(&local::restore(&config.first, file).await?));
-        eprintln!("{}", crate::output::LINKS_PAUSED);
-    }
+    let config = match &options.recovery.restore {
+        None => Config::try_from(&options)?,
+        Some(file) => {
+            let (config, restored) = local::restore(&options, file).await?;
+            eprintln!("restored {}", restored.describe());
+            if let Some(warning) = restored.warning() {
+                eprintln!("warning: {warning}");
+            }
+            eprintln!("{}", crate::output::LINKS_PAUSED);
+            config
+        }
+    };
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let stop = async {

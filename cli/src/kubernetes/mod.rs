@@ -70,7 +70,7 @@ impl Kubernetes {
         if let Some(cluster) = self.find_cluster(name).await? {
             return Ok(cluster);
         }
-        let first_set = self.first_set_of(name).await?;
+        let first_set = self.find_group(name).await?.map(|(first_set, _)| first_set);
         self.existing_cluster(first_set.as_deref().unwrap_or(name)).await
     }
 
@@ -103,15 +103,29 @@ impl Kubernetes {
         Ok(found.with_context(|| format!("cannot read {KIND} {}/{name}", self.namespace))?.map(ObservedCluster::new))
     }
 
-    /// `None` if there is no such group, or the user's Role does not cover groups.
-    async fn first_set_of(&self, group: &str) -> anyhow::Result<Option<String>> {
+    /// The sets that have joined the named BrokerGroup, starting with the first set. `None` if the name is a
+    /// BrokerCluster's or unknown.
+    pub(crate) async fn joined_sets(&self, name: &str) -> anyhow::Result<Option<Vec<String>>> {
+        if self.find_cluster(name).await?.is_some() {
+            return Ok(None);
+        }
+        let Some((first_set, group)) = self.find_group(name).await? else { return Ok(None) };
+        let sets = group.data["status"]["sets"].as_array().into_iter().flatten();
+        let joined =
+            sets.filter(|set| matches!(set["state"].as_str(), Some("Active" | "Draining" | "Drained" | "Removing")));
+        let others = joined.filter_map(|set| set["name"].as_str()).filter(|set| *set != first_set);
+        Ok(Some([first_set.as_str()].into_iter().chain(others).map(str::to_owned).collect()))
+    }
+
+    /// The group's first set, and the group. `None` if there is no such group, or the user's Role does not cover groups.
+    async fn find_group(&self, group: &str) -> anyhow::Result<Option<(String, DynamicObject)>> {
         let kind = GroupVersionKind::gvk(GROUP, VERSION, "BrokerGroup");
         let resource = ApiResource::from_gvk_with_plural(&kind, "brokergroups");
         let groups: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), &self.namespace, &resource);
         let what = format!("BrokerGroup {}/{group}", self.namespace);
         match groups.get(group).await {
-            Ok(found) => match found.data["status"]["catalog"].as_str() {
-                Some(first_set) => Ok(Some(first_set.to_owned())),
+            Ok(found) => match found.data["status"]["catalog"].as_str().map(str::to_owned) {
+                Some(first_set) => Ok(Some((first_set, found))),
                 None => bail!("the operator has not reconciled {what} yet"),
             },
             Err(kube::Error::Api(refusal)) if matches!(refusal.code, 403 | 404) => Ok(None),
@@ -169,12 +183,16 @@ mod tests {
             set["spec"]["group"] = serde_json::json!({"name": "big", "catalog": "orders"});
             api.put(&cluster_path(name), set);
         }
+        let sets = [("orders", "Active"), ("big-1", "Draining"), ("big-2", "Joining")];
+        let sets = sets.map(|(name, state)| serde_json::json!({"name": name, "state": state}));
         let group = serde_json::json!({"apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerGroup",
-                                       "metadata": {"name": "big"}, "status": {"catalog": "orders"}});
+                                       "metadata": {"name": "big"}, "status": {"catalog": "orders", "sets": sets}});
         api.put(&cluster_path("big").replace(PLURAL, "brokergroups"), group);
         for (name, found) in [(None, "orders"), (Some("big"), "orders"), (Some("big-1"), "big-1")] {
             assert_eq!(kubernetes.cluster(name).await.unwrap().name(), found);
         }
+        assert_eq!(kubernetes.joined_sets("big").await.unwrap().unwrap(), ["orders", "big-1"]);
+        assert_eq!(kubernetes.joined_sets("orders").await.unwrap(), None);
         assert_eq!(api.first_not_granted(), None);
         api.put(&cluster_path("payments"), crate::fake_api::cluster("payments"));
         assert!(kubernetes.cluster(None).await.unwrap_err().to_string().ends_with("specify one of big, payments"));

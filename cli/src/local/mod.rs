@@ -32,7 +32,7 @@ use understudy_lease::LocalLease;
 pub(crate) use config::Config;
 pub(crate) use directory::Directory;
 pub(crate) use events::{Event, Events};
-pub(crate) use group::GROUP_NAME;
+pub(crate) use group::{GROUP_NAME, set_dirs};
 pub(crate) use restore::restore;
 pub(crate) use standby::LocalStandby;
 

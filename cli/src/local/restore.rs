@@ -1,44 +1,136 @@
-//! Fills the directory of a new local cluster from a backup file.
+//! Fills the directory of a new local cluster or group from a backup.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
-use std::path::Path;
+use std::io::{self, ErrorKind, Read};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
-use understudy_backup_file::Summary;
+use anyhow::{Context, anyhow, bail, ensure};
+use understudy_backup_file::{Backup, Contents, GroupReader, PendingStore};
 use understudy_journal::DirStorage;
 use understudy_record::StoreId;
 
-use super::SetConfig;
-use crate::backup_file::Source;
+use super::group::count_sets;
+use super::{Config, SetConfig};
+use crate::arguments::DevOptions;
+use crate::backup_file::{GroupFiles, GroupSummary, Source, Verified, fill_store, membership};
 use crate::object_storage::Purpose;
 
-/// Creates the first broker's store. It appears under its name only when it is complete.
-pub(crate) async fn restore(config: &SetConfig, file: &Path) -> anyhow::Result<Summary> {
-    let dir = config.dir.path();
+/// Creates the store of each set's first broker. The stores appear under their names only when all are complete.
+///
+/// Returns the configuration to start, because the backup of a group determines the number of sets.
+pub(crate) async fn restore(options: &DevOptions, file: &Path) -> anyhow::Result<(Config, Verified)> {
+    let config = Config::try_from(options)?;
+    ensure_unused(&config)?;
+    let source = Source::find(file, Purpose::Restore).await?;
+    source.read(|backup| match backup {
+        Backup::Cluster(input) => {
+            let contents = restore_cluster(&config, input)?;
+            Ok((config, Verified::Cluster(contents)))
+        }
+        Backup::Group(reader) => {
+            drop(config);
+            let mut config = Config::try_from(&with_sets(options, reader.sets())?)?;
+            ensure_unused(&config)?;
+            let summary = restore_group(&mut config, reader)?;
+            Ok((config, Verified::Group(summary)))
+        }
+    })
+}
+
+fn sets(config: &Config) -> impl Iterator<Item = &SetConfig> {
+    config.others.iter().chain([&config.first])
+}
+
+fn ensure_unused(config: &Config) -> anyhow::Result<()> {
     ensure!(
-        !config.dir.has_cluster(),
+        !sets(config).any(|set| set.dir.has_cluster() || set.first_store().exists()),
         "{} already holds a cluster, and a restore never overwrites data. Choose an empty --dir, or omit --restore to start \
          that cluster",
-        dir.display()
+        config.first.dir.path().display()
     );
-    let source = Source::find(file, Purpose::Restore).await?;
-    let unfinished = dir.join(".understudy-restore");
-    let cannot_write = || format!("cannot write {}", unfinished.display());
-    match fs::remove_dir_all(&unfinished) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error).with_context(cannot_write),
-        _ => {}
+    Ok(())
+}
+
+fn restore_cluster(config: &Config, input: impl Read) -> anyhow::Result<Contents> {
+    let staging = Staging::new(config)?;
+    let store = PendingStore::fill(input, staging.open(&config.first)?, StoreId(rand::random()), &mut |_| {})?;
+    if let Some(set) = membership(store.contents()).filter(|_| config.layout.is_some()) {
+        bail!(
+            "it has only {set}, so the other sets would start empty. Restore a backup of the whole group, or omit --sets \
+             to run this set alone"
+        );
     }
-    let storage = Arc::new(DirStorage::open(&unfinished)?);
-    let restored = source
-        .read(|input, progress| understudy_backup_file::restore(input, storage, StoreId(rand::random()), progress));
-    if restored.is_err() {
-        _ = fs::remove_dir_all(&unfinished); // the first error is the one to report
-        return restored;
+    let contents = store.finish()?;
+    staging.publish(config)?;
+    Ok(contents)
+}
+
+fn with_sets(options: &DevOptions, sets: &[String]) -> anyhow::Result<DevOptions> {
+    let needed = count_sets(sets).ok_or_else(|| {
+        anyhow!(
+            "its sets are {}, but those of a local group are set-0, set-1 and so on. Restore each with `understudy backup \
+             restore --set`",
+            sets.join(", ")
+        )
+    })?;
+    let mut options = options.clone();
+    let given = *options.group.sets.get_or_insert(needed);
+    ensure!(given >= needed, "it has {needed} sets; omit --sets, and lower the number at a later start");
+    Ok(options)
+}
+
+fn restore_group(config: &mut Config, mut reader: GroupReader<impl Read>) -> anyhow::Result<GroupSummary> {
+    let (staging, mut files) = (Staging::new(config)?, GroupFiles::new(reader.sets()));
+    while let Some(name) = reader.next_set()? {
+        let set = sets(config).find(|set| set.member.as_ref().is_some_and(|member| member.set == name));
+        let set = set.with_context(|| format!("the local group has no set {name}"))?;
+        files.insert(&name, fill_store(&mut reader, staging.open(set)?)?.finish()?)?;
     }
-    fs::rename(&unfinished, config.first_store())
-        .and_then(|()| File::open(dir)?.sync_all())
-        .with_context(cannot_write)?;
-    restored
+    let summary = files.finish(reader.position())?;
+    if let Some(layout) = &mut config.layout {
+        layout.adopt_id(config.first.dir.path(), summary.id())?;
+    }
+    staging.publish(config)?;
+    Ok(summary)
+}
+
+/// Holds the unfinished stores. Dropping it deletes them.
+struct Staging(PathBuf);
+
+impl Staging {
+    fn new(config: &Config) -> anyhow::Result<Self> {
+        let staging = Self(config.first.dir.path().join(".understudy-restore"));
+        remove(&staging.0).map_err(cannot_write(&staging.0))?;
+        Ok(staging)
+    }
+
+    /// Discards an earlier store of the set.
+    fn open(&self, set: &SetConfig) -> anyhow::Result<Arc<DirStorage>> {
+        let path = self.0.join(&set.cluster);
+        remove(&path).and_then(|()| fs::create_dir_all(&self.0)).map_err(cannot_write(&path))?;
+        Ok(Arc::new(DirStorage::open(&path)?))
+    }
+
+    fn publish(self, config: &Config) -> anyhow::Result<()> {
+        for set in sets(config).filter(|set| self.0.join(&set.cluster).exists()) {
+            let renamed = fs::rename(self.0.join(&set.cluster), set.first_store());
+            renamed.and_then(|()| File::open(set.dir.path())?.sync_all()).map_err(cannot_write(set.dir.path()))?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        _ = remove(&self.0); // the next restore tries again
+    }
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_dir_all(path).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+fn cannot_write(path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error {
+    move |error| anyhow!("cannot write {}: {error}", path.display())
 }

@@ -27,6 +27,12 @@ impl Series {
         Self([0, 32, 64, 96].into_iter().fold(0, |folded, shift| folded ^ (bits >> shift) as u32))
     }
 
+    /// Takes the series of a group's sets, in their order. It changes with any of them, and with their number.
+    pub(crate) fn of_group(sets: Vec<Self>) -> Self {
+        // FNV-1a, over words.
+        Self(sets.into_iter().fold(0x811c_9dc5, |hash: u32, set| (hash ^ set.0).wrapping_mul(0x0100_0193)))
+    }
+
     /// `None` unless the name is a generated one.
     pub(super) fn of_backup(name: &str) -> Option<Self> {
         u32::from_str_radix(&GENERATED.captures(name)?[1], 16).ok().map(Self)
@@ -102,6 +108,7 @@ mod tests {
     fn the_series_of_a_log_is_the_same_in_every_release() {
         let log = LogId(0x1000_0000_0200_0000_0030_0000_0004_0000);
         assert_eq!(Series::new(log, 5).marker(), "understudy-12340005.series");
+        assert_eq!(Series::of_group(vec![Series(0x66), Series(0x6f)]), Series(0x6222_e842));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Groups of real clusters. This file is the harness: sets with one CA, and requests over gRPC.
 
 mod api;
+mod backups;
 mod catalog;
 mod fragments;
 mod moves;

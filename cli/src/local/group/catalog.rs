@@ -37,6 +37,12 @@ impl Catalog {
         }
     }
 
+    /// Whether the first set lists and reaches every set of `spec`.
+    pub(super) async fn reaches_all(&self, spec: &GroupSpec) -> bool {
+        let status = self.status().await.unwrap_or_default();
+        spec.sets.iter().all(|set| status.set(&set.name).is_some_and(|set| set.reachable))
+    }
+
     pub(super) async fn check_drained(&self, name: &str) -> Result<(), String> {
         match self.status().await?.sets.iter().find(|set| set.name == name) {
             Some(set) if set.state == SetState::Drained => Ok(()),

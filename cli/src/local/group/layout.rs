@@ -54,6 +54,20 @@ pub(crate) fn set_dir(root: &Path, set: &str) -> PathBuf {
     root.join(SETS_DIR).join(set)
 }
 
+/// The name and directory of each set, starting with the first set. `None` unless `root` is a group's directory.
+pub(crate) fn set_dirs(root: &Path) -> Result<Option<Vec<(String, PathBuf)>>, LayoutError> {
+    let others = (1..MAX_SETS).map(|number| (name(number), set_dir(root, &name(number))));
+    let sets = [(name(0), root.to_path_buf())].into_iter().chain(others.filter(|(_, dir)| dir.is_dir()));
+    Ok(read(&root.join(FILE))?.map(|_| sets.collect()))
+}
+
+/// The lowest `--sets` that includes all of these. `None` unless they have the names of a local group's sets.
+pub(crate) fn count_sets(sets: &[String]) -> Option<u8> {
+    let numbers = sets.iter().map(|set| (0..MAX_SETS).find(|number| name(*number) == *set));
+    let numbers = numbers.collect::<Option<Vec<_>>>().filter(|numbers| numbers.first() == Some(&0))?;
+    numbers.into_iter().max().map(|last| last + 1)
+}
+
 /// Renames the directory first, so that an interruption leaves no partial set.
 pub(super) fn delete_set(root: &Path, set: &str) -> Result<(), LayoutError> {
     let (path, removed) = (set_dir(root, set), set_dir(root, ".removed"));
@@ -99,6 +113,12 @@ impl Layout {
         };
         let (id, rules) = (self.stored.id.clone(), self.rules.clone());
         GroupSpec { name: GROUP_NAME.into(), id, sets: members.iter().map(set).collect(), rules }
+    }
+
+    /// Gives the group the ID that its restored stores have.
+    pub(crate) fn adopt_id(&mut self, root: &Path, id: &str) -> Result<(), LayoutError> {
+        id.clone_into(&mut self.stored.id);
+        self.save(root)
     }
 
     /// Syncs the file, because the brokers refuse a spec with another ID.

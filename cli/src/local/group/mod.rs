@@ -5,15 +5,18 @@ mod catalog;
 mod layout;
 mod readiness;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
+use understudy_group::GroupSpec;
 use understudy_text::escape;
 
-pub(super) use layout::{Layout, LayoutError, set_dir};
+pub(crate) use layout::set_dirs;
+pub(super) use layout::{Layout, LayoutError, count_sets, set_dir};
 
 use super::set::{LocalSet, SharedPorts};
 use super::set_config::{Member, SetConfig};
@@ -24,6 +27,8 @@ use readiness::Readiness;
 pub(crate) const GROUP_NAME: &str = "dev";
 /// Part of the time that a start takes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Between checks that the first set still has the spec.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Elections at the start cause brief failures, which are not worth a note.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
@@ -76,40 +81,59 @@ impl LocalGroup {
 
 impl Coordinator {
     async fn run(mut self, mut stopped: oneshot::Receiver<()>) {
-        let is_reconciled = tokio::select! {
-            () = self.reconcile() => true,
-            _ = &mut stopped => false,
+        let spec = tokio::select! {
+            spec = self.reconcile() => Some(spec),
+            _ = &mut stopped => None,
         };
-        if is_reconciled {
+        if let Some(spec) = spec {
             self.remove_surplus().await;
-            _ = stopped.await;
+            tokio::select! {
+                _ = self.resend(&spec) => {}
+                _ = stopped => {}
+            }
         }
         join_all(self.others.into_iter().map(LocalSet::stop)).await;
     }
 
-    /// Returns when the group consists of the wanted sets.
-    async fn reconcile(&mut self) {
+    /// Returns when the group consists of the wanted sets, with its spec.
+    async fn reconcile(&mut self) -> GroupSpec {
         self.readiness.all_ready().await;
         let with_surplus = self.layout.spec(&self.members);
         self.until("sending the group's spec", || self.catalog.put_spec(&with_surplus)).await;
+        let (surplus, wanted): (Vec<_>, Vec<_>) =
+            self.members.iter().cloned().partition(|member| self.layout.is_surplus(&member.set));
+        tokio::select! {
+            _ = self.resend(&with_surplus) => {}
+            () = self.join_and_drain(&surplus) => {}
+        }
+        let without_surplus = self.layout.spec(&wanted);
+        if !surplus.is_empty() {
+            self.until("removing the drained sets", || self.catalog.put_spec(&without_surplus)).await;
+        }
+        without_surplus
+    }
+
+    /// A first set that has lost its data has no spec, and a restored one has no addresses or old ones.
+    async fn resend(&self, spec: &GroupSpec) -> Infallible {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if !self.catalog.reaches_all(spec).await {
+                _ = self.catalog.put_spec(spec).await; // repeated while the check fails
+            }
+        }
+    }
+
+    async fn join_and_drain(&self, surplus: &[Member]) {
         self.until("waiting for the sets to join", || self.catalog.check_joined()).await;
         let SharedPorts { gateway, management } = self.shared_ports;
         self.events.emit(Event::Ready { brokers: self.readiness.brokers(), gateway, management });
-
-        let (surplus, wanted): (Vec<_>, Vec<_>) =
-            self.members.iter().cloned().partition(|member| self.layout.is_surplus(&member.set));
-        if surplus.is_empty() {
-            return;
-        }
-        for member in &surplus {
+        for member in surplus {
             let text = "draining; `understudy group status` shows the progress".to_owned();
             self.events.emit(Event::Note { text }.of_set(&member.set));
         }
-        for member in &surplus {
+        for member in surplus {
             self.until("waiting for a set to drain", || self.catalog.check_drained(&member.set)).await;
         }
-        let without_surplus = self.layout.spec(&wanted);
-        self.until("removing the drained sets", || self.catalog.put_spec(&without_surplus)).await;
     }
 
     /// Repeats `step` until it succeeds, and reports each problem that lasts.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use bytes::{Buf, Bytes};
 use tokio::sync::mpsc;
-use understudy_backup_file::{Error, Summary, verify};
+use understudy_backup_file::{Contents, Error, inspect};
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 use understudy_proto::{self as proto, BackupPart};
 use understudy_text::escape;
@@ -39,6 +39,13 @@ impl Failure {
         error
     }
 
+    pub(super) fn in_set(self, set: &str) -> Self {
+        match self {
+            Self::Interrupted(error) => Self::Interrupted(error.context(format!("set {set}"))),
+            Self::Permanent(error) => Self::Permanent(error.context(format!("set {set}"))),
+        }
+    }
+
     /// Pauses and returns `Ok` if another attempt should follow the one with this number, which counts from 1.
     pub(super) async fn prepare_retry(self, attempt: u32) -> anyhow::Result<()> {
         match self {
@@ -66,7 +73,7 @@ pub(super) async fn download(
     target: &Target,
     series: Option<Series>,
     destination: impl Write + Send + 'static,
-) -> Result<Summary, Failure> {
+) -> Result<Contents, Failure> {
     let start = async |primary: Primary| {
         if series.is_some() && series != series_of(&primary.status().await?) {
             return Ok(None);
@@ -84,12 +91,12 @@ pub(super) async fn download(
     let (sender, receiver) = mpsc::channel(WAITING_PARTS);
     let verified = tokio::task::spawn_blocking(move || {
         let mut tee = Tee { parts: receiver, current: Bytes::new(), destination };
-        let summary = verify(&mut tee, &mut |_| {})?;
-        tee.destination.flush().map(|()| summary).map_err(Error::Read)
+        let contents = inspect(&mut tee, &mut |_| {})?;
+        tee.destination.flush().map(|()| contents).map_err(Error::Read)
     });
     let received = receive(parts, sender).await;
     match (verified.await.map_err(|error| Failure::Permanent(error.into()))?, received) {
-        (Ok(summary), _) => Ok(summary),
+        (Ok(contents), _) => Ok(contents),
         (Err(Error::Read(error)), _) => Err(Failure::Permanent(anyhow!("cannot write the backup: {error}"))),
         (Err(Error::Truncated { .. } | Error::NotABackup), received) => {
             Err(Failure::Interrupted(received.err().unwrap_or_else(|| anyhow!("the backup ended early"))))

@@ -1,7 +1,9 @@
 //! `understudy backup create`, `backup verify` and `backup restore`.
 
 mod download;
+mod group;
 mod restore;
+mod subject;
 mod to_file;
 mod to_object;
 
@@ -10,13 +12,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
-use understudy_backup_file::{Summary, verify};
 use understudy_text::escape;
 
-use self::download::{Failure, download};
-use super::client::Target;
+use self::download::Failure;
+use self::subject::Subject;
 use crate::arguments::{BackupCommand, BackupOptions, CreateBackupOptions};
-use crate::backup_file::{self, Source, is_standard_stream};
+use crate::backup_file::{Source, Verified, is_standard_stream};
 use crate::object_storage::{Location, Purpose, Url};
 use crate::output;
 
@@ -25,13 +26,14 @@ pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
         BackupCommand::Create(options) => create(options).await?,
         BackupCommand::Verify { file, json } => {
             let source = Source::find(&file, Purpose::Verify).await?;
-            let summary = source.read(|input, progress| verify(input, progress))?;
+            let summary = source.verify()?;
             output::print_line(report(&format!("{source} is valid"), &summary, source.url(), json))?;
         }
-        BackupCommand::Restore { file, data_dir, skip_existing } => {
-            match restore::restore(&file, &data_dir, skip_existing).await? {
-                Some((source, summary)) => {
-                    output::print_line(report(&format!("restored {source}"), &summary, None, false))?;
+        BackupCommand::Restore { file, data_dir, set, skip_existing } => {
+            match restore::restore(&file, &data_dir, set.as_deref(), skip_existing).await? {
+                Some((source, contents)) => {
+                    let contents = Verified::Cluster(contents).describe();
+                    output::print_line(format!("restored {}: {contents}", escape(&source.to_string())))?;
                     eprintln!("{}", output::LINKS_PAUSED);
                 }
                 None => output::print_line("the directory already holds a store; nothing was changed")?,
@@ -42,33 +44,34 @@ pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
 }
 
 async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
-    let CreateBackupOptions { file, keep, json, target } = options;
+    let CreateBackupOptions { file, set, keep, json, target } = options;
     let target = target.try_into()?;
     let url = Url::parse(&file)?;
     ensure!(
         keep.is_none() || url.as_ref().is_some_and(|url| url.is_prefix),
         "--keep needs a prefix in an object store; use a URL that ends with /"
     );
+    let subject = Subject::find(target, set.as_deref()).await?;
     if let Some(url) = url {
-        return create_object(&target, &Location::new(url)?, keep, json).await;
+        return create_object(&subject, &Location::new(url)?, keep, json).await;
     }
     if is_standard_stream(&file) {
         ensure!(!io::stdout().is_terminal(), "a backup file is binary; redirect standard output, or name a file");
-        let summary = download(&target, None, io::stdout()).await.map_err(Failure::into_error)?;
+        let summary = subject.download(None, io::stdout()).await.map_err(Failure::into_error)?;
         eprintln!("{}", report("wrote the backup", &summary, None, json));
         return Ok(());
     }
     let cancelled = cancellation()?;
     // Dropping the future deletes the temporary file.
     let summary = tokio::select! {
-        summary = to_file::create(&target, &file) => summary?,
+        summary = to_file::create(&subject, &file) => summary?,
         () = cancelled => bail!("cancelled; no file was written"),
     };
     Ok(output::print_line(report(&format!("wrote {}", file.display()), &summary, None, json))?)
 }
 
-async fn create_object(target: &Target, location: &Location, keep: Option<u32>, json: bool) -> anyhow::Result<()> {
-    let created = to_object::create(target, location, cancellation()?).await;
+async fn create_object(subject: &Subject, location: &Location, keep: Option<u32>, json: bool) -> anyhow::Result<()> {
+    let created = to_object::create(subject, location, cancellation()?).await;
     let (object, summary) = created.with_context(|| format!("cannot write {}", location.url))?;
     let url = &object.url;
     output::print_line(report(&format!("wrote {url}"), &summary, Some(url), json))?;
@@ -100,11 +103,15 @@ fn cancellation() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
-fn report(outcome: &str, summary: &Summary, url: Option<&Url>, json: bool) -> String {
-    if !json {
-        return format!("{}: {}", escape(outcome), backup_file::describe(summary));
+/// Returns the text for the result, and prints any warning about it.
+fn report(outcome: &str, summary: &Verified, url: Option<&Url>, json: bool) -> String {
+    if let Some(warning) = summary.warning() {
+        eprintln!("warning: {warning}");
     }
-    let mut fields = backup_file::to_json(summary);
+    if !json {
+        return format!("{}: {}", escape(outcome), summary.describe());
+    }
+    let mut fields = summary.to_json();
     if let Some(url) = url {
         fields["url"] = url.to_string().into();
     }

@@ -4,16 +4,16 @@
 //! instead, which is the only content that is ever deleted.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
-use understudy_backup_file::Summary;
+use understudy_backup_file::{Backup, Contents, GroupReader, PendingStore};
 use understudy_journal::{DirStorage, Mark, StandbyState};
 use understudy_record::StoreId;
 
-use crate::backup_file::Source;
+use crate::backup_file::{Source, fill_store};
 use crate::object_storage::Purpose;
 
 /// A store ignores hidden files.
@@ -24,7 +24,13 @@ const SOURCE_FILE: &str = ".restore-source";
 const IGNORED: [&str; 2] = ["lock", "lost+found"];
 
 /// Returns `None` if `skip_existing` is set and the directory holds a store, unless that was restored from another source.
-pub(super) async fn restore(file: &Path, dir: &Path, skip_existing: bool) -> anyhow::Result<Option<(Source, Summary)>> {
+/// `set` applies only to the backup of a group.
+pub(super) async fn restore(
+    file: &Path,
+    dir: &Path,
+    set: Option<&str>,
+    skip_existing: bool,
+) -> anyhow::Result<Option<(Source, Contents)>> {
     let (shown, marker) = (dir.display(), dir.join(MARKER));
     let cannot_write = || format!("cannot write {shown}");
     // Its lock keeps brokers and other restores out.
@@ -51,8 +57,12 @@ pub(super) async fn restore(file: &Path, dir: &Path, skip_existing: bool) -> any
     Mark::Seal.set(dir, false).with_context(cannot_write)?;
     record_source(dir, file).with_context(cannot_write)?;
     File::create(&marker).and_then(|_| File::open(dir)?.sync_all()).with_context(cannot_write)?;
-    let restored = source.read(|input, progress| {
-        understudy_backup_file::restore(input, storage.clone(), StoreId(rand::random()), progress)
+    let restored = source.read(|backup| {
+        let store = match backup {
+            Backup::Cluster(input) => PendingStore::fill(input, storage.clone(), StoreId(rand::random()), &mut |_| {})?,
+            Backup::Group(reader) => fill_from_group(reader, set, dir, &storage)?,
+        };
+        Ok(store.finish()?)
     });
     if restored.is_err() {
         // The first error is the one to report.
@@ -61,6 +71,28 @@ pub(super) async fn restore(file: &Path, dir: &Path, skip_existing: bool) -> any
     let summary = restored?;
     remove_marker(dir).with_context(cannot_write)?;
     Ok(Some((source, summary)))
+}
+
+/// Reads the backup to its end, because a later file of the set replaces an earlier one.
+fn fill_from_group(
+    mut reader: GroupReader<impl Read>,
+    set: Option<&str>,
+    dir: &Path,
+    storage: &Arc<DirStorage>,
+) -> anyhow::Result<PendingStore> {
+    let sets = reader.sets().join(", ");
+    let set = set.with_context(|| format!("it is the backup of a group; choose one of its sets with --set: {sets}"))?;
+    let missing = || format!("it is the backup of a group without a set {set}; its sets are {sets}");
+    ensure!(reader.sets().iter().any(|listed| listed == set), missing());
+    let mut store = None;
+    while let Some(found) = reader.next_set()? {
+        if found == set {
+            drop(store.take());
+            discard(dir)?;
+            store = Some(fill_store(&mut reader, storage.clone())?);
+        }
+    }
+    store.with_context(missing)
 }
 
 fn record_source(dir: &Path, source: &Path) -> io::Result<()> {
@@ -130,7 +162,7 @@ mod tests {
             if has_marker {
                 File::create(dir.path().join(MARKER)).unwrap();
             }
-            let outcome = match restore("/dev/null".as_ref(), dir.path(), skip_existing).await {
+            let outcome = match restore("/dev/null".as_ref(), dir.path(), None, skip_existing).await {
                 Ok(restored) => restored.map_or("skipped", |_| "restored").to_owned(),
                 Err(error) => error.to_string(),
             };
@@ -153,9 +185,9 @@ mod tests {
             if has_marker {
                 File::create(dir.path().join(MARKER)).unwrap();
             }
-            let error = restore("second.backup".as_ref(), dir.path(), true).await.map(drop).unwrap_err();
+            let error = restore("second.backup".as_ref(), dir.path(), None, true).await.map(drop).unwrap_err();
             assert!(error.to_string().contains("restored from another source, first.backup"), "{error}");
-            assert!(restore("first.backup".as_ref(), dir.path(), true).await.unwrap().is_none());
+            assert!(restore("first.backup".as_ref(), dir.path(), None, true).await.unwrap().is_none());
         }
     }
 
@@ -163,7 +195,7 @@ mod tests {
     async fn other_files_are_left_alone() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("notes"), "mine").unwrap();
-        let error = restore("/dev/null".as_ref(), dir.path(), true).await.map(drop).unwrap_err();
+        let error = restore("/dev/null".as_ref(), dir.path(), None, true).await.map(drop).unwrap_err();
         assert!(error.to_string().contains("is not empty"), "{error}");
         assert_eq!(fs::read(dir.path().join("notes")).unwrap(), b"mine");
     }

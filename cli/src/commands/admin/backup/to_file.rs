@@ -4,13 +4,12 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use understudy_backup_file::Summary;
 
-use super::download::download;
-use crate::commands::admin::client::Target;
+use super::subject::Subject;
+use crate::backup_file::Verified;
 
 /// The file gets its name only when it is complete, verified and on the disk. Only its owner can read it.
-pub(super) async fn create(target: &Target, path: &Path) -> anyhow::Result<Summary> {
+pub(super) async fn create(subject: &Subject, path: &Path) -> anyhow::Result<Verified> {
     let shown = path.display();
     ensure!(
         path.symlink_metadata().is_err(),
@@ -22,7 +21,7 @@ pub(super) async fn create(target: &Target, path: &Path) -> anyhow::Result<Summa
     loop {
         let temporary = tempfile::Builder::new().prefix(".understudy-backup-").tempfile_in(directory);
         let temporary = temporary.with_context(cannot_write)?;
-        match download(target, None, temporary.as_file().try_clone()?).await {
+        match subject.download(None, temporary.as_file().try_clone()?).await {
             Ok(summary) => {
                 temporary.as_file().sync_all().with_context(cannot_write)?;
                 temporary.persist_noclobber(path).map_err(|failed| failed.error).with_context(cannot_write)?;

@@ -3,27 +3,27 @@
 use std::pin::pin;
 
 use anyhow::{anyhow, bail};
-use understudy_backup_file::Summary;
 
-use super::download::{Failure, current_series, download};
-use crate::commands::admin::client::Target;
+use super::download::Failure;
+use super::subject::Subject;
+use crate::backup_file::Verified;
 use crate::object_storage::{Location, Series, Upload};
 
 /// Returns the object, which appears only when it is complete and verified. A failed or cancelled upload is discarded.
 pub(super) async fn create(
-    target: &Target,
+    subject: &Subject,
     location: &Location,
     cancelled: impl Future<Output = ()>,
-) -> anyhow::Result<(Location, Summary)> {
+) -> anyhow::Result<(Location, Verified)> {
     let mut cancelled = pin!(cancelled);
     let mut attempt = 1;
     loop {
         let (object, series, mut upload) = tokio::select! {
-            begun = begin(target, location) => begun?,
+            begun = begin(subject, location) => begun?,
             () = &mut cancelled => bail!("cancelled"),
         };
         let copied = tokio::select! {
-            copied = copy(target, series, &mut upload) => copied,
+            copied = copy(subject, series, &mut upload) => copied,
             () = &mut cancelled => Err(Failure::Permanent(anyhow!("cancelled"))),
         };
         // The last request is not cancelled, because its outcome would be unknown.
@@ -41,10 +41,10 @@ pub(super) async fn create(
 }
 
 /// Only a generated name states a series.
-async fn begin(target: &Target, location: &Location) -> anyhow::Result<(Location, Option<Series>, Upload)> {
+async fn begin(subject: &Subject, location: &Location) -> anyhow::Result<(Location, Option<Series>, Upload)> {
     let (object, series) = match location.url.is_prefix {
         true => {
-            let series = current_series(target).await?;
+            let series = subject.current_series().await?;
             (location.new_backup(series).await?, Some(series))
         }
         false => (location.clone(), None),
@@ -53,8 +53,8 @@ async fn begin(target: &Target, location: &Location) -> anyhow::Result<(Location
     Ok((object, series, upload))
 }
 
-async fn copy(target: &Target, series: Option<Series>, upload: &mut Upload) -> Result<Summary, Failure> {
+async fn copy(subject: &Subject, series: Option<Series>, upload: &mut Upload) -> Result<Verified, Failure> {
     let (writer, sending) = upload.pipe();
-    let (downloaded, sent) = tokio::join!(download(target, series, writer), sending);
+    let (downloaded, sent) = tokio::join!(subject.download(series, writer), sending);
     sent.map_err(Failure::Permanent).and(downloaded)
 }

@@ -1,16 +1,20 @@
 //! Opens a backup file, shows the progress of a transfer, and describes the file's contents.
 
+mod group;
+mod placements;
+
 use std::fmt;
 use std::fs::File;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use understudy_backup_file::{Error, Summary};
+use understudy_backup_file::{Backup, Contents, Summary, inspect};
 
+pub(crate) use self::group::{GroupFiles, GroupSummary, fill_store};
 use crate::object_storage::{Location, Purpose, Url};
 use crate::output::mebibytes;
 
@@ -21,6 +25,42 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// Whether the path stands for standard input or output.
 pub(crate) fn is_standard_stream(path: &Path) -> bool {
     path == Path::new("-")
+}
+
+/// What a valid backup contains.
+pub(crate) enum Verified {
+    Cluster(Contents),
+    Group(GroupSummary),
+}
+
+impl Verified {
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::Cluster(contents) => describe(&contents.summary),
+            Self::Group(group) => group.describe(),
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        match self {
+            Self::Cluster(contents) => to_json(&contents.summary),
+            Self::Group(group) => group.to_json(),
+        }
+    }
+
+    /// What the backup may lack, although its user would expect it.
+    pub(crate) fn warning(&self) -> Option<String> {
+        match self {
+            Self::Cluster(contents) => membership(contents).map(|set| format!("the backup has only {set}")),
+            Self::Group(group) => group.warning(),
+        }
+    }
+}
+
+/// Names the set and the group that a file is from.
+pub(crate) fn membership(contents: &Contents) -> Option<String> {
+    let state = understudy_group::GroupState::parse(contents.group.as_deref()?).ok()?;
+    Some(understudy_text::escape(&format!("set '{}' of group '{}'", state.own_set(), state.spec().name)).to_string())
 }
 
 /// A backup to read. It displays as its name.
@@ -47,16 +87,26 @@ impl Source {
         }
     }
 
-    /// Runs `consume` on the backup's bytes, with progress. Blocks the thread. Errors name the backup.
-    pub(crate) fn read(
-        &self,
-        consume: impl FnOnce(Box<dyn Read>, &mut dyn FnMut(u64)) -> Result<Summary, Error>,
-    ) -> anyhow::Result<Summary> {
+    /// Runs `consume` on the backup, with progress. Blocks the thread. Errors name the backup.
+    pub(crate) fn read<T>(&self, consume: impl FnOnce(Backup<Input>) -> anyhow::Result<T>) -> anyhow::Result<T> {
         tokio::task::block_in_place(|| {
-            let (input, size) = self.open()?;
-            let mut progress = Progress::new();
-            let summary = consume(input, &mut |done| progress.update(|| format!("read {}", fraction(done, size))));
-            summary.map_err(|error| anyhow::anyhow!("cannot use {self}: {error}"))
+            let (bytes, size) = self.open()?;
+            let input = Input { bytes, size, done: 0, progress: Progress::new() };
+            let outcome = Backup::open(input).map_err(anyhow::Error::from).and_then(consume);
+            outcome.map_err(|error| anyhow!("cannot use {self}: {error}"))
+        })
+    }
+
+    pub(crate) fn verify(&self) -> anyhow::Result<Verified> {
+        self.read(|backup| match backup {
+            Backup::Cluster(input) => Ok(Verified::Cluster(inspect(input, &mut |_| {})?)),
+            Backup::Group(mut reader) => {
+                let mut files = GroupFiles::new(reader.sets());
+                while let Some(set) = reader.next_set()? {
+                    files.insert(&set, reader.read_set(|input| inspect(input, &mut |_| {}))?)?;
+                }
+                files.finish(reader.position()).map(Verified::Group)
+            }
         })
     }
 
@@ -86,6 +136,23 @@ impl fmt::Display for Source {
     }
 }
 
+/// The bytes of a [`Source`]. Reading them shows the progress.
+pub(crate) struct Input {
+    bytes: Box<dyn Read>,
+    size: u64,
+    done: u64,
+    progress: Progress,
+}
+
+impl Read for Input {
+    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+        let count = self.bytes.read(into)?;
+        self.done += count as u64;
+        self.progress.update(|| format!("read {}", fraction(self.done, self.size)));
+        Ok(count)
+    }
+}
+
 /// A total of 0 is unknown.
 pub(crate) fn fraction(done: u64, total: u64) -> String {
     match total {
@@ -99,7 +166,7 @@ pub(crate) fn fraction(done: u64, total: u64) -> String {
     }
 }
 
-pub(crate) fn describe(summary: &Summary) -> String {
+fn describe(summary: &Summary) -> String {
     let Summary { trailer, file_bytes, vhosts, queues, messages, message_bytes } = summary;
     format!(
         "cluster {} as of {} (position {}:{}); virtual hosts: {vhosts}, queues: {queues}, replicated messages: {messages} ({}); file size {}",
@@ -112,7 +179,7 @@ pub(crate) fn describe(summary: &Summary) -> String {
     )
 }
 
-pub(crate) fn to_json(summary: &Summary) -> serde_json::Value {
+fn to_json(summary: &Summary) -> serde_json::Value {
     let Summary { trailer, file_bytes, vhosts, queues, messages, message_bytes } = summary;
     serde_json::json!({
         "cluster": trailer.cluster,

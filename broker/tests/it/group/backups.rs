@@ -1,0 +1,167 @@
+//! Backups of a whole group, and their restore.
+
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+
+use serde_json::{Value, json};
+use understudy_protocol::ClientConfig;
+
+use super::Group;
+use crate::harness::{Bucket, Client, Dev, Places, await_some, loopback, understudy};
+
+fn fill(client: Client, count: u32) {
+    let mut client = client.publishing_to("q");
+    (0..count).for_each(|number| client.publish("q", number.to_string()));
+    client.await_confirms().unwrap();
+}
+
+fn parse(output: Result<String, String>) -> Value {
+    serde_json::from_str(&output.unwrap()).unwrap()
+}
+
+fn messages_by_set(summary: &Value) -> Value {
+    summary["sets"].as_array().unwrap().iter().map(|set| json!([set["set"], set["messages"]])).collect()
+}
+
+/// Starts a local group, and returns it with its gateway's address.
+fn start(dir: &Path, arguments: &[&str]) -> (Dev, SocketAddr) {
+    let dev = Dev::start(dir, &[arguments, &["--gateway-port=0"]].concat());
+    let gateway = dev.await_event("ready")["gateway"].as_str().unwrap().parse().unwrap();
+    (dev, gateway)
+}
+
+fn connect(gateway: SocketAddr, vhost: &str) -> Client {
+    let config = || ClientConfig { virtual_host: vhost.to_owned(), ..ClientConfig::default() };
+    await_some("the virtual host is served", || Client::connect(gateway, config()).ok())
+}
+
+#[test]
+fn a_local_group_is_restored_beside_its_original() {
+    let (_places, root) = (Places::take(6), tempfile::tempdir().unwrap());
+    let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
+    let (original, gateway) = start(path("original").as_ref(), &["--sets=2", "--place=^orders$=set-1"]);
+    let run = |arguments: &[&str]| understudy(&[arguments, &["--dir", original.dir()]].concat());
+    run(&["vhost", "add", "orders"]).unwrap();
+    fill(connect(gateway, "/"), 20);
+    fill(connect(gateway, "orders"), 50);
+
+    let created = parse(run(&["backup", "create", &path("all"), "--json"]));
+    assert_eq!([&created["messages"], &created["queues"], &created["vhosts"]], [70, 2, 2]);
+    assert_eq!(messages_by_set(&created), json!([["set-0", 20], ["set-1", 50]]));
+    assert_eq!(parse(understudy(&["backup", "verify", &path("all"), "--json"])), created);
+    let one = parse(run(&["backup", "create", &path("one"), "--set=set-1", "--json"]));
+    assert_eq!((&one["messages"], one.get("sets")), (&json!(50), None));
+    assert!(run(&["backup", "create", &path("none"), "--set=set-2"]).unwrap_err().contains("one of set-0, set-1"));
+
+    let whole = std::fs::read(path("all")).unwrap();
+    std::fs::write(path("short"), &whole[..whole.len() - 1]).unwrap();
+    for (file, sets, reason) in [
+        ("one", "--sets=2", "it has only set 'set-1' of group 'dev'"),
+        ("all", "--sets=1", "it has 2 sets"),
+        ("short", "--sets=2", "it is truncated"),
+    ] {
+        let error = Dev::refusal(path("copy").as_ref(), &["--restore", &path(file), sets]);
+        assert!(error.contains(reason), "{error}");
+    }
+
+    let (copy, copy_gateway) = start(path("copy").as_ref(), &["--restore", &path("all")]);
+    assert_eq!(["/", "orders"].map(|vhost| connect(copy_gateway, vhost).purge("q").unwrap()), [20, 50]);
+    understudy(&["vhost", "move", "orders", "--to=set-0", "--dir", copy.dir()]).unwrap();
+    let after = parse(run(&["backup", "create", &path("after"), "--json"]));
+    assert_eq!(messages_by_set(&after), messages_by_set(&created));
+    drop((copy, original));
+
+    // A set that is restored from the group's backup knows no address of the original.
+    let restore = |file: &str, set: &[&str]| {
+        understudy(&[&["backup", "restore", &path(file), "--data-dir", &path("alone/dev-0")], set].concat())
+    };
+    assert!(restore("all", &[]).unwrap_err().contains("--set: set-0, set-1"));
+    assert!(restore("all", &["--set=set-2"]).unwrap_err().contains("without a set set-2"));
+    assert!(restore("short", &["--set=set-1"]).unwrap_err().contains("it is truncated"));
+    assert!(restore("all", &["--set=set-0"]).unwrap().contains("messages: 20 "));
+    let alone = Dev::start(path("alone").as_ref(), &[]);
+    alone.await_ready();
+    understudy(&["backup", "create", &path("again"), "--dir", alone.dir()]).unwrap();
+    let contents = understudy_backup_file::inspect(std::fs::File::open(path("again")).unwrap(), &mut |_| {}).unwrap();
+    let state = understudy_group::GroupState::parse(&contents.group.unwrap()).unwrap();
+    assert_eq!(Vec::from_iter(state.spec().sets.iter().map(|set| set.addresses.len())), [0, 0]);
+}
+
+/// The arguments that reach the sets directly, the first set at `first`.
+fn direct(group: &Group, first: SocketAddr) -> [String; 2] {
+    let entry = |(at, set): (usize, &super::Set)| {
+        let (settings, link) = (&set.primary().settings, group.tls.path().join(&set.name));
+        if !link.exists() {
+            std::os::unix::fs::symlink(&settings.tls, link).unwrap();
+        }
+        format!("{}={}", set.name, if at == 0 { first } else { loopback(settings.grpc) })
+    };
+    let entries = Vec::from_iter(group.sets.iter().enumerate().map(entry));
+    [format!("--brokers={}", entries.join(",")), format!("--tls-dir={}", group.tls.path().display())]
+}
+
+/// Forwards connections until the test's process ends.
+fn forward(listener: TcpListener, to: SocketAddr) {
+    std::thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let server = TcpStream::connect(to).unwrap();
+            for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
+                std::thread::spawn(move || {
+                    _ = std::io::copy(&mut from, &mut to);
+                    to.shutdown(Shutdown::Both)
+                });
+            }
+        }
+    });
+}
+
+#[test]
+fn a_virtual_host_that_moves_during_the_backup_is_in_it_once() {
+    let (group, root) = (Group::start(&[1, 1]), tempfile::tempdir().unwrap());
+    let path = |name: String| root.path().join(name).to_str().unwrap().to_owned();
+    fill(group.client("/"), 30);
+    // Without reading a set again, the first backup would lack the virtual host, and the second would have it twice.
+    for (to, expected) in [(1, [0, 30]), (0, [30, 0])] {
+        let (gate, file) = (TcpListener::bind(loopback(0)).unwrap(), path(format!("to-{to}")));
+        let [brokers, tls] = direct(&group, gate.local_addr().unwrap());
+        let created = std::thread::scope(|scope| {
+            let created = scope.spawn(|| understudy(&["backup", "create", &file, "--json", &brokers, &tls]));
+            // The command dials the first set when it has read the other, and dials again after this refusal.
+            gate.set_nonblocking(true).unwrap();
+            drop(await_some("the first set is dialled", || gate.accept().ok()));
+            gate.set_nonblocking(false).unwrap();
+            group.move_vhost("/", to);
+            forward(gate, loopback(group.sets[0].primary().settings.grpc));
+            parse(created.join().unwrap())
+        });
+        assert_eq!(messages_by_set(&created), json!([["shop-0", expected[0]], ["shop-1", expected[1]]]));
+        assert_eq!(parse(understudy(&["backup", "verify", &file, "--json"])), created);
+        let dir = path(format!("restored-{to}"));
+        let restored = understudy(&["backup", "restore", &file, "--set=shop-1", "--data-dir", &dir]).unwrap();
+        assert!(restored.contains(&format!("messages: {} ", expected[1])), "{restored}");
+    }
+}
+
+#[test]
+fn an_object_store_keeps_the_newest_backups_of_a_whole_group() {
+    const PREFIX: &str = "s3://backups/shop/";
+    let rules = json!([{"pattern": "^jobs$", "spread": true}]);
+    let (group, bucket) = (Group::start_with(&[1, 1], rules, |_| {}), Bucket::start());
+    group.add_vhost("jobs");
+    group.sets.iter().for_each(|set| fill(set.client("jobs"), 5));
+    let [brokers, tls] = direct(&group, loopback(group.sets[0].primary().settings.grpc));
+    let create = |brokers: &str| bucket.understudy(&["backup", "create", PREFIX, "--keep=1", "--json", brokers, &tls]);
+    create(&brokers).unwrap();
+    let newest = parse(create(&brokers));
+    assert_eq!([&newest["messages"], &newest["queues"]], [10, 1]);
+    assert_eq!(parse(bucket.understudy(&["backup", "verify", PREFIX, "--json"])), newest);
+
+    let error = create(brokers.split_once(',').unwrap().0).unwrap_err();
+    assert!(error.contains("set shop-1 belongs to the group, but is not in the backup"), "{error}");
+    assert_eq!(bucket.backups(), [newest["url"].as_str().unwrap()]);
+
+    let mut verify = std::process::Command::new(crate::harness::program("understudy"));
+    let output = verify.env_clear().envs(bucket.variables()).args(["backup", "verify", PREFIX]).output().unwrap();
+    let warning = String::from_utf8(output.stderr).unwrap();
+    assert!(warning.contains("pulled between fragments") && warning.contains("'jobs'"), "{warning}");
+}
