@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 pub use status::{BrokerGroupStatus, MoveStatus, SetState, SetStatus, VhostStatus};
 pub use validated::{InvalidGroup, ValidatedGroup};
 
-use crate::spec::{BrokerClusterSpec, Gateway};
+use crate::spec::{Backup, BrokerClusterSpec, Gateway, ObjectStoreAccess};
 
 /// Desired state of a group: several broker clusters, called sets, that serve clients at one address.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ use crate::spec::{BrokerClusterSpec, Gateway};
 ), validation = Rule::new("!has(self.template.gateway)").message(
     "template.gateway cannot be used, because the sets share their gateways: move it to spec.gateway"
 ), validation = Rule::new("!has(self.template.restore) && !has(self.template.replicaOf)").message(
-    "template.restore and template.replicaOf would give every set the same data: create that cluster separately and add it to join"
+    "template.restore and template.replicaOf would give every set the same data: use the group's restore, or create the standby separately and add it to join once it is promoted"
 ), validation = Rule::new("!has(self.template.group)").message(
     "template.group is set by the operator: remove it"
 ), validation = Rule::new("!has(self.template.primary) || !has(self.template.primary.preferred)").message(
@@ -65,7 +65,7 @@ pub struct BrokerGroupSpec {
     pub sets: i32,
     /// Spec of the BrokerClusters that the group creates; see `kubectl explain brokercluster.spec`. `users` and
     /// `definitions` apply to the first set, and each set appends its name to `backup.destination`. `gateway`, `group`,
-    /// `primary.preferred`, `replicaOf` and `restore` are refused.
+    /// `primary.preferred`, `replicaOf` and `restore` are refused. A change reaches one set at a time.
     #[serde(default)]
     pub template: BrokerClusterSpec,
     /// Existing BrokerClusters in this namespace that join the group with their data. They keep their own spec and are
@@ -90,6 +90,32 @@ pub struct BrokerGroupSpec {
     /// Switch primaries over, one at a time, until they are spread evenly over the nodes. Default: `true`.
     #[serde(default = "spreads_by_default")]
     pub spread_primaries: bool,
+    /// Scheduled backups of the whole group, each in one object. Unlike those of `template.backup`, the sets' files agree
+    /// on where every virtual host is. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
+    /// Starts a new group, or single sets, from a backup. It never overwrites a volume, and has no effect on a set that
+    /// has started. Default: sets start empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<GroupRestore>,
+}
+
+/// The backup that a new group or some of its sets start from.
+#[derive(schemars::JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupRestore {
+    /// URL of a group's backup, starting with `s3://`, `gs://` or `az://`. If `sets` has exactly one entry, it may also
+    /// be that set's own backup, or end with `/` to select the newest backup under that prefix.
+    #[schemars(length(min = 6, max = 1024), regex(pattern = r"^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$"))]
+    pub source: String,
+    /// The sets that start from the backup whenever the group creates their BrokerClusters. Default: the sets of a new
+    /// group, but none that is added or created again later.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 40)))]
+    pub sets: Vec<String>,
+    /// Access to the object store.
+    #[serde(default)]
+    pub access: ObjectStoreAccess,
 }
 
 fn spreads_by_default() -> bool {

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::BackupStatus;
 use crate::status::{Condition, GatewayStatus, Timestamp};
 
 /// State of the group as observed by the operator. Counts may be 40 seconds old.
@@ -18,7 +19,7 @@ pub struct BrokerGroupStatus {
     #[serde(default)]
     pub catalog: Option<String>,
     /// Conditions of the group. `Ready` and `PrimariesSpread` are always present. `Reconciling` and `Stalled` are
-    /// present only while true.
+    /// present only while true, and `ScheduledBackupSucceeded` only while false.
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -43,6 +44,9 @@ pub struct BrokerGroupStatus {
     /// State of the gateways.
     #[serde(default)]
     pub gateway: Option<GatewayStatus>,
+    /// State of the backups that `spec.backup` schedules.
+    #[serde(default)]
+    pub backup: Option<BackupStatus>,
     /// Time at which the operator wrote this status.
     #[serde(default)]
     pub updated_at: Option<Timestamp>,

@@ -6,7 +6,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
 use super::{BrokerGroup, BrokerGroupSpec, PlacementRule};
-use crate::spec::{BrokerCluster, BrokerClusterSpec, GroupMembership};
+use crate::spec::{Backup, BrokerCluster, BrokerClusterSpec, GroupMembership, Restore};
+use crate::validated::backup::{check_restore, parse_backup};
 use crate::validated::{ClusterName, InvalidCluster, MAX_NAME_BYTES, RECONCILE_ANNOTATION, ValidatedCluster};
 
 /// Every set keeps a connection to every other one, and the status lists them all.
@@ -30,7 +31,7 @@ pub enum InvalidGroup {
     Rule(usize),
     #[error("spec.placement[{index}] names {set:?}, which is not in spec.sets or spec.join: change or remove the rule")]
     RuleSet { index: usize, set: String },
-    /// An error in the template or the gateways.
+    /// An error in the template, the gateways, the backups or the restore.
     #[error("{0}")]
     Cluster(String),
 }
@@ -47,6 +48,9 @@ pub struct ValidatedGroup {
     pub placement: Vec<PlacementRule>,
     pub spread_primaries: bool,
     template: BrokerClusterSpec,
+    backup: Option<Backup>,
+    /// With the sets that it names.
+    restore: Option<(Restore, Vec<String>)>,
 }
 
 impl ValidatedGroup {
@@ -71,6 +75,8 @@ impl ValidatedGroup {
             placement: spec.placement.clone(),
             spread_primaries: spec.spread_primaries,
             template: spec.template.clone(),
+            backup: spec.backup.as_ref().map(parse_backup).transpose().map_err(|error| own_field(&error))?,
+            restore: parse_restore(&name, spec)?,
         };
         if valid.sets().all(|set| valid.drain.contains(set.as_str())) {
             return Err(InvalidGroup::AllDrained);
@@ -99,6 +105,21 @@ impl ValidatedGroup {
     pub fn creates(group: &str, name: &str) -> bool {
         let number = name.strip_prefix(group).and_then(|rest| rest.strip_prefix('-'));
         number.is_some_and(|number| number.parse::<u8>().is_ok_and(|parsed| parsed.to_string() == number))
+    }
+
+    pub fn template(&self) -> &BrokerClusterSpec {
+        &self.template
+    }
+
+    /// The backups of the whole group. The destination ends with a slash.
+    pub fn backup(&self) -> Option<&Backup> {
+        self.backup.as_ref()
+    }
+
+    /// The backup that a set starts from. `is_initial` says whether the set is one of a new group's.
+    pub fn restore_of(&self, set: &ClusterName, is_initial: bool) -> Option<&Restore> {
+        let (restore, sets) = self.restore.as_ref()?;
+        (if sets.is_empty() { is_initial } else { sets.iter().any(|name| name == set.as_str()) }).then_some(restore)
     }
 
     /// The spec of a set that the group creates. `users_secret` holds the first set's initial user, and `tls_secret`
@@ -142,13 +163,12 @@ impl ValidatedGroup {
 }
 
 fn check_template(template: &BrokerClusterSpec) -> Result<(), InvalidGroup> {
-    let separately = "create that cluster separately and add it to spec.join";
     let refusals = [
         (template.gateway.is_some(), "gateway", "move it to spec.gateway"),
         (template.group.is_some(), "group", "remove it"),
         (template.primary.preferred.is_some(), "primary.preferred", "set it on one set's BrokerCluster"),
-        (template.replica_of.is_some(), "replicaOf", separately),
-        (template.restore.is_some(), "restore", separately),
+        (template.replica_of.is_some(), "replicaOf", "create that cluster separately and add it to spec.join"),
+        (template.restore.is_some(), "restore", "move it to spec.restore"),
     ];
     match refusals.into_iter().find(|(is_set, ..)| *is_set) {
         Some((_, field, remedy)) => Err(InvalidGroup::Refused { field, remedy }),
@@ -165,6 +185,34 @@ fn parse_shared(group: &BrokerGroup) -> Result<ValidatedCluster, InvalidCluster>
         spec: BrokerClusterSpec { gateway: Some(group.spec.gateway.clone()), ..group.spec.template.clone() },
         status: None,
     })
+}
+
+fn parse_restore(group: &str, spec: &BrokerGroupSpec) -> Result<Option<(Restore, Vec<String>)>, InvalidGroup> {
+    let Some(given) = &spec.restore else { return Ok(None) };
+    let restore = Restore { source: given.source.clone(), access: given.access.clone() };
+    check_restore(&restore).map_err(|error| own_field(&error))?;
+    let is_prefix = given.source.ends_with('/') || given.source.matches('/').count() == 2;
+    let problem = match given.sets.iter().find(|set| !ValidatedGroup::creates(group, set)) {
+        Some(set) => format!(
+            "spec.restore.sets names {set:?}, which the group does not create: restore a joined cluster with its own \
+             spec.restore"
+        ),
+        None if given.sets.is_empty() && !spec.join.is_empty() => {
+            "spec.restore.sets is required with spec.join: list the sets that the group creates".to_owned()
+        }
+        None if is_prefix && given.sets.len() != 1 => {
+            "spec.restore.source is a prefix, under which the sets could find different backups: name one backup. \
+             `understudy backup verify PREFIX` prints the URL of the newest"
+                .to_owned()
+        }
+        None => return Ok(Some((restore, given.sets.clone()))),
+    };
+    Err(InvalidGroup::Cluster(problem))
+}
+
+/// For fields that have the same path in a group and in a cluster.
+fn own_field(error: &InvalidCluster) -> InvalidGroup {
+    InvalidGroup::Cluster(error.to_string())
 }
 
 /// Rewrites an error about a cluster, so that it names the group's fields.

@@ -7,7 +7,7 @@ const MAX_KEEP: u64 = 10_000;
 const SCHEDULE_MACROS: [&str; 7] = ["@yearly", "@annually", "@monthly", "@weekly", "@daily", "@midnight", "@hourly"];
 
 /// The destination of the result ends with a slash.
-pub(super) fn parse_backup(given: &Backup) -> Result<Backup, InvalidCluster> {
+pub(crate) fn parse_backup(given: &Backup) -> Result<Backup, InvalidCluster> {
     // The API server checks the fields themselves when the CronJob is applied.
     let schedule = given.schedule.trim();
     if !SCHEDULE_MACROS.contains(&schedule) && (schedule.split_whitespace().count() != 5 || schedule.contains('=')) {
@@ -31,9 +31,12 @@ pub(super) fn parse_restore(spec: &BrokerClusterSpec) -> Result<Option<Restore>,
         let remedy = "a standby gets its data from its source: remove spec.restore or spec.replicaOf";
         return Err(InvalidCluster::Field { field: "spec.restore", remedy });
     }
+    check_restore(given).map(|()| Some(given.clone()))
+}
+
+pub(crate) fn check_restore(given: &Restore) -> Result<(), InvalidCluster> {
     check_url("spec.restore.source", &given.source)?;
-    check_access("spec.restore.access", &given.access)?;
-    Ok(Some(given.clone()))
+    check_access("spec.restore.access", &given.access)
 }
 
 fn check_url(field: &'static str, url: &str) -> Result<(), InvalidCluster> {

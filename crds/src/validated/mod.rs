@@ -1,7 +1,7 @@
 //! Parse, don't validate: a [`BrokerCluster`] becomes a [`ValidatedCluster`] or an error that names field, cause and cure.
 
 mod amounts;
-mod backup;
+pub(crate) mod backup;
 mod broker;
 mod clients;
 mod gateway;

@@ -48,12 +48,17 @@ fn mistakes_name_the_field_of_the_group() {
         json!({"sets": 1, "drain": ["shop-0"]}),
         json!({"sets": 1, "placement": [{"pattern": "a"}]}),
         json!({"sets": 1, "placement": [{"pattern": "a", "set": "shop-1"}]}),
+        json!({"sets": 1, "backup": {"schedule": "@daily", "destination": "s3://b/../"}}),
+        json!({"sets": 2, "restore": {"source": "s3://b/shop/"}}),
+        json!({"sets": 2, "restore": {"source": "s3://b", "sets": ["shop-0", "shop-1"]}}),
+        json!({"sets": 1, "join": ["orders"], "restore": {"source": "s3://b/one"}}),
+        json!({"sets": 1, "join": ["orders"], "restore": {"source": "s3://b/one", "sets": ["orders"]}}),
     ];
     expect![[r#"
         spec.sets and spec.join add up to 0 sets: choose 1 to 64
         spec.sets and spec.join add up to 65 sets: choose 1 to 64
         spec.template.gateway cannot be used in a group: move it to spec.gateway
-        spec.template.restore cannot be used in a group: create that cluster separately and add it to spec.join
+        spec.template.restore cannot be used in a group: move it to spec.restore
         spec.template.primary.preferred cannot be used in a group: set it on one set's BrokerCluster
         spec.template.minInSync is 4, but spec.template.replicas is 3: choose 1 to 3
         spec.gateway requires the SASL mechanism PLAIN, with which gateways log in to the brokers: add it to spec.template.clients.saslMechanisms
@@ -63,7 +68,12 @@ fn mistakes_name_the_field_of_the_group() {
         spec.join: "orders" cannot join: it is listed twice
         spec.drain names every set, so the virtual hosts cannot move: add a set or remove a name
         spec.placement[0] needs either set or spread: true
-        spec.placement[0] names "shop-1", which is not in spec.sets or spec.join: change or remove the rule"#]].assert_eq(&specs.map(|spec| parse(&spec).unwrap_err().to_string()).join("\n"));
+        spec.placement[0] names "shop-1", which is not in spec.sets or spec.join: change or remove the rule
+        spec.backup.destination is not valid: use s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH, and put the endpoint and the credentials in a Secret
+        spec.restore.source is a prefix, under which the sets could find different backups: name one backup. `understudy backup verify PREFIX` prints the URL of the newest
+        spec.restore.source is a prefix, under which the sets could find different backups: name one backup. `understudy backup verify PREFIX` prints the URL of the newest
+        spec.restore.sets is required with spec.join: list the sets that the group creates
+        spec.restore.sets names "orders", which the group does not create: restore a joined cluster with its own spec.restore"#]].assert_eq(&specs.map(|spec| parse(&spec).unwrap_err().to_string()).join("\n"));
 }
 
 #[test]

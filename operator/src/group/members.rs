@@ -135,7 +135,33 @@ pub(super) fn is_forming(members: &[Member<'_>]) -> bool {
     let is_awaited = |it: &Member<'_>| {
         it.is_wanted && (it.is_owned || it.is_admitted) && matches!(it.state, SetState::Pending | SetState::Joining)
     };
-    first.is_none_or(|first| first.annotations().contains_key(FORMING_ANNOTATION)) && members.iter().any(is_awaited)
+    // A restored first set lists its sets as active before they exist.
+    let is_missing = |it: &Member<'_>| it.is_owned && it.cluster.is_none() && (it.is_wanted || it.entry.is_some());
+    match first {
+        None => members.iter().any(is_awaited),
+        Some(first) => {
+            first.annotations().contains_key(FORMING_ANNOTATION)
+                && members.iter().any(|it| is_awaited(it) || is_missing(it))
+        }
+    }
+}
+
+/// Whether a restore of the whole group applies to the member. A set that is added or lost later must not return to the
+/// time of that backup.
+pub(super) fn is_initial(member: &Member<'_>, members: &[Member<'_>]) -> bool {
+    let has_restore = |cluster: &BrokerCluster| cluster.spec.restore.is_some();
+    match (member.cluster, members.first().and_then(|first| first.cluster)) {
+        (Some(own), _) => has_restore(own),
+        (None, Some(first)) => has_restore(first) && first.annotations().contains_key(FORMING_ANNOTATION),
+        (None, None) => members.iter().all(|it| !it.is_admitted && it.state == SetState::Pending),
+    }
+}
+
+/// The sets that a backup reads, starting with the first set. None while the group is forming.
+pub(super) fn backed_up(members: &[Member<'_>]) -> Vec<ClusterName> {
+    let has_joined = |it: &&Member<'_>| !matches!(it.state, SetState::Pending | SetState::Joining);
+    let is_complete = !is_forming(members) && members.first().is_some_and(|first| has_joined(&first));
+    members.iter().filter(|it| is_complete && has_joined(it) && !it.is_leaving()).map(|it| it.name.clone()).collect()
 }
 
 fn moves_through(vhost: &map::VhostStatus, set: &str) -> bool {

@@ -1,4 +1,4 @@
-//! Reconciles BrokerGroups: creates and removes their sets, sends the group's spec to the first set, mirrors the first
+//! Reconciles BrokerGroups: creates, updates and removes their sets, sends the group's spec to the first set, mirrors the first
 //! set's map in the status, and spreads the primaries over the nodes.
 //!
 //! Placing and moving virtual hosts is the brokers' work and continues without the operator. Each `pass` starts from the
@@ -10,6 +10,7 @@ mod map;
 mod members;
 mod pass;
 mod ring;
+mod rollout;
 mod sets;
 mod spreading;
 mod status;

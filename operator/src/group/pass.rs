@@ -12,15 +12,18 @@ use understudy_group::GroupSpec;
 
 use super::access::ClusterAccess;
 use super::map::FirstSet;
-use super::members::{Member, Observed, group_spec, is_in_group};
+use super::members::{Member, Observed, backed_up, group_spec, is_in_group};
+use super::rollout::Rollout;
 use super::sets::Sets;
 use super::spreading::{self, Spreading};
 use super::{joining, status};
 use crate::model::assignment::{Problem, Target};
+use crate::reconcile::build::group::template_hash;
 use crate::reconcile::failures::GIVEN_AFTER;
 use crate::reconcile::shared::{self, Shared};
 use crate::reconcile::validate::Defaults;
 use crate::status::gateways;
+use crate::status::warnings::failed_backup;
 
 pub(super) struct Context {
     client: Client,
@@ -36,6 +39,8 @@ struct Recent {
     at: jiff::Timestamp,
     /// The generation of the group, and the UID and generation of each BrokerCluster.
     input: Vec<(Option<String>, Option<i64>)>,
+    /// The sets that the scheduled backups read.
+    backed_up: Vec<ClusterName>,
     shared: Shared,
     /// The spec that the first set accepted.
     sent: Option<GroupSpec>,
@@ -76,7 +81,7 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
             }
             Err(problem) => problem,
         };
-        status::set_conditions(&mut next, &[problem], &Spreading::Unknown, now);
+        status::set_conditions(&mut next, &[problem], &Spreading::Unknown, None, now);
         return status::write(&cx.client, group, next, now).await;
     };
 
@@ -94,7 +99,9 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
         problems.push(Problem { reason: "Paused", message: "reconciliation of the group is paused".into() });
     } else if let Some(spec) = valid {
         let mut pass = Pass { cx, spec, catalog: &catalog, members: &members, now, problems: &mut problems };
-        let recent = pass.apply(group, known.is_some().then_some(&first_set)).await;
+        let rollout = Rollout::plan(&members, &template_hash(spec));
+        let recent = pass.apply(group, known.is_some().then_some(&first_set), &rollout).await;
+        next.backup.clone_from(&recent.shared.backup);
         spreading = pass.spread().await;
         next.gateway = gateways::describe(&spec.shared, recent.shared.gateways.as_ref());
         let waits = gateways::waits_for(&spec.shared, recent.shared.gateways.as_ref());
@@ -104,13 +111,15 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
         if is_complete && problems.is_empty() {
             cx.recent(now).insert(spec.shared.uid.clone(), recent);
         }
+        problems.extend(rollout.problem());
     }
     problems.extend(map.as_ref().err().cloned());
     let must_drain = |it: &Member<'_>| !it.is_wanted || valid.is_some_and(|spec| spec.drain.contains(it.name.as_str()));
     problems.extend(members.iter().filter_map(|member| status::waits_for(member, must_drain(member))));
     problems.extend(gateway_problem);
     status::mirror(&mut next, &members, known);
-    status::set_conditions(&mut next, &problems, &spreading, now);
+    let failed_backup = valid.zip(next.backup.as_ref()).and_then(|(spec, it)| failed_backup(it, &spec.shared.name));
+    status::set_conditions(&mut next, &problems, &spreading, failed_backup, now);
     status::write(&cx.client, group, next, now).await
 }
 
@@ -145,18 +154,19 @@ struct Pass<'a, 'p> {
 
 impl<'a> Pass<'a, '_> {
     /// `first_set` is `None` if it has not answered.
-    async fn apply(&mut self, group: &BrokerGroup, first_set: Option<&FirstSet<'_>>) -> Recent {
+    async fn apply(&mut self, group: &BrokerGroup, first_set: Option<&FirstSet<'_>>, rollout: &Rollout<'_>) -> Recent {
         let clusters = self.members.iter().filter_map(|member| member.cluster).map(|cluster| &cluster.metadata);
         let input = Vec::from_iter(clusters.chain([&group.metadata]).map(|it| (it.uid.clone(), it.generation)));
         let recent = self.cx.recent(self.now).remove(&self.spec.shared.uid);
-        let mut recent = match recent.filter(|recent| recent.input == input) {
+        let backed_up = self.spec.backup().map(|_| backed_up(self.members)).unwrap_or_default();
+        let mut recent = match recent.filter(|recent| recent.input == input && recent.backed_up == backed_up) {
             Some(recent) => recent,
-            None => Recent { at: self.now, input, shared: self.apply_shared().await, sent: None },
+            None => Recent { at: self.now, input, shared: self.apply_shared(&backed_up).await, backed_up, sent: None },
         };
         self.problems.extend(recent.shared.problem.clone());
         self.check_spec();
         for member in self.members.iter().filter(|_| recent.shared.has_certificates) {
-            let problem = self.sets().ensure(member, &recent.shared).await.err();
+            let problem = self.sets().ensure(member, &recent.shared, rollout).await.err();
             // Only the map tells whether existing volumes belong to a member.
             self.problems.extend(problem.filter(|problem| first_set.is_some() || problem.reason != "VolumesLeft"));
         }
@@ -166,13 +176,14 @@ impl<'a> Pass<'a, '_> {
         recent
     }
 
-    async fn apply_shared(&self) -> Shared {
+    async fn apply_shared(&self, backed_up: &[ClusterName]) -> Shared {
         let first_set = self.members.first().and_then(|first| ValidatedCluster::parse(first.cluster?).ok());
-        let cluster = self.spec.shared.clone();
+        let mut cluster = self.spec.shared.clone();
+        cluster.backup = self.spec.backup().cloned();
         let image = cluster.image.clone().unwrap_or_else(|| self.cx.defaults.broker_image.clone());
         let target = Target { cluster, image, pods: 0, definitions: None, operator_namespace: None };
         let joined = Vec::from_iter(self.members.iter().filter(|it| !it.is_owned).filter_map(|it| it.cluster));
-        Box::pin(shared::reconcile(&self.cx.client, &target, first_set.as_ref(), &joined)).await
+        Box::pin(shared::reconcile(&self.cx.client, &target, first_set.as_ref(), &joined, backed_up)).await
     }
 
     /// Reports settings that have no effect. They block nothing.
@@ -195,7 +206,8 @@ impl<'a> Pass<'a, '_> {
     /// Sends the spec, and then removes the sets that it omits. Returns the spec if the first set has it.
     async fn send_spec(&mut self, first_set: &FirstSet<'_>, sent: Option<GroupSpec>) -> Option<GroupSpec> {
         let spec = group_spec(self.spec, self.members);
-        let is_known = self.members.iter().all(|member| member.entry.is_some() && !member.is_leaving());
+        // A first set that has lost its data lists no set, and a restored one cannot reach them without their addresses.
+        let is_known = self.members.iter().all(|it| it.entry.is_some_and(|entry| entry.reachable) && !it.is_leaving());
         if is_known && sent.as_ref() == Some(&spec) {
             return sent;
         }

@@ -8,7 +8,8 @@ use understudy_crds::group::{SetState, ValidatedGroup};
 use understudy_crds::{BrokerCluster, ClusterName, SWITCHOVER_ANNOTATION};
 
 use super::joining;
-use super::members::{Member, is_forming};
+use super::members::{Member, is_forming, is_initial};
+use super::rollout::Rollout;
 use crate::model::assignment::Problem;
 use crate::model::names::{Names, USER_VERSION_ANNOTATION, selector_text};
 use crate::reconcile::apply::{ApplyError, apply_object, is_current};
@@ -21,7 +22,7 @@ pub(super) struct Sets<'a> {
     client: &'a Client,
     group: &'a ValidatedGroup,
     catalog: &'a ClusterName,
-    is_forming: bool,
+    members: &'a [Member<'a>],
 }
 
 impl<'a> Sets<'a> {
@@ -29,18 +30,24 @@ impl<'a> Sets<'a> {
         client: &'a Client,
         group: &'a ValidatedGroup,
         catalog: &'a ClusterName,
-        members: &[Member<'_>],
+        members: &'a [Member<'a>],
     ) -> Self {
-        Self { client, group, catalog, is_forming: is_forming(members) }
+        Self { client, group, catalog, members }
     }
 
     /// Makes the member's BrokerCluster a set of the group. Sends no request if it already is.
-    pub(super) async fn ensure(&self, member: &Member<'_>, shared: &Shared) -> Result<(), Problem> {
+    pub(super) async fn ensure(
+        &self,
+        member: &Member<'_>,
+        shared: &Shared,
+        rollout: &Rollout<'_>,
+    ) -> Result<(), Problem> {
         let is_deleting = member.cluster.is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_some());
         let is_needed =
             member.is_wanted || member.is_admitted || member.entry.is_some() || member.name == *self.catalog;
         match member.is_owned {
             _ if is_deleting || !is_needed || member.state == SetState::Removing => Ok(()),
+            true if rollout.holds(&member.name) => self.pass_on_user(member, shared).await.map(drop),
             true => self.apply(member, shared).await,
             false => self.admit(member, shared).await,
         }
@@ -78,9 +85,10 @@ impl<'a> Sets<'a> {
             Some(version) => Some(version.as_str()),
             None => return Ok(()), // its pods would wait for the first set's user Secret
         };
-        let is_forming = self.is_forming && member.name == *self.catalog;
-        let object =
-            build::group::set(self.group, &member.name, self.catalog, user_version, is_forming).map_err(problem)?;
+        let is_forming = member.name == *self.catalog && is_forming(self.members);
+        let is_initial = is_initial(member, self.members);
+        let object = build::group::set(self.group, &member.name, self.catalog, user_version, is_forming, is_initial)
+            .map_err(problem)?;
         match member.cluster {
             Some(cluster) if is_current(&json!(cluster), &object) => return Ok(()),
             Some(_) => {}
@@ -123,14 +131,11 @@ impl<'a> Sets<'a> {
         let (name, catalog) = (&member.name, self.catalog);
         let cluster = member.cluster.ok_or_else(|| joining::missing(name))?;
         // Before the check, because this is how a changed password reaches the cluster.
-        let follows = cluster.spec.users.secret_name == Some(Names::of(catalog).user_secret());
-        let version = shared.user_version.as_ref().filter(|_| follows && member.is_admitted);
-        if version.is_some() && cluster.annotations().get(USER_VERSION_ANNOTATION) != version {
-            let patch = json!({"metadata": {"annotations": {USER_VERSION_ANNOTATION: version}}});
-            return self.patch(cluster, patch).await.map(drop);
+        if self.pass_on_user(member, shared).await? {
+            return Ok(());
         }
         joining::check(self.group, cluster)?;
-        if !follows || !member.is_admitted {
+        if !self.follows_first_user(cluster) || !member.is_admitted {
             joining::check_user(self.group, name, catalog, shared.has_same_user.get(name.as_str()).copied())?;
         }
         if member.is_admitted {
@@ -143,6 +148,22 @@ impl<'a> Sets<'a> {
         }
         tracing::info!(group = %self.group.shared.name, set = %name, "admitted a cluster to the group");
         Ok(())
+    }
+
+    /// Makes a set read the first set's user Secret again after a change, and leaves its spec. Returns whether it had to.
+    async fn pass_on_user(&self, member: &Member<'_>, shared: &Shared) -> Result<bool, Problem> {
+        let cluster = member.cluster.filter(|cluster| member.is_admitted && self.follows_first_user(cluster));
+        let Some((cluster, version)) = cluster.zip(shared.user_version.as_ref()) else { return Ok(false) };
+        if cluster.annotations().get(USER_VERSION_ANNOTATION) == Some(version) {
+            return Ok(false);
+        }
+        self.patch(cluster, json!({"metadata": {"annotations": {USER_VERSION_ANNOTATION: version}}}))
+            .await
+            .map(|_| true)
+    }
+
+    fn follows_first_user(&self, cluster: &BrokerCluster) -> bool {
+        cluster.spec.users.secret_name == Some(Names::of(self.catalog).user_secret())
     }
 
     /// Fails if the cluster has changed since it was read.

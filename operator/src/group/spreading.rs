@@ -99,6 +99,6 @@ fn primary_changes(cluster: &BrokerCluster) -> impl Iterator<Item = &Timestamp> 
     })
 }
 
-fn has_annotation(cluster: &BrokerCluster, names: [&str; 2]) -> bool {
+pub(super) fn has_annotation(cluster: &BrokerCluster, names: [&str; 2]) -> bool {
     names.iter().any(|name| cluster.annotations().get(*name).is_some_and(|value| !value.is_empty()))
 }

@@ -16,6 +16,7 @@ use super::members::Member;
 use super::spreading::Spreading;
 use crate::model::assignment::Problem;
 use crate::status::to_i64;
+use crate::status::warnings::BACKED_UP;
 use crate::topology::printable;
 
 /// Time between passes while the group is changing.
@@ -106,6 +107,11 @@ pub(super) fn is_ready(member: &Member<'_>) -> bool {
     member.is_admitted && ready.is_some_and(|ready| ready.status == ConditionStatus::True)
 }
 
+pub(super) fn why_not_ready<'a>(member: &'a Member<'_>) -> &'a str {
+    let ready = member.condition("Ready").filter(|ready| ready.status != ConditionStatus::True);
+    ready.map_or("its status is not up to date", |ready| &ready.message)
+}
+
 /// What keeps one set from being as the spec says. The message has no counters, because each change of it is written.
 pub(super) fn waits_for(member: &Member<'_>, must_drain: bool) -> Option<Problem> {
     let name = &member.name;
@@ -117,11 +123,7 @@ pub(super) fn waits_for(member: &Member<'_>, must_drain: bool) -> Option<Problem
         (_, Some(stalled)) => ("SetStalled", format!("{name}: {}: {}", stalled.reason, stalled.message)),
         _ if !member.is_admitted => ("SetsPending", format!("waiting for BrokerCluster {name}")),
         (SetState::Draining, _) => ("SetDraining", format!("{name} is draining, {}{detail}", held_by(member))),
-        _ if !is_ready(member) => {
-            let ready = member.condition("Ready").filter(|ready| ready.status != ConditionStatus::True);
-            let why = ready.map_or("its status is not up to date", |ready| &ready.message);
-            ("SetNotReady", format!("{name} is not ready: {why}"))
-        }
+        _ if !is_ready(member) => ("SetNotReady", format!("{name} is not ready: {}", why_not_ready(member))),
         (SetState::Pending | SetState::Joining, _) => ("SetJoining", format!("waiting for {name} to join{detail}")),
         (SetState::Active, _) if must_drain => ("SetDraining", format!("waiting for {name} to start draining")),
         _ if member.entry.is_some_and(|entry| !entry.reachable) => {
@@ -146,6 +148,7 @@ pub(super) fn set_conditions(
     status: &mut BrokerGroupStatus,
     problems: &[Problem],
     spreading: &Spreading<'_>,
+    failed_backup: Option<(&str, String)>,
     now: jiff::Timestamp,
 ) {
     use ConditionStatus::{False, True, Unknown};
@@ -177,6 +180,7 @@ pub(super) fn set_conditions(
         }
     };
     conditions.push(condition("PrimariesSpread", value, reason, message));
+    conditions.extend(failed_backup.map(|(reason, message)| condition(BACKED_UP, False, reason, &message)));
     status.conditions = conditions;
 }
 
@@ -197,6 +201,10 @@ pub(super) async fn write(
             // A merge patch removes a field only if it is null.
             value["gateway"]["image"] = json!(gateway.image);
         }
+        if let Some(backup) = &status.backup {
+            value["backup"]["lastSuccessTime"] = json!(backup.last_success_time);
+            value["backup"]["lastScheduleTime"] = json!(backup.last_schedule_time);
+        }
         patch(client, &group.metadata, value).await?;
         let stalled = |status: &BrokerGroupStatus| find(status, "Stalled").map(|it| it.message.clone());
         if let Some(error) = stalled(&status).filter(|error| Some(error) != stalled(&before).as_ref()) {
@@ -216,7 +224,7 @@ pub(super) async fn write_unreadable(
 ) -> kube::Result<Duration> {
     let message = format!("this operator cannot parse the BrokerGroup; correct it or upgrade the operator: {error}");
     let mut status = BrokerGroupStatus { observed_generation: metadata.generation, ..BrokerGroupStatus::default() };
-    set_conditions(&mut status, &[Problem { reason: "InvalidSpec", message }], &Spreading::Unknown, now);
+    set_conditions(&mut status, &[Problem { reason: "InvalidSpec", message }], &Spreading::Unknown, None, now);
     patch(client, metadata, json!({"observedGeneration": metadata.generation, "conditions": status.conditions}))
         .await?;
     Ok(crate::reconcile::failures::RESYNC_AFTER)

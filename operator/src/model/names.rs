@@ -22,6 +22,8 @@ pub const USER_VERSION_ANNOTATION: &str = "understudy.dev/user-version";
 /// On the first set that a group has created, until the other sets have joined. A virtual host that is created before
 /// then would stay in the first set, whatever the placement rules say.
 pub const FORMING_ANNOTATION: &str = "understudy.dev/group-forming";
+/// On the sets that a group has created: a hash of the template that their spec was derived from.
+pub(crate) const TEMPLATE_ANNOTATION: &str = "understudy.dev/template-hash";
 
 /// On pods: a change of it has the kubelet look at the pod's volumes at once.
 pub const SETTINGS_ANNOTATION: &str = "understudy.dev/settings";

@@ -5,7 +5,7 @@ pub mod apply;
 mod backups;
 pub mod build;
 pub mod claim_metadata;
-mod covers;
+pub(crate) mod covers;
 pub mod dereference;
 mod earlier;
 pub(crate) mod failures;

@@ -7,12 +7,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ListParams};
 use kube::{Client, Resource, ResourceExt};
 use time::OffsetDateTime;
-use understudy_crds::{BrokerCluster, ValidatedCluster};
+use understudy_crds::{BackupStatus, BrokerCluster, ClusterName, ValidatedCluster};
 
 use super::apply::apply_object;
+use super::backups;
 use super::build::credentials::Login;
 use super::build::{Prepared, group, uses_broker_tls};
-use super::dereference::{DereferenceError, Observed, platform};
+use super::dereference::{DereferenceError, Observed, Platform, platform};
 use super::failures::{Failures, RESYNC_AFTER, ReconcileError};
 use super::gateways::{self, summarize};
 use crate::model::assignment::{Gateways, Problem, Target};
@@ -28,21 +29,48 @@ pub(crate) struct Shared {
     /// Whether each joining cluster has the first set's initial user. Clusters without a user Secret are omitted.
     pub(crate) has_same_user: BTreeMap<String, bool>,
     pub(crate) gateways: Option<Gateways>,
+    pub(crate) backup: Option<BackupStatus>,
     pub(crate) problem: Option<Problem>,
 }
 
-/// `target` stands for the group. `joined` are the clusters that it does not own.
+/// `target` stands for the group, with its `spec.backup`. `joined` are the clusters that it does not own, and `backed_up`
+/// the sets that a backup reads.
 pub(crate) async fn reconcile(
     client: &Client,
     target: &Target,
     first_set: Option<&ValidatedCluster>,
     joined: &[&BrokerCluster],
+    backed_up: &[ClusterName],
 ) -> Shared {
     let (mut shared, mut errors) = (Shared::default(), Vec::new());
     if let Err(error) = steps(client, target, first_set, joined, &mut shared, &mut errors).await {
         errors.push(error);
     }
+    match schedule_backups(client, target, backed_up, &mut errors).await {
+        Ok(status) => shared.backup = status,
+        Err(error) => errors.push(error),
+    }
     Shared { problem: Failures::of(errors, RESYNC_AFTER).problem(), ..shared }
+}
+
+async fn schedule_backups(
+    client: &Client,
+    target: &Target,
+    sets: &[ClusterName],
+    errors: &mut Vec<ReconcileError>,
+) -> Result<Option<BackupStatus>, ReconcileError> {
+    let cluster = &target.cluster;
+    let mut observed = Observed { backups: backups::observe(client, cluster).await?, ..Observed::default() };
+    errors.extend(observed.backups.missing.clone().map(ReconcileError::from));
+    if cluster.backup.is_some() {
+        observed.platform = read_platform(client).await?;
+    }
+    let mut failures = Vec::new();
+    for object in group::backups(target, sets, &observed, &mut failures) {
+        apply_object(client, cluster, &object).await?;
+    }
+    errors.extend(failures.into_iter().map(ReconcileError::from));
+    Ok(cluster.backup.as_ref().and(observed.backups.cron_job.as_ref()).map(backups::summarize))
 }
 
 async fn steps(
@@ -86,12 +114,11 @@ async fn steps(
 
 async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Observed, DereferenceError> {
     let names = Names::of(&cluster.name);
-    let unread = |source| DereferenceError::Read { what: "the API group security.openshift.io", source };
     let mut observed = Observed {
         authority_secret: read_secret(client, cluster, &names.group_authority_secret()).await?,
         tls_secret: read_secret(client, cluster, &names.group_tls_secret()).await?,
         gateways: gateways::observe(client, cluster).await?,
-        platform: platform(client).await.map_err(Box::new).map_err(unread)?,
+        platform: read_platform(client).await?,
         ..Observed::default()
     };
     if let Some(name) = client_tls_secret(cluster) {
@@ -99,6 +126,11 @@ async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Observed
         observed.client_authority_secret = read_secret(client, cluster, &names.client_authority_secret()).await?;
     }
     Ok(observed)
+}
+
+async fn read_platform(client: &Client) -> Result<Platform, DereferenceError> {
+    let unread = |source| DereferenceError::Read { what: "the API group security.openshift.io", source };
+    platform(client).await.map_err(Box::new).map_err(unread)
 }
 
 /// When TLS is turned on or off, the gateways change only after every broker serves the new port.

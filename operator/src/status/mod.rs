@@ -16,7 +16,7 @@ mod shared_store;
 mod tests;
 #[cfg(test)]
 mod timing_tests;
-mod warnings;
+pub(crate) mod warnings;
 
 use std::time::Duration;
 

@@ -159,6 +159,16 @@ fn a_started_cluster_is_never_restored_again() {
     assert_eq!(step(&being_recreated), (None, None, None));
 }
 
+/// A group creates a deleted set again at once.
+#[test]
+fn the_last_pod_of_an_earlier_cluster_does_not_skip_the_restore() {
+    let owner =
+        json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "orders", "uid": "old", "controller": true});
+    let pod = serde_json::from_value(json!({"metadata": {"name": "orders-0", "ownerReferences": [owner]}})).unwrap();
+    let built = restoring("s3://b/one", &Observed { pods: vec![pod], ..Observed::default() });
+    assert_eq!(built.restoring.map(|problem| problem.reason), Some("Restoring"));
+}
+
 #[test]
 fn existing_volumes_are_never_restored_into() {
     for metadata in [

@@ -50,6 +50,100 @@ spec:
           spec:
             description: 'Desired state of a group: several broker clusters, called sets, that serve clients at one address.'
             properties:
+              backup:
+                description: |-
+                  Scheduled backups of the whole group, each in one object. Unlike those of `template.backup`, the sets' files agree
+                  on where every virtual host is. Default: none.
+                nullable: true
+                properties:
+                  access:
+                    default:
+                      podTemplate:
+                        metadata: {}
+                    description: Access to the object store.
+                    properties:
+                      caSecretName:
+                        description: Secret with the key `ca.crt`, for an object store whose certificate is from a private CA.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      credentialsSecretName:
+                        description: |-
+                          Secret whose keys become environment variables, such as `AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT`,
+                          `GOOGLE_SERVICE_ACCOUNT_KEY` or `AZURE_STORAGE_ACCOUNT_NAME`.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      podTemplate:
+                        default:
+                          metadata: {}
+                        description: |-
+                          Overrides merged into the Job's pod template, as in `spec.podTemplate`. The container is named `backup`. By
+                          default it has the resources of a broker.
+                        properties:
+                          metadata:
+                            default: {}
+                            description: |-
+                              Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
+                              and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                            properties:
+                              annotations:
+                                additionalProperties:
+                                  type: string
+                                description: Annotations to add to the pods.
+                                type: object
+                              labels:
+                                additionalProperties:
+                                  type: string
+                                description: Labels to add to the pods.
+                                type: object
+                            type: object
+                          spec:
+                            description: |-
+                              Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
+                              the operator's own container, which is named `broker` or `gateway`.
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                        type: object
+                      serviceAccountName:
+                        description: |-
+                          Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+                          namespace's default ServiceAccount.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                    type: object
+                  destination:
+                    description: |-
+                      Prefix for the backups: `s3://BUCKET/PATH/`, `gs://BUCKET/PATH/` or `az://CONTAINER/PATH/`. Give each cluster
+                      its own, because a restore from a shared prefix must name one backup.
+                    maxLength: 1024
+                    minLength: 6
+                    pattern: ^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$
+                    type: string
+                  keep:
+                    description: 'Number of backups to keep. Older ones are deleted after each successful backup. Default: all are kept.'
+                    format: int32
+                    maximum: 10000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  schedule:
+                    description: Schedule in the CronJob format, in UTC, such as `0 3 * * *`.
+                    maxLength: 128
+                    minLength: 1
+                    type: string
+                  suspend:
+                    default: false
+                    description: 'Start no backups. They are also suspended while the cluster is hibernated or a standby. Default: `false`.'
+                    type: boolean
+                required:
+                - destination
+                - schedule
+                type: object
               drain:
                 description: Sets that move all their virtual hosts to other sets and get no new ones. They keep running.
                 items:
@@ -317,6 +411,93 @@ spec:
                     rule: has(self.set) != (has(self.spread) && self.spread)
                 maxItems: 64
                 type: array
+              restore:
+                description: |-
+                  Starts a new group, or single sets, from a backup. It never overwrites a volume, and has no effect on a set that
+                  has started. Default: sets start empty.
+                nullable: true
+                properties:
+                  access:
+                    default:
+                      podTemplate:
+                        metadata: {}
+                    description: Access to the object store.
+                    properties:
+                      caSecretName:
+                        description: Secret with the key `ca.crt`, for an object store whose certificate is from a private CA.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      credentialsSecretName:
+                        description: |-
+                          Secret whose keys become environment variables, such as `AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT`,
+                          `GOOGLE_SERVICE_ACCOUNT_KEY` or `AZURE_STORAGE_ACCOUNT_NAME`.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      podTemplate:
+                        default:
+                          metadata: {}
+                        description: |-
+                          Overrides merged into the Job's pod template, as in `spec.podTemplate`. The container is named `backup`. By
+                          default it has the resources of a broker.
+                        properties:
+                          metadata:
+                            default: {}
+                            description: |-
+                              Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
+                              and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                            properties:
+                              annotations:
+                                additionalProperties:
+                                  type: string
+                                description: Annotations to add to the pods.
+                                type: object
+                              labels:
+                                additionalProperties:
+                                  type: string
+                                description: Labels to add to the pods.
+                                type: object
+                            type: object
+                          spec:
+                            description: |-
+                              Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
+                              the operator's own container, which is named `broker` or `gateway`.
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                        type: object
+                      serviceAccountName:
+                        description: |-
+                          Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+                          namespace's default ServiceAccount.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                    type: object
+                  sets:
+                    description: |-
+                      The sets that start from the backup whenever the group creates their BrokerClusters. Default: the sets of a new
+                      group, but none that is added or created again later.
+                    items:
+                      maxLength: 40
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
+                  source:
+                    description: |-
+                      URL of a group's backup, starting with `s3://`, `gs://` or `az://`. If `sets` has exactly one entry, it may also
+                      be that set's own backup, or end with `/` to select the newest backup under that prefix.
+                    maxLength: 1024
+                    minLength: 6
+                    pattern: ^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$
+                    type: string
+                required:
+                - source
+                type: object
               sets:
                 default: 0
                 description: |-
@@ -376,7 +557,7 @@ spec:
                 description: |-
                   Spec of the BrokerClusters that the group creates; see `kubectl explain brokercluster.spec`. `users` and
                   `definitions` apply to the first set, and each set appends its name to `backup.destination`. `gateway`, `group`,
-                  `primary.preferred`, `replicaOf` and `restore` are refused.
+                  `primary.preferred`, `replicaOf` and `restore` are refused. A change reaches one set at a time.
                 properties:
                   anyService:
                     nullable: true
@@ -1988,7 +2169,7 @@ spec:
               rule: self.sets > 0 || (has(self.join) && self.join.size() > 0)
             - message: 'template.gateway cannot be used, because the sets share their gateways: move it to spec.gateway'
               rule: '!has(self.template.gateway)'
-            - message: 'template.restore and template.replicaOf would give every set the same data: create that cluster separately and add it to join'
+            - message: 'template.restore and template.replicaOf would give every set the same data: use the group''s restore, or create the standby separately and add it to join once it is promoted'
               rule: '!has(self.template.restore) && !has(self.template.replicaOf)'
             - message: 'template.group is set by the operator: remove it'
               rule: '!has(self.template.group)'
@@ -2000,6 +2181,25 @@ spec:
             description: State of the group as observed by the operator. Counts may be 40 seconds old.
             nullable: true
             properties:
+              backup:
+                description: State of the backups that `spec.backup` schedules.
+                nullable: true
+                properties:
+                  lastScheduleTime:
+                    description: Time for which the last backup was scheduled.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  lastSuccessTime:
+                    description: Time at which the last successful backup finished.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  running:
+                    default: false
+                    description: Whether a backup is running.
+                    type: boolean
+                type: object
               catalog:
                 description: Name of the first set, which holds the users, the policies and the placement of virtual hosts. It never changes.
                 nullable: true
@@ -2008,7 +2208,7 @@ spec:
                 default: []
                 description: |-
                   Conditions of the group. `Ready` and `PrimariesSpread` are always present. `Reconciling` and `Stalled` are
-                  present only while true.
+                  present only while true, and `ScheduledBackupSucceeded` only while false.
                 items:
                   properties:
                     lastTransitionTime:

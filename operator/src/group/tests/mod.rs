@@ -2,7 +2,9 @@
 
 mod joining;
 mod objects;
+mod recovery;
 mod removal;
+mod rollout;
 mod spreading;
 mod status;
 mod world;

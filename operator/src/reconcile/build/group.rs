@@ -8,12 +8,15 @@ use time::OffsetDateTime;
 use understudy_crds::group::ValidatedGroup;
 use understudy_crds::{BrokerCluster, ClusterName, ValidatedCluster};
 
+use super::backup::schedule::{self, Subject};
 use super::credentials::{self, Login};
 use super::{BuildError, Mode, Prepared, absent, certificates, common_metadata, foreign, gateway, management};
 use super::{prepare, service};
 use crate::model::names::{
-    FORMING_ANNOTATION, Names, USER_VERSION_ANNOTATION, client_tls_secret, metadata, selector_labels,
+    FORMING_ANNOTATION, Names, TEMPLATE_ANNOTATION, USER_VERSION_ANNOTATION, client_tls_secret, metadata,
+    selector_labels,
 };
+use crate::reconcile::covers::hash;
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
 
@@ -78,22 +81,47 @@ fn management_service(shared: &ValidatedCluster, first_set: &ValidatedCluster) -
     prepare(&Service { metadata: metadata(shared, name), spec: Some(spec), status: None }, Mode::Apply)
 }
 
+/// The CronJob that backs up `sets` together. `target` has the group's `spec.backup`. Without sets it is not created yet,
+/// or suspended.
+pub(crate) fn backups(
+    target: &Target,
+    sets: &[ClusterName],
+    observed: &Observed,
+    failures: &mut Vec<BuildError>,
+) -> Vec<Prepared> {
+    if sets.is_empty() && observed.backups.cron_job.is_none() {
+        return Vec::new();
+    }
+    let mut objects =
+        Vec::from_iter(schedule::build(target, Subject::Sets(sets), observed, !sets.is_empty(), failures));
+    common_metadata::add(&mut objects, &target.cluster.common_metadata);
+    objects
+}
+
+/// The value of [`TEMPLATE_ANNOTATION`] on a set that has the group's template.
+pub(crate) fn template_hash(group: &ValidatedGroup) -> String {
+    hash(&serde_json::json!(group.template()))
+}
+
 /// A set that the group creates. `user_version` is the version of the first set's user Secret. `is_forming` marks the
-/// first set and withholds its definitions.
+/// first set and withholds its definitions. `is_initial` says whether the set is one of a new group's.
 pub(crate) fn set(
     group: &ValidatedGroup,
     name: &ClusterName,
     catalog: &ClusterName,
     user_version: Option<&str>,
     is_forming: bool,
+    is_initial: bool,
 ) -> Result<Prepared, BuildError> {
     let shared = &group.shared;
     let mut spec = group.set_spec(name, catalog, Names::of(catalog).user_secret(), client_tls_secret(shared));
     let mut metadata = metadata(shared, name.to_string());
-    metadata.annotations = user_version.map(|version| [(USER_VERSION_ANNOTATION.into(), version.into())].into());
+    spec.restore = group.restore_of(name, is_initial).cloned();
+    let annotations = metadata.annotations.insert([(TEMPLATE_ANNOTATION.into(), template_hash(group))].into());
+    annotations.extend(user_version.map(|version| (USER_VERSION_ANNOTATION.into(), version.into())));
     if is_forming {
         spec.definitions = None;
-        metadata.annotations.get_or_insert_default().insert(FORMING_ANNOTATION.into(), "true".into());
+        annotations.insert(FORMING_ANNOTATION.into(), "true".into());
     }
     let mut object = [prepare(&BrokerCluster { metadata, spec, status: None }, Mode::Apply)?];
     common_metadata::add(&mut object, &shared.common_metadata);

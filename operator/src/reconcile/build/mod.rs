@@ -219,7 +219,13 @@ pub fn build(
         }
     });
     objects.extend(gateway::build(target, observed, pods_wait, &mut failures)?);
-    objects.extend(backup::schedule::build(target, observed, is_restored, &mut failures));
+    objects.extend(backup::schedule::build(
+        target,
+        backup::schedule::Subject::Cluster,
+        observed,
+        is_restored,
+        &mut failures,
+    ));
     // Last: where its kind does not exist, everything else is there all the same.
     objects.push(foreign::pod_monitor(cluster));
     common_metadata::add(&mut objects, &cluster.common_metadata);

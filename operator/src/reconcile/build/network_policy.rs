@@ -34,10 +34,9 @@ pub(super) fn brokers(
     let other_sets = group.map(|group| pods(group_selector(group)));
     let clients = cluster.allowed_sources.clients.as_ref().map(|given| [given.as_slice(), &own].concat());
     let operator = operator_namespace.map(namespace);
-    let backups = cluster
-        .backup
-        .as_ref()
-        .map(|_| pods(LabelSelector { match_labels: Some(JobKind::Backup.pod_labels(name)), match_expressions: None }));
+    let backups = cluster.backup.as_ref().map(|_| name).into_iter().chain(group);
+    let backups = backups
+        .map(|of| pods(LabelSelector { match_labels: Some(JobKind::Backup.pod_labels(of)), match_expressions: None }));
     let replication =
         operator.clone().map(|operator| [pods(selector(name)), operator].into_iter().chain(backups).collect());
     let rules = [

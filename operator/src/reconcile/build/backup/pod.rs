@@ -22,6 +22,7 @@ pub(super) struct Task<'a> {
     pub(super) kind: JobKind,
     pub(super) access: &'a ObjectStoreAccess,
     pub(super) arguments: Vec<String>,
+    pub(super) variable: Option<EnvVar>,
     pub(super) volume: Volume,
     pub(super) mount: VolumeMount,
 }
@@ -48,7 +49,7 @@ pub(super) fn template(target: &Target, task: Task<'_>, observed: &Observed) -> 
         image_pull_policy: Some(pull_policy::for_image(&target.image, cluster.image_pull_policy.as_str())),
         command: Some(vec![PROGRAM.into()]),
         args: Some(task.arguments.iter().map(|argument| literal(argument)).collect()),
-        env: some_list(ca_variable.into_iter()),
+        env: some_list(ca_variable.into_iter().chain(task.variable)),
         env_from: some_list(credentials.into_iter()),
         // Like a broker, the command keeps an entry for each queued message in memory.
         resources: Some(requirements(&cluster.resources)),

@@ -5,7 +5,7 @@
 //! restore, so one that later loses its volume resyncs from the primary.
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Volume};
+use k8s_openapi::api::core::v1::{EnvVar, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Volume};
 use kube::ResourceExt;
 use serde_json::json;
 use understudy_crds::{Restore, ValidatedCluster};
@@ -89,7 +89,9 @@ pub(in crate::reconcile::build) fn next(target: &Target, observed: &Observed) ->
 fn is_started(cluster: &ValidatedCluster, observed: &Observed) -> bool {
     let lease_owner = observed.lease.as_ref().and_then(|lease| controller(&lease.metadata));
     let owns_lease = lease_owner.is_some_and(|owner| owner.uid == cluster.uid);
-    observed.stateful_set.is_some() || !observed.pods.is_empty() || owns_lease || observed.has_epoch
+    // A pod of a deleted StatefulSet is about to end, and may be an earlier cluster's.
+    let has_orphans = observed.pods.iter().any(|pod| controller(&pod.metadata).is_none());
+    observed.stateful_set.is_some() || has_orphans || owns_lease || observed.has_epoch
 }
 
 /// Creates the claim, runs the Job and records its success, one step in each reconciliation.
@@ -165,6 +167,12 @@ fn job(target: &Target, restore: &Restore, observed: &Observed, claim_name: Stri
         kind: JobKind::Restore,
         access: &restore.access,
         arguments: arguments.map(str::to_owned).into(),
+        // Selects this cluster's file in the backup of a group. Released images would refuse a flag.
+        variable: Some(EnvVar {
+            name: "UNDERSTUDY_RESTORE_SET".into(),
+            value: Some(target.cluster.name.to_string()),
+            value_from: None,
+        }),
         volume: Volume {
             name: DATA_VOLUME.into(),
             persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource { claim_name, read_only: None }),

@@ -1,8 +1,9 @@
-//! The CronJob for `spec.backup`.
+//! The CronJob for `spec.backup` of a cluster or a group.
 
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
+use k8s_openapi::api::core::v1::{KeyToPath, ProjectedVolumeSource, SecretProjection, Volume, VolumeProjection};
 use serde_json::json;
-use understudy_crds::Backup;
+use understudy_crds::{Backup, ClusterName};
 
 use super::pod::{Task, template};
 use crate::model::names::{GRPC_PORT, JobKind, Names, metadata};
@@ -16,9 +17,18 @@ const RETRIES: i32 = 2;
 /// A Job whose pod cannot start would otherwise block all later backups, without counting as failed.
 const DEADLINE_SECONDS: i64 = 12 * 3600;
 
+/// What a backup reads.
+#[derive(Clone, Copy)]
+pub(in crate::reconcile::build) enum Subject<'a> {
+    Cluster,
+    /// The sets of a group, starting with the first set.
+    Sets(&'a [ClusterName]),
+}
+
 /// A CronJob that cannot follow the spec is suspended, so that it does not write and delete backups under an old policy.
 pub(in crate::reconcile::build) fn build(
     target: &Target,
+    subject: Subject<'_>,
     observed: &Observed,
     is_restored: bool,
     failures: &mut Vec<BuildError>,
@@ -28,7 +38,7 @@ pub(in crate::reconcile::build) fn build(
     if observed.backups.missing.is_some() && live.is_none() {
         return None;
     }
-    match cron_job(target, backup, observed, is_restored).and_then(|wanted| prepare(&wanted, Mode::Apply)) {
+    match cron_job(target, subject, backup, observed, is_restored).and_then(|wanted| prepare(&wanted, Mode::Apply)) {
         Ok(prepared) => Some(prepared),
         Err(error) => {
             failures.push(error);
@@ -38,13 +48,27 @@ pub(in crate::reconcile::build) fn build(
     }
 }
 
-fn cron_job(target: &Target, backup: &Backup, observed: &Observed, is_restored: bool) -> Result<CronJob, BuildError> {
+fn cron_job(
+    target: &Target,
+    subject: Subject<'_>,
+    backup: &Backup,
+    observed: &Observed,
+    is_restored: bool,
+) -> Result<CronJob, BuildError> {
     let (cluster, names) = (&target.cluster, Names::of(&target.cluster.name));
+    let address =
+        |name: &ClusterName| format!("{}.{}.svc:{GRPC_PORT}", Names::of(name).nodes_service(), cluster.namespace);
+    let (brokers, volume) = match subject {
+        Subject::Cluster => (address(&cluster.name), secret_volume(TLS, names.tls_secret(), &[])),
+        Subject::Sets(sets) => {
+            (Vec::from_iter(sets.iter().map(|set| format!("{set}={}", address(set)))).join(","), certificates_of(sets))
+        }
+    };
     let mut arguments = vec![
         "backup".into(),
         "create".into(),
         backup.destination.clone(),
-        format!("--brokers={}.{}.svc:{GRPC_PORT}", names.nodes_service(), cluster.namespace),
+        format!("--brokers={brokers}"),
         format!("--tls-dir={TLS_DIR}"),
     ];
     arguments.extend(backup.keep.map(|keep| format!("--keep={keep}")));
@@ -52,7 +76,8 @@ fn cron_job(target: &Target, backup: &Backup, observed: &Observed, is_restored: 
         kind: JobKind::Backup,
         access: &backup.access,
         arguments,
-        volume: secret_volume(TLS, names.tls_secret(), &[]),
+        variable: None,
+        volume,
         mount: mount(TLS, TLS_DIR, true),
     };
     let job = JobSpec {
@@ -73,4 +98,17 @@ fn cron_job(target: &Target, backup: &Backup, observed: &Observed, is_restored: 
         ..CronJobSpec::default()
     };
     Ok(CronJob { metadata: metadata(cluster, names.backup()), spec: Some(spec), status: None })
+}
+
+/// Every set has its own CA. Its certificates are in a directory of its name.
+fn certificates_of(sets: &[ClusterName]) -> Volume {
+    let source = |set: &ClusterName| {
+        let item = |key: &str| KeyToPath { key: key.into(), path: format!("{set}/{key}"), mode: None };
+        let items = Some(["ca.crt", "tls.crt", "tls.key"].map(item).into());
+        let secret = SecretProjection { name: Names::of(set).tls_secret(), items, optional: None };
+        VolumeProjection { secret: Some(secret), ..VolumeProjection::default() }
+    };
+    let projected =
+        ProjectedVolumeSource { default_mode: Some(0o440), sources: Some(sets.iter().map(source).collect()) };
+    Volume { name: TLS.into(), projected: Some(projected), ..Volume::default() }
 }
