@@ -9,6 +9,7 @@ use understudy_loadgen::{
 };
 
 use crate::report::Failure;
+use crate::wait::eventually;
 
 /// Messages a second. Three brokers, a control plane and the client share the machine: a rate that leaves it time for them.
 pub const RATE: u64 = 200;
@@ -66,7 +67,15 @@ impl Load {
     /// # Errors
     /// If nothing is confirmed or the consumer is not accepted in time.
     pub async fn start_patient(target: &Target, queue: &str) -> Result<Self> {
-        Self::start_publisher(target, queue, RECOVERS_WITHIN).await?.with_consumer().await
+        Self::start_patient_backlog(target, queue).await?.with_consumer().await
+    }
+
+    /// Like [`Self::start_patient`], without a consumer.
+    ///
+    /// # Errors
+    /// If nothing is confirmed in time.
+    pub async fn start_patient_backlog(target: &Target, queue: &str) -> Result<Self> {
+        Self::start_publisher(target, queue, RECOVERS_WITHIN).await
     }
 
     async fn with_consumer(mut self) -> Result<Self> {
@@ -180,6 +189,27 @@ impl Published {
     /// As those of [`Load::finish`].
     pub async fn finish_at(self, target: &Target) -> Result<Aftermath> {
         Self { target: target.clone(), ..self }.finish().await
+    }
+
+    /// Consumes from a cluster that was restored from a backup with `count` of the messages, taken while they were published.
+    ///
+    /// # Errors
+    /// Unless exactly that many arrive, each once, and every missing message was published after all of them.
+    pub async fn finish_restored(self, target: &Target, count: u64) -> Result<Account> {
+        let consumer = consume(&self.ledger, target, &self.queue).await?;
+        eventually(format!("{count} restored messages"), DRAINS_WITHIN, async || {
+            let account = self.ledger.account();
+            ensure!(account.delivered >= count, "{account}");
+            Ok(())
+        })
+        .await?;
+        consumer.stop().await;
+        let account = self.ledger.account();
+        let is_exact = account.delivered == count && account.repeated() == 0 && account.foreign == 0;
+        // Sequences count from 0, and the examples start with the lowest.
+        let has_no_gap = account.lost_examples.iter().all(|(_, sequence)| sequence.0 >= count);
+        ensure!(is_exact && has_no_gap, "these are not the first {count} messages:\n{account}{account:?}");
+        Ok(account)
     }
 
     /// # Errors

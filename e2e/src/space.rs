@@ -73,15 +73,28 @@ impl Space {
         let namespace = format!("e2e-{}", name.replace('_', "-"));
         let space = Self { client, namespace };
         space.end().await.context("what an earlier run left")?;
+        space.begin().await.map(|()| space)
+    }
+
+    /// Deletes the namespace with everything in it, and creates it again.
+    ///
+    /// # Errors
+    /// If it is not gone in time, or the API server refuses.
+    pub async fn recreate(&self) -> Result<()> {
+        self.end().await?;
+        self.begin().await
+    }
+
+    async fn begin(&self) -> Result<()> {
         let object: Namespace = serde_json::from_value(json!({
             "metadata": {
-                "name": space.namespace,
+                "name": self.namespace,
                 // The strictest level: a cluster must run where it is enforced.
                 "labels": { "pod-security.kubernetes.io/enforce": "restricted" },
             },
         }))?;
-        Api::<Namespace>::all(space.client.clone()).create(&PostParams::default(), &object).await?;
-        Ok(space)
+        Api::<Namespace>::all(self.client.clone()).create(&PostParams::default(), &object).await?;
+        Ok(())
     }
 
     /// Applies a `BrokerCluster` named `orders`; `spec` as a user would write it.

@@ -1,17 +1,20 @@
-//! A scheduled backup reaches an object store, and a new cluster starts from it once.
+//! A scheduled backup reaches an object store, and a new cluster or group starts from it once.
 
+use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use understudy_e2e::{Load, Space, eventually, own_address, with_temp_ns};
 
+use crate::group::{Group, small_group};
+use crate::kubectl::CLI_VARIABLE;
 use crate::mistakes::condition;
 use crate::{PATIENCE, small};
 
@@ -22,7 +25,7 @@ const BACKS_UP_WITHIN: Duration = Duration::from_secs(180);
 #[ignore = "needs a cluster: make e2e"]
 async fn a_new_cluster_starts_from_a_scheduled_backup() {
     with_temp_ns("backup", |space| async move {
-        let _store = start_object_store(&space).await?;
+        let _store = ObjectStore::start(&space).await?;
         let access = json!({ "credentialsSecretName": "object-store" });
         let source = space.ready_cluster(small()).await?;
         let published = Load::start_backlog(&source.target().await?, "work").await?.stop_publishing().await?;
@@ -60,29 +63,104 @@ async fn a_new_cluster_starts_from_a_scheduled_backup() {
     .await;
 }
 
-/// Starts SeaweedFS on loopback, forwards to it from the address at which pods reach this test, and creates the Secret
-/// `object-store`. The server stops when the result is dropped.
-async fn start_object_store(space: &Space) -> Result<Child> {
-    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/run-seaweedfs"));
-    let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let output = script.stdout.take().context("the script has no output")?;
-    let port: u16 = BufReader::new(output).lines().next_line().await?.context("SeaweedFS did not start")?.parse()?;
-    let listener = TcpListener::bind((own_address(&space.client).await?, 0)).await?;
-    let secret = json!({
-        "metadata": { "name": "object-store" },
-        "stringData": {
-            "AWS_ENDPOINT": format!("http://{}", listener.local_addr()?), "AWS_ALLOW_HTTP": "true",
-            "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test-secret",
-        },
-    });
-    tokio::spawn(async move {
-        while let Ok((mut pod, _)) = listener.accept().await {
-            tokio::spawn(async move {
-                tokio::io::copy_bidirectional(&mut pod, &mut TcpStream::connect(("127.0.0.1", port)).await?).await
-            });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn a_new_group_starts_from_a_backup_under_load_after_its_namespace_was_deleted() {
+    const SETS: [&str; 2] = ["shop-0", "shop-1"];
+    const PREFIX: &str = "s3://backups/shop/";
+    with_temp_ns("group_restored", |space| async move {
+        let store = ObjectStore::start(&space).await?;
+        let access = json!({ "credentialsSecretName": "object-store" });
+        let mut spec = small_group(2);
+        spec["placement"] = SETS.iter().map(|set| json!({ "pattern": set, "set": set })).collect();
+        let group = Group::create(&space, spec.clone()).await?;
+        group.ready().await?;
+        let mut loads = Vec::new();
+        for set in SETS {
+            group.call("PUT", &format!("/api/vhosts/{set}"), &json!({})).await?;
+            group.served_by(set, set).await?;
+            loads.push(Load::start_patient_backlog(&group.target(set).await?, "work").await?);
         }
-    });
-    let secrets: Api<Secret> = Api::namespaced(space.client.clone(), &space.namespace);
-    secrets.create(&PostParams::default(), &serde_json::from_value(secret)?).await?;
-    Ok(script)
+
+        let confirmed_before = Vec::from_iter(loads.iter().map(Load::confirmed));
+        group.patch(json!({ "backup": { "schedule": "* * * * *", "destination": PREFIX, "access": access } })).await?;
+        group.await_status("a backup", |it| it.backup.iter().any(|backup| backup.last_success_time.is_some())).await?;
+        let mut published = Vec::new();
+        for load in loads {
+            published.push(load.stop_publishing().await?);
+        }
+
+        space.recreate().await?;
+        store.create_secret(&space).await?;
+        let backup = store.verify(PREFIX).await?;
+        spec["restore"] = json!({ "source": backup["url"], "access": access });
+        let group = Group::create(&space, spec).await?;
+        group.ready().await?;
+        for (at, (set, published)) in SETS.into_iter().zip(published).enumerate() {
+            let count = backup["sets"][at]["messages"].as_u64().with_context(|| format!("no {set} in {backup}"))?;
+            ensure!(count >= confirmed_before[at], "{set}: {count} messages, but {confirmed_before:?} were confirmed");
+            group.served_by(set, set).await?;
+            let target = group.target(set).await?;
+            println!("{set}: {}", published.finish_restored(&target, count).await?);
+            // A message that is still there would count as foreign.
+            Load::start_patient(&target, "work").await?.finish().await?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
+/// SeaweedFS on loopback. It stops when this is dropped.
+struct ObjectStore {
+    _script: Child,
+    /// Pods reach this test at this address, which forwards to the server.
+    address: SocketAddr,
+}
+
+impl ObjectStore {
+    /// Also creates the Secret.
+    async fn start(space: &Space) -> Result<Self> {
+        let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/run-seaweedfs"));
+        let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let output = script.stdout.take().context("the script has no output")?;
+        let port: u16 =
+            BufReader::new(output).lines().next_line().await?.context("SeaweedFS did not start")?.parse()?;
+        let listener = TcpListener::bind((own_address(&space.client).await?, 0)).await?;
+        let store = Self { _script: script, address: listener.local_addr()? };
+        tokio::spawn(async move {
+            while let Ok((mut pod, _)) = listener.accept().await {
+                tokio::spawn(async move {
+                    tokio::io::copy_bidirectional(&mut pod, &mut TcpStream::connect(("127.0.0.1", port)).await?).await
+                });
+            }
+        });
+        store.create_secret(space).await.map(|()| store)
+    }
+
+    /// Static keys, so that no client asks a metadata service.
+    fn variables(&self) -> [(&'static str, String); 4] {
+        [
+            ("AWS_ENDPOINT", format!("http://{}", self.address)),
+            ("AWS_ALLOW_HTTP", "true".into()),
+            ("AWS_ACCESS_KEY_ID", "test".into()),
+            ("AWS_SECRET_ACCESS_KEY", "test-secret".into()),
+        ]
+    }
+
+    async fn create_secret(&self, space: &Space) -> Result<()> {
+        let secret =
+            json!({ "metadata": { "name": "object-store" }, "stringData": Value::from_iter(self.variables()) });
+        let secrets: Api<Secret> = Api::namespaced(space.client.clone(), &space.namespace);
+        secrets.create(&PostParams::default(), &serde_json::from_value(secret)?).await?;
+        Ok(())
+    }
+
+    /// The summary of the newest backup under `prefix`.
+    async fn verify(&self, prefix: &str) -> Result<Value> {
+        let mut command = Command::new(std::env::var_os(CLI_VARIABLE).context(CLI_VARIABLE)?);
+        let output =
+            command.env_clear().envs(self.variables()).args(["backup", "verify", prefix, "--json"]).output().await?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(serde_json::from_slice(&output.stdout)?)
+    }
 }

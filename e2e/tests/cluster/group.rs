@@ -127,7 +127,7 @@ async fn a_cluster_joins_and_a_set_is_added_and_removed() {
     .await;
 }
 
-fn small_group(sets: u8) -> Value {
+pub(crate) fn small_group(sets: u8) -> Value {
     json!({ "sets": sets, "template": small(), "gateway": { "replicas": 1, "resources": small()["resources"] } })
 }
 
@@ -141,10 +141,10 @@ fn has(status: &BrokerGroupStatus, kind: &str, reason: &str) -> bool {
 }
 
 /// A group's Secret has the same name and keys as a cluster's, so a [`Cluster`] of the group's name can read it.
-struct Group(Cluster);
+pub(crate) struct Group(Cluster);
 
 impl Group {
-    async fn create(space: &Space, spec: Value) -> Result<Self> {
+    pub(crate) async fn create(space: &Space, spec: Value) -> Result<Self> {
         let group = Self(cluster(space, NAME));
         let object = BrokerGroup::new(NAME, serde_json::from_value(spec)?);
         group.0.api::<BrokerGroup>().create(&PostParams::default(), &object).await?;
@@ -155,6 +155,12 @@ impl Group {
         self.0.read(NAME).await
     }
 
+    pub(crate) async fn patch(&self, spec: Value) -> Result<()> {
+        let patch = Patch::Merge(json!({ "spec": spec }));
+        self.0.api::<BrokerGroup>().patch(NAME, &PatchParams::default(), &patch).await?;
+        Ok(())
+    }
+
     async fn scale(&self, sets: u8) -> Result<()> {
         let patch = Patch::Merge(json!({ "spec": { "replicas": sets } }));
         self.0.api::<BrokerGroup>().patch_scale(NAME, &PatchParams::default(), &patch).await?;
@@ -162,7 +168,11 @@ impl Group {
     }
 
     /// Waits for a status of the newest spec that satisfies `holds`.
-    async fn await_status(&self, what: &str, holds: impl Fn(&BrokerGroupStatus) -> bool) -> Result<BrokerGroupStatus> {
+    pub(crate) async fn await_status(
+        &self,
+        what: &str,
+        holds: impl Fn(&BrokerGroupStatus) -> bool,
+    ) -> Result<BrokerGroupStatus> {
         eventually(what, SETTLES_WITHIN, async || {
             let group = self.read().await?;
             let status = group.status.unwrap_or_default();
@@ -172,7 +182,7 @@ impl Group {
         .await
     }
 
-    async fn ready(&self) -> Result<BrokerGroupStatus> {
+    pub(crate) async fn ready(&self) -> Result<BrokerGroupStatus> {
         self.await_status("the group to be ready", |status| has(status, "Ready", "AsSpecified")).await
     }
 
@@ -191,7 +201,7 @@ impl Group {
         .await
     }
 
-    async fn target(&self, vhost: &str) -> Result<Target> {
+    pub(crate) async fn target(&self, vhost: &str) -> Result<Target> {
         Ok(Target { virtual_host: vhost.into(), ..self.0.target().await? })
     }
 
@@ -203,14 +213,14 @@ impl Group {
     }
 
     /// Repeats a request to the management Service until it succeeds.
-    async fn call(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
+    pub(crate) async fn call(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
         let (host, target) = (format!("{NAME}-management.{}.svc", self.0.namespace), self.0.target().await?);
         let attempt = async || timeout(REQUEST_TIMEOUT, request(&host, &target, method, path, body)).await?;
         eventually(format!("{method} {path} to succeed"), PATIENCE, attempt).await
     }
 
     /// Waits until the brokers' map shows `vhost` in `set`, with no move in progress.
-    async fn served_by(&self, vhost: &str, set: &str) -> Result<()> {
+    pub(crate) async fn served_by(&self, vhost: &str, set: &str) -> Result<()> {
         eventually(format!("{set} to serve {vhost}"), PATIENCE, async || {
             let map = self.call("GET", MAP, &Value::Null).await?;
             let mut vhosts = map["vhosts"].as_array().into_iter().flatten();

@@ -13,7 +13,7 @@ use understudy_e2e::{Cluster, Load, eventually, with_temp_ns};
 use crate::{PATIENCE, small};
 
 /// The command line's executable; `e2e/run` sets it.
-const CLI_VARIABLE: &str = "UNDERSTUDY_CLI";
+pub(crate) const CLI_VARIABLE: &str = "UNDERSTUDY_CLI";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
