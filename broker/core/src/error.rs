@@ -58,6 +58,10 @@ pub(crate) fn moving(vhost: &ShortStr, to: &ShortStr) -> Failure {
     connection_forced(format!("vhost '{vhost}' is moving to set '{to}'; connect again"))
 }
 
+pub(crate) fn set_suspended() -> Failure {
+    connection_forced("this set may have lost data, and is waiting for the rest of its group; connect again".to_owned())
+}
+
 pub(crate) fn no_vhost(name: &ShortStr) -> Failure {
     Failure::new(ReplyCode::NotAllowed, format!("vhost {name} not found"))
 }

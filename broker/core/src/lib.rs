@@ -49,7 +49,7 @@
 //! | `collections` | Data structures that are independent of AMQP |
 //! | `policy` | Policy keys, patterns and selection |
 //! | `unenforced` | Warnings about arguments and policy keys without effect |
-//! | `transfer` | The placement of virtual hosts in a group, and the steps of a move |
+//! | `transfer`, `group_repair` | The placement of virtual hosts in a group, the steps of a move, and recovery |
 //! | `admin_command` | Administrative commands and their refusals |
 //! | `move_command` | Requests to move messages, their results and cursors |
 //! | `routing` | Exchanges, bindings and deduplication keys |
@@ -97,6 +97,7 @@ mod core;
 mod definitions;
 mod effect;
 mod error;
+mod group_repair;
 mod inspection;
 mod move_command;
 mod policy;
@@ -123,6 +124,7 @@ pub use definitions::{
     BindingDefinition, DefinitionKind, DefinitionSelection, Definitions, Login, UserDefinition, VhostDefinition,
 };
 pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};
+pub use group_repair::GroupRepair;
 pub use inspection::{
     Activity, AppliedPolicies, ChannelDescription, ConnectionDescription, ConsumerDescription, DeliveryCounts,
     ExchangeDescription, FragmentDemand, ObjectCounts, QueueDescription, QueueFigures, SessionDescription, Traffic,

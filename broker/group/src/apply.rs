@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use understudy_core::AdminCommand;
+use understudy_core::{AdminCommand, Assignment};
 use understudy_record::{LogId, ShortStr};
 
 use crate::configuration::{GUEST, Key, localised};
-use crate::{Catalog, Configuration, GroupState, Held, Role, Target, short};
+use crate::{Catalog, Configuration, GroupState, GroupVariant, Held, Hints, Role, Target, short};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
@@ -21,7 +21,12 @@ pub struct Changes {
 /// it has, because an unplaced one refuses clients once the state is stored.
 pub fn enter(catalog: &Catalog, state: &GroupState, vhosts: &[Held]) -> Vec<AdminCommand> {
     let assign = |held: &Held| catalog.hints.get(&held.name)?.assignment(held, state);
-    vhosts.iter().filter_map(assign).chain([state.store()]).collect()
+    vhosts.iter().filter_map(assign).map(|it| redirecting(&it, state).unwrap_or(it)).chain([state.store()]).collect()
+}
+
+/// The commands with which a stale set gives up the placements that its review has overruled (rule 12).
+pub(crate) fn corrections(hints: &Hints, state: &GroupState, vhosts: &[Held]) -> Vec<AdminCommand> {
+    vhosts.iter().filter_map(|held| hints.get(&held.name)?.correction(held, state)).collect()
 }
 
 /// `state` is the one that the set is to store, from [`GroupState::for_set`]. The other arguments describe the set.
@@ -56,9 +61,31 @@ pub fn apply(catalog: &Catalog, state: &GroupState, own: &Configuration, vhosts:
     }
     changes.commands.extend(old_policies.into_iter().map(|(key, _)| key.clone().removal()));
     // A virtual host admits clients only after its permissions and policies are in place.
-    changes.commands.extend(assignments(catalog, state, vhosts));
+    let mut admissions = Vec::new();
+    for assignment in assignments(catalog, state, vhosts) {
+        match redirecting(&assignment, state) {
+            Some(redirect) => {
+                changes.commands.push(redirect);
+                admissions.push(assignment);
+            }
+            None => changes.commands.push(assignment),
+        }
+    }
     changes.commands.extend(wanted.topology_within_limits());
+    changes.commands.extend(admissions);
     changes
+}
+
+/// What takes the place of the assignment of a spread virtual host until the set has its topology (rule 14): it accepts
+/// declarations, and redirects clients to the first set.
+fn redirecting(assignment: &AdminCommand, state: &GroupState) -> Option<AdminCommand> {
+    let AdminCommand::Assign { vhost, generation, to: Assignment::Spread } = assignment else { return None };
+    let to = Assignment::Draining(short(state.spec().first_set()));
+    (!GroupVariant::AdmitBeforeTopology.is_enabled()).then(|| AdminCommand::Assign {
+        vhost: vhost.clone(),
+        generation: *generation,
+        to,
+    })
 }
 
 fn priority(item: &AdminCommand) -> Option<i64> {
@@ -91,14 +118,19 @@ impl Changes {
                  group to use or delete it"
             )),
             _ if is_disputed => self.problems.push(format!(
-                "it serves vhost '{name}', which the catalog places elsewhere in the same generation; save its messages with \
-                 a shovel, and delete the vhost"
+                "it serves vhost '{name}', which the catalog places elsewhere in the same generation; choose the copy to \
+                 serve with `understudy group resolve {name} --keep SET`"
             )),
-            Role::Elsewhere(owner) if *messages > 0 => self.problems.push(format!(
-                "it keeps {messages} messages of vhost '{name}', which set '{owner}' owns; to save them, create a backup \
-                 file of this set"
-            )),
-            _ => {}
+            _ => self.problems.extend(unused_copy(held, own_set)),
         }
     }
+}
+
+/// The problem of a set that has contents of a virtual host which another set owns. They block a move to this set.
+pub(crate) fn unused_copy(held: &Held, set: &str) -> Option<String> {
+    let Held { name, messages, role: Role::Elsewhere(owner), is_empty: false, .. } = held else { return None };
+    Some(format!(
+        "it keeps an unused copy of vhost '{name}' with {messages} messages, which set '{owner}' owns; run `understudy group \
+         resolve {name}` with `--discard {set}`, or with `--keep {set}` to serve it instead"
+    ))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use understudy_core::{AdminCommand, Assignment};
+use understudy_core::{AdminCommand, Assignment, GroupRepair};
 
 use crate::{Configuration, GroupState, Held, Role, SetState, Stamp, short};
 
@@ -64,6 +64,10 @@ impl Hints {
             self.0.insert(vhost.to_owned(), hint);
         }
     }
+
+    pub(crate) fn forget(&mut self, vhost: &str) {
+        self.0.remove(vhost);
+    }
 }
 
 impl Hint {
@@ -86,6 +90,24 @@ impl Hint {
             _ => return None,
         };
         Some(AdminCommand::Assign { vhost: short(&held.name), generation: self.generation, to })
+    }
+
+    /// The command that applies the hint in a stale set, if an assignment could not: the set's own placement is not older, or it
+    /// is to own a virtual host of which it has a partial copy.
+    pub(crate) fn correction(&self, held: &Held, state: &GroupState) -> Option<AdminCommand> {
+        let own = state.own_set();
+        let is_partial = self.is_at(own) && matches!(held.role, Role::Receiving(_));
+        if !is_partial && (self.generation > held.generation || held.hint(own).as_ref() == Some(self)) {
+            return None;
+        }
+        let to = match &self.target {
+            Target::Set(set) if set == own => Assignment::Here,
+            Target::Set(set) => Assignment::Set(short(set)),
+            Target::Spread => Assignment::Spread,
+            // A deletion applies only to older generations.
+            Target::Deleting => return None,
+        };
+        Some(GroupRepair::Place { vhost: short(&held.name), generation: self.generation, to }.into())
     }
 }
 

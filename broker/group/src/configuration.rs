@@ -1,6 +1,6 @@
 //! A set's virtual hosts, users, permissions, limits, policies and parameters, each as the command that creates it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_core::{AdminCommand, Limit, LimitOf};
 use understudy_record::{LogId, ParameterSpec, QueueType, ShortStr};
@@ -81,6 +81,35 @@ impl Configuration {
         lift.into_iter().chain(self.topology.iter().cloned()).chain(restore).collect()
     }
 
+    /// The declarations of `other` that this lacks, in the virtual hosts that both have and that `counts` accepts.
+    pub(crate) fn missing_topology(&self, other: &Self, counts: impl Fn(&str) -> bool) -> Vec<AdminCommand> {
+        let known: BTreeSet<_> = self.topology.iter().filter_map(Declared::of).collect();
+        let is_missing =
+            |it: Declared<'_>| !known.contains(&it) && self.has_vhost(it.vhost) && counts(&it.vhost.to_text());
+        other.topology.iter().filter(|command| Declared::of(command).is_some_and(is_missing)).cloned().collect()
+    }
+
+    /// Whether this has all these declarations, and `counts` accepts their virtual hosts.
+    pub(crate) fn has_topology(&self, declarations: &[AdminCommand], counts: impl Fn(&str) -> bool) -> bool {
+        let known: BTreeSet<_> = self.topology.iter().filter_map(Declared::of).collect();
+        declarations
+            .iter()
+            .all(|it| Declared::of(it).is_some_and(|it| known.contains(&it) && counts(&it.vhost.to_text())))
+    }
+
+    /// The items of this configuration, and those that only `additions` has.
+    pub(crate) fn without_topology(&self, additions: Option<&Self>) -> Self {
+        let mut items = additions.map(|it| it.items.clone()).unwrap_or_default();
+        items.extend(self.items.clone());
+        Self { items, topology: Vec::new(), has_open_guest: self.has_open_guest }
+    }
+
+    pub(crate) fn vhosts(&self) -> impl Iterator<Item = String> {
+        self.items
+            .keys()
+            .map_while(|key| if let Key::Vhost(name) = key { Some(name.to_text().into_owned()) } else { None })
+    }
+
     pub(crate) fn has_open_guest(&self) -> bool {
         self.has_open_guest
     }
@@ -91,6 +120,31 @@ impl Configuration {
 
     pub(crate) fn has_stored_guest(&self) -> bool {
         self.items.contains_key(&Key::User(ShortStr::from_static(GUEST)))
+    }
+}
+
+/// Identifies an exchange, a queue or a binding.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Declared<'a> {
+    vhost: &'a ShortStr,
+    is_queue: bool,
+    /// For a binding, that of its destination.
+    name: &'a ShortStr,
+    /// The source, routing key and arguments of a binding.
+    binding: Option<(&'a ShortStr, &'a ShortStr, &'a [u8])>,
+}
+
+impl<'a> Declared<'a> {
+    fn of(command: &'a AdminCommand) -> Option<Self> {
+        Some(match command {
+            AdminCommand::DeclareExchange { vhost, name, .. } => Self { vhost, is_queue: false, name, binding: None },
+            AdminCommand::DeclareQueue { vhost, name, .. } => Self { vhost, is_queue: true, name, binding: None },
+            AdminCommand::Bind(it) => {
+                let binding = Some((&it.source, &it.routing_key, &it.arguments[..]));
+                Self { vhost: &it.vhost, is_queue: it.to_queue, name: &it.destination, binding }
+            }
+            _ => return None,
+        })
     }
 }
 

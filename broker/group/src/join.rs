@@ -1,6 +1,8 @@
 //! Decides whether a cluster can join with its data, and what the group must import from it first. Both sides run the check:
 //! the first set to import, and the joining set to see that a catalog would take nothing from it.
 
+use std::collections::BTreeSet;
+
 use understudy_core::{AdminCommand, Assignment};
 use understudy_record::{LogId, ShortStr};
 
@@ -26,6 +28,18 @@ pub enum Join {
 impl Join {
     /// `own` and `vhosts` describe the joining `set`. `log` is the first set's, and matters only for an import.
     pub fn check(catalog: &Catalog, set: &str, own: &Configuration, vhosts: &[Held], log: LogId) -> Self {
+        Self::check_without(&BTreeSet::new(), catalog, set, own, vhosts, log)
+    }
+
+    /// Ignores the `reserved` virtual hosts, and everything in them.
+    pub(crate) fn check_without(
+        reserved: &BTreeSet<&str>,
+        catalog: &Catalog,
+        set: &str,
+        own: &Configuration,
+        vhosts: &[Held],
+        log: LogId,
+    ) -> Self {
         let group = &catalog.configuration;
         let keeps = |vhost: &str| catalog.hints.get(vhost).is_none_or(|hint| hint.is_at(set));
         let mut conflicts = Vec::from_iter(guest_conflict(group, own));
@@ -37,11 +51,13 @@ impl Join {
             )
         }));
 
-        let unplaced: Vec<_> = vhosts.iter().filter(|held| catalog.hints.get(&held.name).is_none()).collect();
+        let is_new = |held: &&Held| catalog.hints.get(&held.name).is_none() && !reserved.contains(held.name.as_str());
+        let unplaced: Vec<_> = vhosts.iter().filter(is_new).collect();
         let mut commands = import_vhosts(catalog, set, own, &unplaced);
         for (key, item) in own.items() {
             let vhost = key.vhost().map(ShortStr::to_text);
             let is_shared = vhost.as_ref().is_some_and(|vhost| !keeps(vhost));
+            let is_reserved = vhost.as_ref().is_some_and(|vhost| reserved.contains(&**vhost));
             let is_deleted = vhost.is_some_and(|vhost| catalog.hints.target(&vhost) == Some(&Target::Deleting));
             match (key, item, group.items().get(key)) {
                 (_, AdminCommand::PutUser(user), Some(AdminCommand::PutUser(known)))
@@ -53,13 +69,19 @@ impl Join {
                     ));
                 }
                 (Key::Vhost(_), ..) | (.., Some(_)) => {}
-                _ if is_deleted => {}
+                _ if is_deleted || is_reserved => {}
                 (Key::GlobalParameter(name), ..) if name.as_bytes() == CLUSTER_NAME => {}
                 // These would act on the messages of another set.
                 (Key::Policy { vhost, name, .. } | Key::Parameter { vhost, name, .. }, ..) if is_shared => {
                     conflicts.push(format!(
                         "the policy or parameter '{name}' of this set would apply to the group's vhost '{vhost}'; delete \
                          it in this set, or create it in the group"
+                    ));
+                }
+                (Key::Permission { vhost, user } | Key::TopicPermission { vhost, user, .. }, ..) if is_shared => {
+                    conflicts.push(format!(
+                        "the permission of user '{user}' in this set would apply to the group's vhost '{vhost}'; clear it in \
+                         this set, or grant it in the group"
                     ));
                 }
                 (Key::VhostConnections(_) | Key::VhostQueues(_) | Key::QueueType(_), ..) if is_shared => {}

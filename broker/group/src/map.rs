@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::placement::rival;
 use crate::state::MOVES;
 use crate::{GroupState, GroupStatus, Held, Hints, Peer, Peers, SetState, SetStatus, Target, VhostStatus};
 
@@ -13,8 +14,11 @@ impl GroupStatus {
         // The source of a move may report its end before the destination does, so redirections count too.
         let mut hints = Hints::of(state.own_set(), vhosts);
         for (set, report) in &reports {
-            let known = report.vhosts.iter().filter_map(|held| Some((&held.name, held.hint(set)?)));
-            known.for_each(|(vhost, hint)| hints.learn(vhost, hint));
+            for held in &report.vhosts {
+                if let Some(hint) = held.hint(set).filter(|_| rival(set, held, &hints, peers).is_none()) {
+                    hints.learn(&held.name, hint);
+                }
+            }
         }
         let mut listed: BTreeMap<_, _> = vhosts.iter().map(|held| (&held.name, placed(&held.name, &hints))).collect();
         for (set, report) in &reports {

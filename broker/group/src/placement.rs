@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use regex::Regex;
 use understudy_core::AdminCommand;
 
-use crate::{Catalog, GroupState, Held, Hint, Hints, Peers, Role, Rule, SetState, Target};
+use crate::{Catalog, GroupState, Held, Hint, Hints, Peer, Peers, Role, Rule, SetState, Target};
 
 /// The commands with which the first set takes over newer hints from the reports, and places its unplaced `vhosts`.
 pub fn place(state: &GroupState, vhosts: &[Held], peers: &Peers) -> Vec<AdminCommand> {
@@ -18,7 +18,9 @@ pub fn place(state: &GroupState, vhosts: &[Held], peers: &Peers) -> Vec<AdminCom
     let mut hints = Hints::of(own, vhosts);
     for (set, _) in state.sets().filter(|(set, it)| *it != SetState::Joining && *set != own) {
         for held in peers.get(set).iter().flat_map(|peer| &peer.report.vhosts) {
-            held.claim(set).into_iter().for_each(|hint| hints.learn(&held.name, hint));
+            if let Some(hint) = held.claim(set).filter(|_| rival(set, held, &hints, peers).is_none()) {
+                hints.learn(&held.name, hint);
+            }
         }
     }
     let mut chooser = Chooser::new(state, &hints, peers);
@@ -37,6 +39,36 @@ pub fn place(state: &GroupState, vhosts: &[Held], peers: &Peers) -> Vec<AdminCom
         commands.push(state.with_claims(BTreeMap::new()).store());
     }
     commands
+}
+
+/// The owner in the catalog that `set` must not displace by sending a virtual host, because it may still be serving it.
+///
+/// Every attempt to move raises the generation. A source that has lost records without knowing it, for example through a volume
+/// snapshot, would in time outrank the real owner.
+pub(crate) fn rival<'a>(set: &str, held: &Held, hints: &'a Hints, peers: &Peers) -> Option<&'a str> {
+    let Some(Target::Set(owner)) = hints.target(&held.name).filter(|_| matches!(held.role, Role::Sending(_))) else {
+        return None;
+    };
+    let has_yielded = |peer: &Peer| peer.error.is_none() && !serves(peer, &held.name);
+    (owner != set && !peers.get(owner).is_some_and(has_yielded)).then_some(owner)
+}
+
+/// The sets that claim a virtual host which its owner serves too, each with the text of its problem.
+pub(crate) fn disputes(hints: &Hints, peers: &Peers) -> Vec<(String, String)> {
+    let held = peers.iter().flat_map(|(set, peer)| peer.report.vhosts.iter().map(move |held| (set, held)));
+    let dispute = |(set, held): (&String, &Held)| {
+        let (owner, name) = (rival(set, held, hints, peers)?, &held.name);
+        let text = format!(
+            "it serves vhost '{name}', which set '{owner}' owns; choose the copy to serve with `understudy group resolve \
+             {name} --keep SET`"
+        );
+        peers.get(owner).is_some_and(|peer| peer.error.is_none()).then(|| (set.clone(), text))
+    };
+    held.filter_map(dispute).collect()
+}
+
+fn serves(peer: &Peer, vhost: &str) -> bool {
+    peer.report.vhosts.iter().any(|held| held.name == vhost && matches!(held.role, Role::Owned | Role::Sending(_)))
 }
 
 /// The virtual host that a draining `set` is to move next, and its destination. The smallest goes first.

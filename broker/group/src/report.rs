@@ -65,7 +65,7 @@ pub struct Peer {
     pub report: Arc<Report>,
     /// Why the latest call failed.
     pub error: Option<String>,
-    /// Why the latest import from it, or the latest move of its drain, was refused.
+    /// Why the latest import from it or move of its drain was refused, or a problem that only the first set can see.
     pub refusal: Option<String>,
 }
 
@@ -124,6 +124,15 @@ impl Held {
             _ => return self.claim(set),
         };
         Some(Hint { generation, target })
+    }
+
+    /// Whether this set could serve the virtual host from what it has.
+    pub(crate) fn has_whole_copy(&self) -> bool {
+        match self.role {
+            Role::Owned | Role::Sending(_) | Role::Sealed(_) | Role::Received(_) => true,
+            Role::Elsewhere(_) => !self.is_empty,
+            _ => false,
+        }
     }
 
     /// Every set has an empty stub of every virtual host that it does not own. A report omits those that the catalog explains.

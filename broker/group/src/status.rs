@@ -93,6 +93,16 @@ impl GroupStatus {
     }
 }
 
+/// Begins the problem of a stale set.
+pub(crate) const IS_STALE: &str = "it may have lost data, and refuses clients until every set has reported";
+
+impl SetStatus {
+    /// Whether the set refuses clients, because it may have lost data and its review has not ended.
+    pub fn is_recovering(&self) -> bool {
+        self.problem.as_ref().is_some_and(|problem| problem.contains(IS_STALE))
+    }
+}
+
 impl SetState {
     pub const ALL: [Self; 4] = [Self::Joining, Self::Active, Self::Draining, Self::Drained];
 

@@ -49,6 +49,10 @@ pub trait Host: Send + Sync {
 
     async fn change_group(&self, change: GroupChange) -> Result<GroupOutcome, ApiError>;
 
+    async fn resolve_group_conflict(&self, _resolution: GroupResolution) -> Result<(), ApiError> {
+        Err(ApiError::not_found())
+    }
+
     fn links(&self) -> Vec<LinkReport>;
 
     fn link(&self, id: &LinkId) -> Option<LinkReport> {
@@ -84,6 +88,18 @@ pub enum GroupChange {
     Spread {
         vhost: String,
     },
+}
+
+/// An administrator's decision after a set of a group has lost data.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum GroupResolution {
+    /// Continues a recovery without the sets that are unreachable.
+    Recover,
+    /// Serves this set's copy of the virtual host. The other copies are kept, unused.
+    Keep { vhost: String, set: String },
+    /// Deletes this set's unused copy of the virtual host.
+    Discard { vhost: String, set: String },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

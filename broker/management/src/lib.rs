@@ -42,7 +42,7 @@ pub use connections::{Connection, Connections, Registration};
 pub use console::console_file;
 pub use error::ApiError;
 pub use held::with_permit;
-pub use host::{Client, Failover, GroupChange, GroupOutcome, Host, Listener, NodeReport, Progress};
+pub use host::{Client, Failover, GroupChange, GroupOutcome, GroupResolution, Host, Listener, NodeReport, Progress};
 pub use link::{LinkId, LinkKind, LinkReport, LinkState};
 pub use response::Response;
 pub use routes::route_list;

@@ -34,7 +34,10 @@ pub(crate) fn warn(call: &Call, path: &str) {
         (&Method::DELETE, "queues/{vhost}/{name}") => (&["if-empty", "if_empty", "if-unused", "if_unused"], true),
         (&Method::DELETE, "exchanges/{vhost}/{name}") => (&["if-unused", "if_unused"], true),
         (&Method::DELETE, _) => (&[], false),
-        _ => (&["set"], !["/protection", "/drain", "/spread", "/enable"].iter().any(|end| path.ends_with(end))),
+        _ => (
+            &["set"],
+            !["/protection", "/drain", "/spread", "/recover", "/enable"].iter().any(|end| path.ends_with(end)),
+        ),
     };
     for name in call.parsed_query().names().filter(|name| !parameters.contains(name)) {
         call.warn(&format!("query parameter '{name}' has no effect"));

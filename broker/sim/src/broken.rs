@@ -4,32 +4,69 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use understudy_group::GroupVariant;
 use understudy_record::variant::{Variant, break_rule};
 use understudy_sim::{Failure, Scenario, run_scenario};
 
-pub(crate) fn variant(name: &str) -> Option<Variant> {
-    Variant::ALL.into_iter().find(|variant| format!("{variant:?}") == name)
+/// A deliberate bug of either kind.
+#[derive(Clone, Copy)]
+pub(crate) enum Bug {
+    Cluster(Variant),
+    Group(GroupVariant),
+}
+
+impl Bug {
+    fn all() -> impl Iterator<Item = Self> {
+        Variant::ALL.into_iter().map(Self::Cluster).chain(GroupVariant::ALL.iter().copied().map(Self::Group))
+    }
+
+    fn name(self) -> String {
+        match self {
+            Self::Cluster(variant) => format!("{variant:?}"),
+            Self::Group(variant) => format!("{variant:?}"),
+        }
+    }
+
+    /// Enables it on this thread.
+    pub(crate) fn enable(self) {
+        match self {
+            Self::Cluster(variant) => break_rule(Some(variant)),
+            Self::Group(variant) => variant.enable(),
+        }
+    }
+
+    /// The scenario that must catch it.
+    fn scenario(self) -> Scenario {
+        match self {
+            Self::Cluster(variant) => scenario_for(variant),
+            Self::Group(_) => Scenario::Group,
+        }
+    }
+}
+
+pub(crate) fn variant(name: &str) -> Option<Bug> {
+    Bug::all().find(|bug| bug.name() == name)
 }
 
 /// Breaks each rule, and runs the seeds until one fails.
 pub(crate) fn run_all(from: u64, to: u64) -> ExitCode {
     let mut caught = 0;
-    for variant in Variant::ALL {
-        match first_failure(variant, from, to) {
+    for bug in Bug::all() {
+        let variant = bug.name();
+        match first_failure(bug, from, to) {
             Some(Failure { seed, reason, .. }) => {
                 caught += 1;
                 let reason: String = reason.lines().next().unwrap_or_default().chars().take(200).collect();
-                println!("{variant:?}: caught within {} seeds (seed {seed}): {reason}", seed - from + 1);
+                println!("{variant}: caught within {} seeds (seed {seed}): {reason}", seed - from + 1);
             }
-            None => println!("{variant:?}: NOT caught by the seeds {from}..{to}"),
+            None => println!("{variant}: NOT caught by the seeds {from}..{to}"),
         }
     }
-    let all = Variant::ALL.len();
+    let all = Bug::all().count();
     println!("sim: {caught} of {all} broken variants caught");
     if caught == all { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The scenario that must catch `variant`.
 fn scenario_for(variant: Variant) -> Scenario {
     match variant {
         Variant::CompleteSnapshotEarly | Variant::TruncateIntoSnapshot => Scenario::Elections,
@@ -71,14 +108,14 @@ fn scenario_for(variant: Variant) -> Scenario {
     }
 }
 
-fn first_failure(variant: Variant, from: u64, to: u64) -> Option<Failure> {
+fn first_failure(bug: Bug, from: u64, to: u64) -> Option<Failure> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let next = AtomicU64::new(from);
     let first = Mutex::new(None::<Failure>);
     std::thread::scope(|scope| {
         for _ in 0..cores {
             scope.spawn(|| {
-                break_rule(Some(variant));
+                bug.enable();
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     // Those below one that failed are finished, so that the answer is the same each time.
@@ -86,7 +123,7 @@ fn first_failure(variant: Variant, from: u64, to: u64) -> Option<Failure> {
                     if seed >= known.unwrap_or(to) {
                         break;
                     }
-                    if let Some(failure) = run_scenario(scenario_for(variant), seed, false).failure
+                    if let Some(failure) = run_scenario(bug.scenario(), seed, false).failure
                         && let Ok(mut first) = first.lock()
                         && first.as_ref().is_none_or(|first| failure.seed < first.seed)
                     {

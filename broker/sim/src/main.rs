@@ -78,7 +78,7 @@ fn main() -> ExitCode {
         for _ in 0..arguments.threads.unwrap_or(cores) {
             scope.spawn(|| {
                 #[cfg(feature = "variants")]
-                understudy_record::variant::break_rule(arguments.variant.as_deref().and_then(broken::variant));
+                arguments.variant.as_deref().and_then(broken::variant).into_iter().for_each(broken::Bug::enable);
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= to {

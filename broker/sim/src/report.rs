@@ -122,10 +122,18 @@ pub(crate) enum Situation {
     MoveAttemptFailed,
     ActivationRepeated,
     StaleMap,
+    SetRestored,
+    SetWiped,
+    FirstSetRestored,
+    FirstSetWiped,
+    SetReturned,
+    CopyDiscarded,
+    SealResolved,
+    SpreadDeclared,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 64] = [
+const SITUATIONS: [(Situation, Scenario, &str); 72] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -190,6 +198,14 @@ const SITUATIONS: [(Situation, Scenario, &str); 64] = [
     (Situation::MoveAttemptFailed, Scenario::Group, "failed attempts to move one"),
     (Situation::ActivationRepeated, Scenario::Group, "activations repeated"),
     (Situation::StaleMap, Scenario::Group, "stale cluster maps sent"),
+    (Situation::SetRestored, Scenario::Group, "sets restored"),
+    (Situation::SetWiped, Scenario::Group, "sets wiped"),
+    (Situation::FirstSetRestored, Scenario::Group, "first sets restored"),
+    (Situation::FirstSetWiped, Scenario::Group, "first sets wiped"),
+    (Situation::SetReturned, Scenario::Group, "removed sets added again"),
+    (Situation::CopyDiscarded, Scenario::Group, "unused copies discarded"),
+    (Situation::SealResolved, Scenario::Group, "seals resolved by an administrator"),
+    (Situation::SpreadDeclared, Scenario::Group, "declarations in a spread virtual host"),
 ];
 
 /// How often the situations of the additional scenarios occurred.

@@ -29,7 +29,7 @@ pub enum Scenario {
     Links,
     /// One store passes from machine to machine.
     SharedStore,
-    /// A virtual host moves between several clusters, whose cluster map is often stale.
+    /// Virtual hosts move between the sets of a group, which are restored, wiped, drained and added.
     Group,
 }
 

@@ -38,6 +38,13 @@ pub(crate) struct Caller {
     pub(crate) client: Option<SocketAddr>,
 }
 
+impl Caller {
+    /// For a change that the broker makes by itself.
+    pub(crate) fn broker() -> Self {
+        Self { user: "broker".to_owned(), client: None }
+    }
+}
+
 impl LocalNode {
     pub(crate) fn new(core: CoreHandle) -> Self {
         Self { core }
@@ -155,17 +162,6 @@ impl LocalNode {
             // Send an empty request to get a refusal that names the primary.
             None => self.await_earlier_changes().await.and_then(|()| Err(RequestError::PrimaryChanged.into())),
         }
-    }
-
-    /// Like [`Self::inspect`], but waits until no failover can undo what `read` saw (rule 3). Also returns the epoch.
-    pub(crate) async fn committed<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&Core) -> T + Send + 'static,
-    ) -> Result<(u64, T), Status> {
-        let epoch = self.epoch();
-        let value = self.inspect(read).await?;
-        self.await_earlier_changes().await?;
-        if self.epoch() == epoch { Ok((epoch, value)) } else { Err(RequestError::PrimaryChanged.into()) }
     }
 
     async fn complete_parameters(&self, changes: &mut [Result<AdminCommand, String>]) -> Result<(), Status> {

@@ -170,8 +170,8 @@ impl Connection {
                 piece = next_piece(&mut self.streaming), if may_encode && streams => {
                     self.take_piece(piece).await;
                 }
-                Some((channel, command)) = self.declaring.finish(), if declares => {
-                    self.push(channel, command);
+                finished = self.declaring.finish(), if declares => {
+                    self.finish_declaration(finished);
                     self.drain_events().await;
                 }
                 () = upload.shrunk(), if is_upload_full => {}

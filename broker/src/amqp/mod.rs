@@ -120,8 +120,9 @@ impl Amqp {
 
     /// Serves one client until its connection ends.
     async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer) {
-        self.group.await_view().await;
-        connection::Connection::new(self, peer).run(stream).await;
+        if self.group.await_view().await {
+            connection::Connection::new(self, peer).run(stream).await;
+        }
     }
 }
 

@@ -1,10 +1,13 @@
-//! The coordinator's latest report from each set. Requests wait here until the sets have applied a change.
+//! Shares the [`Coordinator`] between its rounds, its exchanges and the requests that wait for the sets.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use understudy_group::{Peer, Peers};
+use tonic::Status;
+use understudy_group::{Coordinator, Peers};
+use understudy_proto as wire;
 
 use super::Group;
 
@@ -16,18 +19,25 @@ pub(super) type Ticket = u64;
 
 #[derive(Default)]
 pub(super) struct Board {
+    /// `None` unless this is the first set's primary.
+    running: Mutex<Option<Running>>,
     tickets: watch::Sender<Ticket>,
-    /// Has an entry for every set once the coordinator has published a catalog.
+    /// Has an entry for every set once the coordinator has made a round. It changes with every exchange.
     sets: watch::Sender<BTreeMap<String, Entry>>,
     news: Notify,
 }
 
+pub(super) struct Running {
+    pub(super) coordinator: Coordinator,
+    /// The coordinator's catalog, as it is sent.
+    pub(super) message: Option<Arc<wire::GroupCatalog>>,
+}
+
 #[derive(Default)]
 struct Entry {
-    /// `None` until the first exchange has ended.
-    peer: Option<Peer>,
     /// The latest ticket that an exchange has answered.
     answered: Ticket,
+    has_failed: bool,
 }
 
 impl Group {
@@ -40,16 +50,21 @@ impl Group {
 }
 
 impl Board {
+    pub(super) fn running(&self) -> MutexGuard<'_, Option<Running>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn with<T>(&self, act: impl FnOnce(&mut Coordinator) -> T) -> Result<T, Status> {
+        let acted = self.running().as_mut().map(|running| act(&mut running.coordinator));
+        acted.ok_or_else(|| Status::unavailable("this broker is not coordinating the group yet"))
+    }
+
     pub(super) fn tickets(&self) -> watch::Receiver<Ticket> {
         self.tickets.subscribe()
     }
 
     pub(super) fn peers(&self) -> Peers {
-        self.sets.borrow().iter().filter_map(|(set, entry)| Some((set.clone(), entry.peer.clone()?))).collect()
-    }
-
-    pub(super) fn peer(&self, set: &str) -> Option<Peer> {
-        self.sets.borrow().get(set)?.peer.clone()
+        self.with(|coordinator| coordinator.peers()).unwrap_or_default()
     }
 
     /// Keeps an entry for exactly these sets.
@@ -60,18 +75,10 @@ impl Board {
         });
     }
 
-    /// Updates a set's entry, and logs when its problem changes or is resolved.
-    pub(super) fn update(&self, set: &str, answered: Ticket, change: impl FnOnce(&mut Peer)) {
+    pub(super) fn note_exchange(&self, set: &str, answered: Ticket, has_failed: bool) {
         self.sets.send_modify(|sets| {
-            let Some(entry) = sets.get_mut(set) else { return };
-            entry.answered = entry.answered.max(answered);
-            let peer = entry.peer.get_or_insert_default();
-            let before = peer.problem();
-            change(peer);
-            match peer.problem() {
-                problem if problem == before => {}
-                Some(problem) => tracing::warn!(set, "a set of the group has a problem: {problem}"),
-                None => tracing::info!(set, "a set of the group no longer has a problem"),
+            if let Some(entry) = sets.get_mut(set) {
+                *entry = Entry { answered: entry.answered.max(answered), has_failed };
             }
         });
     }
@@ -85,16 +92,39 @@ impl Board {
         self.news.notified().await;
     }
 
+    /// Waits until `check` passes, or else returns its error after the timeout. It is repeated after every exchange.
+    pub(super) async fn await_check<T>(&self, check: impl Fn(&Coordinator) -> Result<T, String>) -> Result<T, Status> {
+        let (mut exchanges, deadline) = (self.sets.subscribe(), tokio::time::Instant::now() + SETTLE_TIMEOUT);
+        loop {
+            let status = match self.with(|it| check(it).map_err(Status::unavailable)).flatten() {
+                Ok(value) => return Ok(value),
+                Err(status) => status,
+            };
+            if tokio::time::timeout_at(deadline, exchanges.changed()).await.is_err() {
+                return Err(status);
+            }
+        }
+    }
+
+    /// Waits until every set that could confirm a message has applied all changes so far (rule 14).
+    pub(super) async fn await_every_set(&self) -> Result<(), Status> {
+        let late = || Status::unavailable("the first set has not published the change; it may be made later");
+        tokio::time::timeout(SETTLE_TIMEOUT, self.settle()).await.map_err(|_| late())?;
+        let stamp = self.with(|coordinator| coordinator.catalog().map(|catalog| catalog.stamp))?.ok_or_else(late)?;
+        let missing = |set: &str| format!("set '{set}' does not have the change yet; repeat the request later");
+        self.await_check(|coordinator| coordinator.sets_without(stamp).next().map_or(Ok(()), |set| Err(missing(set))))
+            .await
+    }
+
     async fn settle(&self) {
         let mut ticket = 0;
         self.tickets.send_modify(|latest| {
             *latest += 1;
             ticket = *latest;
         });
-        let is_done =
-            |entry: &Entry| entry.answered >= ticket || entry.peer.as_ref().is_some_and(|it| it.error.is_some());
         let is_settled = |sets: &BTreeMap<_, Entry>| {
-            sets.values().any(|entry| entry.answered >= ticket) && sets.values().all(is_done)
+            let has_answered = |entry: &Entry| entry.answered >= ticket;
+            sets.values().any(has_answered) && sets.values().all(|entry| has_answered(entry) || entry.has_failed)
         };
         _ = self.sets.subscribe().wait_for(is_settled).await;
     }

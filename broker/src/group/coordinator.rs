@@ -1,23 +1,22 @@
-//! The group's coordinator, which runs on the first set's primary. Each round places virtual hosts, publishes the
-//! catalog and advances the sets' states. A new primary rebuilds all it needs from the log and from fresh reports.
+//! Runs the rounds of the group's [`Coordinator`] on the first set's primary, and an [`Exchange`] with each set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
-use understudy_core::Core;
-use understudy_group::{Catalog, Hints, Join, Peers, Role, Target, advance, place};
+use understudy_core::{AdminCommand, Core};
+use understudy_group::{Configuration, Coordinator, Local, Peers, SetState};
 use understudy_node::ClientRoute;
 use understudy_proto as wire;
 use understudy_record::Index;
 
-use super::board::Ticket;
-use super::exchange::{Description, Exchange};
-use super::wire::{configuration, read_catalog, retain_topology, to_json};
-use super::{Group, held, state_text};
+use super::Group;
+use super::board::{Running, Ticket};
+use super::exchange::Exchange;
+use super::wire::{catalog_definitions, catalog_message, configuration, read_configuration};
 
 /// The time between rounds if nothing happens.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,32 +25,31 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// bounds the coordinator's share of the core thread. Requests and reports start a round without a pause.
 const PAUSE_FACTOR: u32 = 10;
 
-/// The result of a round, which each [`Exchange`] acts on.
-#[derive(Clone)]
+/// The result of a round. Each [`Exchange`] calls its set when this changes.
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Round {
-    pub(super) publication: Arc<Publication>,
+    /// See [`Coordinator::demand`].
+    demand: u64,
     pub(super) ticket: Ticket,
     /// The sets that take part in a move.
     pub(super) moving: BTreeSet<String>,
 }
 
-/// A committed catalog.
-pub(super) struct Publication {
-    pub(super) catalog: Catalog,
-    pub(super) message: wire::GroupCatalog,
-}
-
-struct Coordinator {
+struct Rounds {
     group: Arc<Group>,
-    /// The latest publication, with the [`Core::links_index`] at which it was last found current.
-    published: Option<(Option<Index>, Arc<Publication>)>,
-    rounds: watch::Sender<Option<Round>>,
-    exchanges: BTreeMap<String, Running>,
+    configuration: Option<Read>,
+    results: watch::Sender<Round>,
+    exchanges: BTreeMap<String, AbortOnDropHandle<()>>,
+    /// The state and the problem of each set, as they were last logged.
+    logged: BTreeMap<String, (SetState, Option<String>)>,
 }
 
-struct Running {
-    description: watch::Receiver<Option<Arc<Description>>>,
-    _task: AbortOnDropHandle<()>,
+/// The first set's configuration, which is read again only after a change.
+struct Read {
+    /// The [`Core::links_index`] at which it was read.
+    index: Option<Index>,
+    configuration: Configuration,
+    message: wire::SetConfiguration,
 }
 
 /// Coordinates whenever this replica is the first set's primary.
@@ -62,19 +60,20 @@ pub(super) async fn run(group: Arc<Group>) {
             while !group.is_first() {
                 _ = view.changed().await; // `group` holds the sender
             }
-            let rounds = watch::Sender::default();
-            Coordinator { group: group.clone(), published: None, rounds, exchanges: BTreeMap::new() }.run().await;
+            let (results, exchanges, logged) = Default::default();
+            Rounds { group: group.clone(), configuration: None, results, exchanges, logged }.run().await;
         };
         tokio::select! {
             _ = route.changed() => {}
             () = coordinate => {}
         }
+        *group.board.running() = None;
         group.board.list(&[]);
         group.membership.iter().for_each(|membership| membership.metrics.set_sets([], &Peers::new()));
     }
 }
 
-impl Coordinator {
+impl Rounds {
     async fn run(mut self) {
         let group = self.group.clone();
         let (mut changes, mut tickets) = (group.node.shared().links.subscribe(), group.board.tickets());
@@ -82,7 +81,9 @@ impl Coordinator {
         loop {
             changes.mark_unchanged();
             let (began, ticket) = (Instant::now(), *tickets.borrow_and_update());
-            let problem = self.round(ticket).await.err().map(|status| status.message().to_owned());
+            let outcome = self.round().await;
+            self.publish(outcome.is_ok().then_some(ticket));
+            let problem = outcome.unwrap_or_else(|status| Some(status.message().to_owned()));
             if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
                 tracing::warn!("cannot coordinate the group; retrying: {problem}");
             }
@@ -100,111 +101,86 @@ impl Coordinator {
         }
     }
 
-    async fn round(&mut self, ticket: Ticket) -> Result<(), Status> {
+    /// Returns the first refusal of one of its commands.
+    async fn round(&mut self) -> Result<Option<String>, Status> {
         let group = self.group.clone();
         let _lock = group.lock_catalog().await;
         group.node.await_earlier_changes().await?;
-        let (Some(state), vhosts) = group.state_and_vhosts().await? else { return Ok(()) };
-        let peers = group.board.peers();
-        let refusals = group.node.run(place(&state, &vhosts, &peers)).await?;
-        let publication = self.read_catalog().await?;
+        _ = group.board.with(Coordinator::begin_round); // the first step creates it
+        let (mut refusals, mut first_refusal, mut has_changed) = (Vec::new(), None, false);
+        while let Some(commands) = self.step(&refusals).await? {
+            refusals = group.node.run(commands).await?;
+            (first_refusal, has_changed) = (first_refusal.or(refusals.first().cloned()), true);
+        }
         group.refresh_view().await?;
-        self.publish(&publication, ticket, &peers);
-
-        // Advancing and importing each overwrite the state that was read above, so a round does only one of them.
-        let catalog = &publication.catalog;
-        let commands = advance(catalog, &peers);
-        if commands.is_empty() {
-            self.import(catalog).await?;
-        } else if let Some(refusal) = group.node.run(commands).await?.pop() {
-            return Err(Status::aborted(refusal));
-        } else {
+        if has_changed && first_refusal.is_none() {
             group.board.announce();
         }
-        refusals.into_iter().next().map_or(Ok(()), |refusal| Err(Status::aborted(refusal)))
+        Ok(first_refusal)
     }
 
-    /// Reads the committed catalog. Returns the previous publication if nothing has changed.
-    async fn read_catalog(&mut self) -> Result<Arc<Publication>, Status> {
-        let node = &self.group.node;
-        let current = node.inspect(Core::links_index).await?;
-        if let Some((_, publication)) = self.published.as_ref().filter(|(index, _)| *index == current) {
-            return Ok(publication.clone());
+    async fn step(&mut self, refusals: &[String]) -> Result<Option<Vec<AdminCommand>>, Status> {
+        let known = self.configuration.as_ref().map(|read| read.index);
+        let read_changed = move |core: &Core, local: &Local| {
+            (known != Some(core.links_index())).then(|| (core.links_index(), catalog_definitions(core, local)))
+        };
+        let (local, changed) = self.group.read_committed(read_changed).await?;
+        if let Some((index, definitions)) = changed {
+            let message = configuration(definitions, local.tenure.log());
+            let configuration = read_configuration(message.clone()).map_err(Status::internal)?;
+            self.configuration = Some(Read { index, configuration, message });
         }
-        let read = |core: &Core| {
-            let vhosts = held(core);
-            let has_spread = vhosts.iter().any(|held| matches!(held.role, Role::Spread | Role::Draining(_)));
-            (core.links_index(), core.last_index(), state_text(core), vhosts, core.definitions(has_spread))
+        let mut running = self.group.board.running();
+        if running.is_none() {
+            *running = Coordinator::new(&local).map(|coordinator| Running { coordinator, message: None });
+        }
+        let Some((Running { coordinator, message }, read)) = running.as_mut().zip(self.configuration.as_ref()) else {
+            return Ok(None);
         };
-        let (epoch, (current, index, state, vhosts, mut definitions)) = node.committed(read).await?;
-        let hints = Hints::of(self.group.own_set().unwrap_or_default(), &vhosts);
-        let spread = hints.iter().filter(|(_, hint)| hint.target == Target::Spread).map(|(name, _)| name.as_bytes());
-        retain_topology(&mut definitions, &spread.collect());
-        let message = wire::GroupCatalog {
-            epoch,
-            index: index.0,
-            state: state.unwrap_or_default(),
-            hints: to_json(&hints),
-            configuration: Some(configuration(definitions, node.log_id()?)),
-        };
-        let is_same = |known: &wire::GroupCatalog| {
-            (&known.state, &known.hints, &known.configuration)
-                == (&message.state, &message.hints, &message.configuration)
-        };
-        let publication = match self.published.take() {
-            Some((_, known)) if is_same(&known.message) => known,
-            _ => Arc::new(Publication { catalog: read_catalog(message.clone()).map_err(Status::internal)?, message }),
-        };
-        Ok(self.published.insert((current, publication)).1.clone())
+        let stamp = |coordinator: &Coordinator| coordinator.catalog().map(|catalog| catalog.stamp);
+        let (before, now) = (stamp(coordinator), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+        let commands = coordinator.step(&local, &read.configuration, refusals, now.as_secs());
+        if stamp(coordinator) != before {
+            *message = coordinator.catalog().map(|catalog| Arc::new(catalog_message(catalog, read.message.clone())));
+        }
+        Ok(commands)
     }
 
-    fn publish(&mut self, publication: &Arc<Publication>, ticket: Ticket, peers: &Peers) {
-        let state = &publication.catalog.state;
+    /// `ticket` is that of a round that has run to its end.
+    fn publish(&mut self, ticket: Option<Ticket>) {
+        let read = |it: &mut Coordinator| (it.state().clone(), it.peers(), it.demand(), it.moving_sets());
+        let Ok((state, peers, demand, moving)) = self.group.board.with(read) else { return };
         let names: Vec<_> = state.sets().map(|(set, _)| set).collect();
         self.group.board.list(&names);
-        self.group.membership.iter().for_each(|membership| membership.metrics.set_sets(state.sets(), peers));
-        let moves = peers.iter().flat_map(|(set, peer)| peer.report.destinations().flat_map(move |to| [set, to]));
-        let round = Round { publication: publication.clone(), ticket, moving: moves.map(str::to_owned).collect() };
-        self.rounds.send_if_modified(|known| {
-            let before = known.as_ref().map(|known| &known.publication.catalog.state);
-            for (set, now) in state.sets().filter(|(set, now)| before.is_some_and(|it| it.state_of(set) != Some(*now)))
-            {
-                tracing::info!(set, state = now.name(), "a set of the group has changed its state");
-            }
-            let is_new = known.as_ref().is_none_or(|known| {
-                !Arc::ptr_eq(&known.publication, publication)
-                    || (known.ticket, &known.moving) != (ticket, &round.moving)
-            });
-            *known = Some(round);
-            is_new
+        self.group.membership.iter().for_each(|membership| membership.metrics.set_sets(state.sets(), &peers));
+        let problem = |set: &str| peers.get(set).and_then(understudy_group::Peer::problem);
+        self.log_changes(state.sets().map(|(set, it)| (set.to_owned(), (it, problem(set)))).collect());
+        self.results.send_if_modified(|known| {
+            let round = Round { demand, ticket: ticket.unwrap_or(known.ticket), moving };
+            std::mem::replace(known, round) != *known
         });
         self.exchanges.retain(|set, _| names.contains(&set.as_str()));
         for set in names {
             self.exchanges.entry(set.to_owned()).or_insert_with(|| {
-                let (exchange, description) = Exchange::new(self.group.clone(), set, self.rounds.subscribe());
-                Running { description, _task: AbortOnDropHandle::new(tokio::spawn(exchange.run())) }
+                AbortOnDropHandle::new(tokio::spawn(
+                    Exchange::new(self.group.clone(), set).run(self.results.subscribe()),
+                ))
             });
         }
     }
 
-    /// Imports from at most one joining set, because the next set's check must see what this one has added.
-    async fn import(&mut self, catalog: &Catalog) -> Result<(), Status> {
-        let Group { node, board, .. } = &*self.group;
-        for (set, Running { description, .. }) in &mut self.exchanges {
-            let is_new = description.has_changed().unwrap_or(false);
-            let Some(described) = description.borrow_and_update().clone().filter(|_| is_new) else { continue };
-            let Description { configuration, report } = &*described;
-            if let Join::Import(commands) = Join::check(catalog, set, configuration, &report.vhosts, node.log_id()?) {
-                let refusal = node.run(commands).await?.into_iter().next();
-                if refusal.is_none() {
-                    tracing::info!(set, "imported the virtual hosts, users and settings of a joining set");
-                }
-                let refusal = refusal.map(|why| format!("the group cannot import its definitions: {why}"));
-                board.update(set, 0, |peer| peer.refusal = refusal);
-                board.announce();
-                break;
+    fn log_changes(&mut self, sets: BTreeMap<String, (SetState, Option<String>)>) {
+        for (set, (state, problem)) in &sets {
+            let before = self.logged.get(set);
+            if !self.logged.is_empty() && before.map(|(state, _)| state) != Some(state) {
+                tracing::info!(set, state = state.name(), "a set of the group has changed its state");
+            }
+            match problem {
+                _ if problem.as_ref() == before.and_then(|(_, problem)| problem.as_ref()) => {}
+                Some(problem) => tracing::warn!(set, "a set of the group has a problem: {problem}"),
+                None => tracing::info!(set, "a set of the group no longer has a problem"),
             }
         }
-        Ok(())
+        self.logged = sets;
     }
 }

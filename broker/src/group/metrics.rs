@@ -13,6 +13,7 @@ pub(crate) struct GroupMetrics {
     owned: IntGauge,
     moving: IntGauge,
     bytes_left: IntGauge,
+    suspended: IntGauge,
 }
 
 impl GroupMetrics {
@@ -36,6 +37,10 @@ impl GroupMetrics {
                 "group_move_remaining_bytes",
                 "Message bytes that this set has yet to send in its current move; 0 on backups",
             )?,
+            suspended: gauge(
+                "group_set_recovering",
+                "1 while this set refuses clients because it may have lost data; 0 on backups",
+            )?,
         };
         metrics.set_sets([], &Peers::new());
         Ok(metrics)
@@ -50,7 +55,8 @@ impl GroupMetrics {
         self.problems.set(count(peers.values().filter(|peer| peer.error.is_none() && peer.problem().is_some())));
     }
 
-    pub(super) fn set_own(&self, vhosts: &[Held], moving: Option<&MoveStatus>) {
+    pub(super) fn set_own(&self, vhosts: &[Held], moving: Option<&MoveStatus>, is_suspended: bool) {
+        self.suspended.set(is_suspended.into());
         let is_owned = |held: &&Held| matches!(held.role, Role::Owned | Role::Sending(_) | Role::Sealed(_));
         self.owned.set(count(vhosts.iter().filter(is_owned)));
         self.moving.set(moving.is_some().into());

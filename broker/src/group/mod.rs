@@ -1,16 +1,17 @@
-//! This cluster as a resource set of a group. [`understudy_group`] computes placement, joining and draining, and the
-//! core decides the steps of a move (rule 11). This module decides when to run them, and checks and routes requests.
+//! This cluster as a resource set of a group. [`understudy_group`] makes the group's decisions, and the core those of a move
+//! (rules 11 to 14). This module carries them out, and routes requests.
 //!
 //! - Every set serves the group port (`service`), finds the other sets' primaries (`channels`), and applies the catalog
-//!   (`member`).
-//! - The first set's primary publishes the catalog (`coordinator`), exchanges it with each set for a report
-//!   (`exchange`), and answers the group's HTTP routes (`requests`).
+//!   (`member`). While it is stale, `view` keeps it suspended.
+//! - The first set's primary runs the coordinator's rounds (`coordinator`) and its exchanges with each set (`exchange`). It
+//!   answers the group's HTTP routes (`requests`), and makes declarations in spread virtual hosts (`declarations`).
 //! - `transfer` sends and receives the steps of a virtual host's move.
 //! - `routing` and `definitions` make the sets look like one cluster to the CLI and the operator.
 
 mod board;
 mod channels;
 mod coordinator;
+mod declarations;
 mod definitions;
 mod exchange;
 mod member;
@@ -28,17 +29,17 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tonic::Status;
 use understudy_core::Core;
-use understudy_group::{GroupState, Held};
+use understudy_group::{Applied, GroupState, Held, Local, Tenure};
 use understudy_journal::LogReader;
 
 use self::board::Board;
 use self::channels::Channels;
-use self::member::Applied;
 pub(crate) use self::metrics::GroupMetrics;
 pub(crate) use self::service::CatalogService;
 pub(crate) use self::transfer::TransferService;
 pub(crate) use self::view::View;
 use crate::admin::LocalNode;
+use crate::handle::RequestError;
 use crate::peers::Tls;
 
 /// Exists in every broker, and is inert without `--group-set`.
@@ -121,32 +122,51 @@ impl Group {
         if self.membership.is_none() {
             return Ok(None);
         }
-        self.parse_state(self.node.inspect(state_text).await?)
+        let (tenure, text) = self.inspect(|core, tenure| (tenure, core.group().map(str::to_owned))).await?;
+        tenure.parse_state(text.as_deref()).map_err(Status::aborted)
     }
 
-    /// Like [`Self::state`], and also reads the virtual hosts in the same turn of the core thread.
-    async fn state_and_vhosts(&self) -> Result<(Option<GroupState>, Vec<Held>), Status> {
-        let (text, vhosts) = self.node.inspect(|core| (state_text(core), held(core))).await?;
-        Ok((self.parse_state(text)?, vhosts))
+    /// This set's state and virtual hosts. It may show changes that are not committed.
+    async fn local(&self) -> Result<Local, Status> {
+        Ok(self.read(|_, _| ()).await?.0)
     }
 
-    /// Rejects another set's state: with a copy of its data, two sets would own the same virtual hosts (rule 11).
-    fn parse_state(&self, text: Option<String>) -> Result<Option<GroupState>, Status> {
-        let state = text.as_deref().map(GroupState::parse).transpose().map_err(Status::internal)?;
-        match state {
-            Some(state) if Some(state.own_set()) != self.own_set() => Err(Status::aborted(format!(
-                "this cluster has the data of set '{}' of group '{}'; correct --group-set, or start it without the group \
-                 flags and run `understudy group leave`",
-                state.own_set(),
-                state.spec().name
-            ))),
-            state => Ok(state),
+    /// Like [`Self::local`], and also runs `read` in the same turn of the core thread.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Core, &Local) -> T + Send + 'static,
+    ) -> Result<(Local, T), Status> {
+        let read = |core: &Core, tenure| Local::read(core, tenure).map(|local| (read(core, &local), local));
+        let (value, local) = self.inspect(read).await?.map_err(Status::aborted)?;
+        Ok((local, value))
+    }
+
+    /// Like [`Self::read`], but waits until no failover can undo what it saw (rule 3).
+    async fn read_committed<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Core, &Local) -> T + Send + 'static,
+    ) -> Result<(Local, T), Status> {
+        let (local, value) = self.read(read).await?;
+        self.node.await_earlier_changes().await?;
+        if self.node.epoch() == local.tenure.epoch() {
+            Ok((local, value))
+        } else {
+            Err(RequestError::PrimaryChanged.into())
         }
     }
-}
 
-fn state_text(core: &Core) -> Option<String> {
-    core.group().map(str::to_owned)
+    /// The tenure is read on the core thread too, so that it is that of the primary which runs `read`.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Core, Tenure) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let (node, set) = (self.node.clone(), self.own_set().unwrap_or_default().to_owned());
+        let read = move |core: &Core| {
+            let (epoch, since) = (node.shared().status.borrow().epoch, node.shared().continuous_since());
+            node.log_id().map(|log| read(core, Tenure::new(&set, epoch, log, since)))
+        };
+        self.node.inspect(read).await?
+    }
 }
 
 fn held(core: &Core) -> Vec<Held> {

@@ -2,13 +2,13 @@
 
 use http::StatusCode;
 use tonic::Status;
-use understudy_core::{AdminCommand, Assignment};
-use understudy_group::{GroupSpec, GroupState, GroupStatus, Held, Hints, Phase, VhostStatus};
-use understudy_management::{ApiError, GroupChange, GroupOutcome};
-use understudy_proto::placement_change::Action;
-use understudy_record::ShortStr;
+use understudy_core::AdminCommand;
+use understudy_group::{
+    Coordinator, GroupSpec, GroupState, GroupStatus, Held, Phase, PlacementChange, VhostStatus, leave,
+};
+use understudy_management::{ApiError, GroupChange, GroupOutcome, GroupResolution};
 
-use super::Group;
+use super::{Group, held};
 
 type Result<T> = std::result::Result<T, ApiError>;
 
@@ -16,7 +16,8 @@ impl Group {
     pub(crate) async fn status(&self) -> Result<GroupStatus> {
         let (mut state, mut vhosts) = self.catalog_state().await?;
         // The board has no report yet after a change of primary, or for a new set.
-        if state.sets().any(|(set, _)| self.board.peer(set).is_none()) {
+        let peers = self.board.peers();
+        if state.sets().any(|(set, _)| !peers.contains_key(set)) {
             self.settle().await;
             (state, vhosts) = self.catalog_state().await?;
         }
@@ -35,9 +36,18 @@ impl Group {
         Ok(GroupOutcome::Done)
     }
 
+    pub(crate) async fn resolve_conflict(&self, resolution: GroupResolution) -> Result<()> {
+        match resolution {
+            GroupResolution::Recover => self.force_recovery().await,
+            GroupResolution::Keep { vhost, set } => self.resolve(&vhost, &set, true).await,
+            GroupResolution::Discard { vhost, set } => self.resolve(&vhost, &set, false).await,
+            _ => Err(ApiError::bad_request("this broker does not know the request")),
+        }
+    }
+
     async fn set_spec(&self, spec: GroupSpec) -> Result<()> {
         spec.validate().map_err(|error| ApiError::bad_request(error.to_string()))?;
-        let own = self.own_set().ok_or_else(|| conflict("this broker runs without --group-set"))?;
+        self.own_set().ok_or_else(|| conflict("this broker runs without --group-set"))?;
         let known = self.state().await.map_err(unavailable)?;
         if known.is_some_and(|known| known.sets().any(|(set, _)| spec.set(set).is_none())) {
             // A drained set may have received a message since its last report. The second round uses a fresh report.
@@ -46,23 +56,7 @@ impl Group {
         }
         let _lock = self.lock_catalog().await;
         self.node.await_earlier_changes().await.map_err(unavailable)?;
-        let commands = match self.state_and_vhosts().await.map_err(unavailable)? {
-            (Some(state), _) if !state.is_first() => return Err(not_first(&state)),
-            (Some(state), vhosts) => vec![state.with_spec(spec, &Hints::of(own, &vhosts)).map_err(conflict)?.store()],
-            (None, _) if spec.first_set() != own => {
-                return Err(conflict(format!("this is set '{own}'; send the spec to set '{}'", spec.first_set())));
-            }
-            // Once the state is stored, an unplaced virtual host refuses clients, so assign the existing ones first.
-            (None, vhosts) => {
-                let names = vhosts.iter().filter_map(|held| ShortStr::try_from(held.name.as_str()).ok());
-                let keep = |vhost| AdminCommand::Assign { vhost, generation: 1, to: Assignment::Here };
-                names
-                    .map(keep)
-                    .chain([GroupState::new(spec, self.node.log_id().map_err(unavailable)?).store()])
-                    .collect()
-            }
-        };
-        self.run(commands).await
+        self.run(self.local().await.map_err(unavailable)?.set_spec(spec).map_err(conflict)?).await
     }
 
     /// Refused with the group flags: the cluster would rejoin at once, or leave its group without a catalog.
@@ -72,13 +66,53 @@ impl Group {
                 "this cluster runs as a set of a group; drain and remove the set, and restart it without --group-set",
             ));
         }
-        if self.node.inspect(|core| core.group().is_none()).await.map_err(unavailable)? {
-            return Err(ApiError::not_found());
+        let commands = self.node.inspect(|core| core.group().map(|_| leave(&held(core), core.parameters())));
+        self.run(commands.await.map_err(unavailable)?.ok_or_else(ApiError::not_found)?).await
+    }
+
+    async fn force_recovery(&self) -> Result<()> {
+        self.settle().await;
+        let lock = self.lock_catalog().await;
+        self.node.await_earlier_changes().await.map_err(unavailable)?;
+        let (state, _) = self.catalog_state().await?;
+        let (waived, command) =
+            self.board.with(|coordinator| coordinator.force_recovery(&state)).map_err(unavailable)?;
+        if !waived.is_empty() {
+            tracing::warn!(sets = ?waived, "an administrator lets the group recover without its unreachable sets");
         }
-        self.run(vec![AdminCommand::SetGroup { state: String::new() }]).await
+        self.run(Vec::from_iter(command)).await?;
+        drop(lock);
+        self.settle().await;
+        Ok(())
+    }
+
+    async fn resolve(&self, vhost: &str, set: &str, keeps: bool) -> Result<()> {
+        let (state, _) = self.locate(vhost).await?;
+        self.board.await_check(Coordinator::check_change).await.map_err(unavailable)?;
+        state.state_of(set).ok_or_else(|| ApiError::bad_request(format!("there is no set '{set}' in the group")))?;
+        let change = if keeps {
+            let local = self.local().await.map_err(unavailable)?;
+            self.board
+                .with(|coordinator| coordinator.keep(&local, vhost, set))
+                .map_err(unavailable)?
+                .map_err(conflict)?
+        } else {
+            Some(PlacementChange::Discard)
+        };
+        let Some(change) = change else { return Ok(()) };
+        if let Some(refusal) = self.place_at(set, vhost, change).await.map_err(unavailable)? {
+            return Err(conflict(refusal));
+        }
+        tracing::warn!(?vhost, set, keeps, "an administrator has resolved a conflict between copies of a virtual host");
+        // The first round gets the set's report, and the second passes the change to the other sets.
+        self.settle().await;
+        self.settle().await;
+        Ok(())
     }
 
     async fn set_drain(&self, set: &str, drains: bool) -> Result<()> {
+        self.catalog_state().await?;
+        self.board.await_check(Coordinator::check_change).await.map_err(unavailable)?;
         let lock = self.lock_catalog().await;
         self.node.await_earlier_changes().await.map_err(unavailable)?;
         let (state, _) = self.catalog_state().await?;
@@ -102,7 +136,7 @@ impl Group {
                 moving.to
             )));
         }
-        self.place(&found, Action::MoveTo(to)).await.map(|()| GroupOutcome::Accepted)
+        self.place(&found, PlacementChange::MoveTo(to)).await.map(|()| GroupOutcome::Accepted)
     }
 
     async fn cancel_move(&self, vhost: &str) -> Result<()> {
@@ -112,14 +146,14 @@ impl Group {
                 "vhost '{vhost}' is sealed, and set '{}' may be serving it; move it back once this move has finished",
                 moving.to
             ))),
-            _ => self.place(&found, Action::CancelMove(true)).await,
+            _ => self.place(&found, PlacementChange::CancelMove).await,
         }
     }
 
     async fn spread(&self, vhost: &str) -> Result<()> {
         let (_, found) = self.locate(vhost).await?;
         if !found.spread {
-            self.place(&found, Action::Spread(true)).await?;
+            self.place(&found, PlacementChange::Spread).await?;
         }
         // The owner's report has arrived. One more round passes the change to the other sets.
         self.settle().await;
@@ -135,10 +169,10 @@ impl Group {
     }
 
     /// Changes a placement at the owner, and waits for the status to show it.
-    async fn place(&self, VhostStatus { name, set, spread, .. }: &VhostStatus, action: Action) -> Result<()> {
+    async fn place(&self, VhostStatus { name, set, spread, .. }: &VhostStatus, change: PlacementChange) -> Result<()> {
         let why = if *spread { "is spread over all sets" } else { "is not placed yet, or is being deleted" };
         let owner = set.as_ref().ok_or_else(|| conflict(format!("vhost '{name}' {why}")))?;
-        if let Some(refusal) = self.place_at(owner, name, action).await.map_err(unavailable)? {
+        if let Some(refusal) = self.place_at(owner, name, change).await.map_err(unavailable)? {
             return Err(conflict(refusal));
         }
         self.settle().await;
@@ -147,20 +181,14 @@ impl Group {
 
     async fn catalog_state(&self) -> Result<(GroupState, Vec<Held>)> {
         self.own_set().ok_or_else(ApiError::not_found)?;
-        match self.state_and_vhosts().await.map_err(unavailable)? {
-            (Some(state), vhosts) if state.is_first() => Ok((state, vhosts)),
-            (Some(state), _) => Err(not_first(&state)),
-            (None, _) => Err(ApiError::not_found()),
-        }
+        let local = self.local().await.map_err(unavailable)?;
+        let state = local.catalog_state().map_err(conflict)?.ok_or_else(ApiError::not_found)?;
+        Ok((state.clone(), local.vhosts))
     }
 
     async fn run(&self, commands: Vec<AdminCommand>) -> Result<()> {
         self.node.run(commands).await.map_err(unavailable)?.pop().map_or(Ok(()), |refusal| Err(conflict(refusal)))
     }
-}
-
-fn not_first(state: &GroupState) -> ApiError {
-    conflict(format!("set '{}' holds the catalog; send the request there", state.spec().first_set()))
 }
 
 fn conflict(reason: impl Into<String>) -> ApiError {

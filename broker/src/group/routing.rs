@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tonic::Status;
 use understudy_core::{AdminCommand, Assignment, Core};
-use understudy_group::{GroupState, Role};
+use understudy_group::{Coordinator, GroupState, Local, Role};
 use understudy_proto::admin_change::Change;
 use understudy_proto::admin_outcome::Kind;
 use understudy_proto::catalog_client::CatalogClient;
@@ -24,8 +24,7 @@ enum Destination {
 impl Group {
     /// [`Self::administer_for`] for a change that the broker makes by itself.
     pub(crate) async fn administer(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, String> {
-        let caller = Caller { user: "broker".to_owned(), client: None };
-        self.administer_for(&caller, changes).await.map_err(|status| status.message().to_owned())
+        self.administer_for(&Caller::broker(), changes).await.map_err(|status| status.message().to_owned())
     }
 
     /// Applies the changes in order. After an error, any of them may have been applied.
@@ -40,7 +39,7 @@ impl Group {
         for run in changes.chunk_by(|one, next| declared_in(one).is_some() == declared_in(next).is_some()) {
             let answered = match run.first().and_then(declared_in) {
                 Some(_) => self.declare(&state, caller, run).await,
-                None => self.send(&state, &Destination::Catalog, caller, run.to_vec()).await,
+                None => self.send_to_catalog(&state, caller, run.to_vec()).await,
             };
             // Report every error as `UNAVAILABLE`. `FAILED_PRECONDITION` would claim that nothing was applied.
             outcomes.extend(answered.map_err(|status| Status::unavailable(status.message()))?);
@@ -50,6 +49,20 @@ impl Group {
 
     /// On the first set: applies the changes, and waits for the other sets.
     pub(super) async fn change_catalog(
+        &self,
+        caller: &Caller,
+        changes: &[AdminChange],
+    ) -> Result<Vec<AdminOutcome>, Status> {
+        let term = self.board.await_check(Coordinator::check_change).await?;
+        let outcomes = match changes.iter().all(|change| declared_in(change).is_some()) {
+            true => self.declare_everywhere(caller, changes).await?,
+            false => self.change_configuration(caller, changes).await?,
+        };
+        self.board.with(|coordinator| coordinator.check_lasted(term))?.map_err(Status::unavailable)?;
+        Ok(outcomes)
+    }
+
+    async fn change_configuration(
         &self,
         caller: &Caller,
         changes: &[AdminChange],
@@ -72,6 +85,15 @@ impl Group {
         }
         self.settle().await;
         Ok(outcomes)
+    }
+
+    pub(super) async fn send_to_catalog(
+        &self,
+        state: &GroupState,
+        caller: &Caller,
+        changes: Vec<AdminChange>,
+    ) -> Result<Vec<AdminOutcome>, Status> {
+        self.send(state, &Destination::Catalog, caller, changes).await
     }
 
     /// Declarations in different virtual hosts are independent, so each destination gets one request.
@@ -135,7 +157,7 @@ impl Group {
         vhost: &str,
         change: &[AdminChange],
     ) -> Result<Vec<AdminOutcome>, Status> {
-        let (state, vhosts) = self.state_and_vhosts().await?;
+        let Local { state, vhosts, .. } = self.local().await?;
         let state = state.ok_or_else(|| Status::unavailable("this cluster is no longer in a group"))?;
         let generation =
             state.last_generation(vhosts.iter().find(|held| held.name == vhost).map_or(0, |it| it.generation));
@@ -196,7 +218,7 @@ fn destination(vhost: &str, role: Option<Role>, own_set: &str) -> Result<Destina
 }
 
 /// The virtual host of a declaration or binding. `None` for any other change.
-fn declared_in(change: &AdminChange) -> Option<&str> {
+pub(super) fn declared_in(change: &AdminChange) -> Option<&str> {
     match change.change.as_ref()? {
         Change::DeclareExchange(exchange) => Some(&exchange.vhost),
         Change::DeclareQueue(queue) => Some(&queue.vhost),

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
-use understudy_group::GroupState;
+use understudy_group::{Directions, GroupState, PlacementChange};
 use understudy_proto as wire;
 use understudy_proto::catalog_server::Catalog;
+use understudy_proto::placement_change::Action;
 
 use super::Group;
-use super::wire::{read_catalog, to_json};
+use super::wire::{read_catalog, read_optional, to_json};
 use crate::admin::Caller;
 
 pub(crate) struct CatalogService(pub(crate) Arc<Group>);
@@ -21,22 +22,35 @@ impl Catalog for CatalogService {
     }
 
     async fn sync(&self, request: Request<wire::CatalogSync>) -> Result<Response<wire::CatalogSyncReply>, Status> {
-        let wire::CatalogSync { to, catalog } = request.into_inner();
+        let wire::CatalogSync { to, catalog, directions } = request.into_inner();
         self.admit(to.as_ref()).await?;
-        let configuration = match catalog {
-            Some(catalog) => self.0.receive(&read_catalog(catalog).map_err(Status::invalid_argument)?).await?,
+        let directions: Option<Directions> = read_optional(&directions).map_err(Status::invalid_argument)?;
+        let description = match catalog.map(read_catalog).transpose().map_err(Status::invalid_argument)? {
+            Some(catalog) => self.0.receive(&catalog, directions.clone()).await?,
             None => None,
         };
-        let report = self.0.report(&self.0.applied()).await?;
-        Ok(Response::new(wire::CatalogSyncReply { report: to_json(&report), configuration }))
+        let (report, standing, copy) = self.0.report(&self.0.applied(), &directions.unwrap_or_default()).await?;
+        let (report, standing) = (to_json(&report), to_json(&standing));
+        Ok(Response::new(wire::CatalogSyncReply { report, configuration: copy.or(description), standing }))
     }
 
     async fn place(&self, request: Request<wire::PlacementChange>) -> Result<Response<wire::PlacementReply>, Status> {
         let wire::PlacementChange { to, vhost, action } = request.into_inner();
         self.admit(to.as_ref()).await?;
-        let action = action.ok_or_else(|| Status::invalid_argument("this broker version does not know the change"))?;
-        let refusal = self.0.place_here(&vhost, action).await?;
-        Ok(Response::new(wire::PlacementReply { refusal }))
+        let change = match action {
+            Some(Action::MoveTo(set)) => PlacementChange::MoveTo(set),
+            Some(Action::CancelMove(_)) => PlacementChange::CancelMove,
+            Some(Action::Spread(_)) => PlacementChange::Spread,
+            None => return Err(Status::invalid_argument("this broker version does not know the change")),
+        };
+        Ok(Response::new(wire::PlacementReply { refusal: self.0.place_here(&vhost, change).await? }))
+    }
+
+    async fn resolve(&self, request: Request<wire::CopyResolution>) -> Result<Response<wire::PlacementReply>, Status> {
+        let wire::CopyResolution { to, vhost, keep } = request.into_inner();
+        self.admit(to.as_ref()).await?;
+        let change = keep.map_or(PlacementChange::Discard, |generation| PlacementChange::Keep { generation });
+        Ok(Response::new(wire::PlacementReply { refusal: self.0.place_here(&vhost, change).await? }))
     }
 
     async fn administer(&self, request: Request<wire::SetChanges>) -> Result<Response<wire::AdministerReply>, Status> {
@@ -79,19 +93,7 @@ impl CatalogService {
             return Err(Status::failed_precondition("not the primary"));
         }
         let state = self.0.state().await.map_err(|status| Status::failed_precondition(status.message()))?;
-        state.iter().try_for_each(|state| check_group(state, &to.group_id))?;
+        state.iter().try_for_each(|state| state.check_group(&to.group_id)).map_err(Status::failed_precondition)?;
         Ok(state)
     }
-}
-
-pub(super) fn check_group(state: &GroupState, id: &str) -> Result<(), Status> {
-    let spec = state.spec();
-    if spec.id == id {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "the set belongs to group '{}' with id '{}'; to release it, start it without the group flags and run `understudy \
-         group leave`",
-        spec.name, spec.id
-    )))
 }

@@ -8,7 +8,6 @@ use tonic::{Request, Response, Status};
 use understudy_core::{
     Core, MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferRecord, TransferRequest, TransferStep,
 };
-use understudy_group::SetState;
 use understudy_journal::LogReader;
 use understudy_node::{ControlEvent, TransferReader};
 use understudy_proto::transfers_client::TransfersClient;
@@ -36,16 +35,21 @@ const MAX_RECORD_META_BYTES: usize = MAX_META_BYTES / 2;
 /// Runs this set's moves whenever this replica is its primary.
 pub(super) async fn send_moves(group: Arc<Group>, log: LogReader) {
     let (mut changes, mut route) = (group.node.shared().links.subscribe(), group.node.shared().door.subscribe());
+    let mut has_view = group.has_view.subscribe();
     loop {
         changes.mark_unchanged();
         route.mark_unchanged();
-        if let Some(status) = move_status(&group).await {
+        // A stale set is suspended before it has a view.
+        if *has_view.borrow_and_update()
+            && let Some(status) = move_status(&group).await
+        {
             run_move(&group, &log, &status).await;
             continue;
         }
         tokio::select! {
             Ok(()) = changes.changed() => {}
             Ok(()) = route.changed() => {}
+            Ok(()) = has_view.changed() => {}
             else => return,
         }
     }
@@ -98,8 +102,9 @@ async fn replaced(group: &Group) {
     }
 }
 
+/// `None` also while the set is suspended.
 async fn move_status(group: &Group) -> Option<MoveStatus> {
-    group.node.core().inspect(Core::move_status).await.flatten()
+    group.node.core().inspect(|core: &Core| core.move_status().filter(|_| !core.is_suspended())).await.flatten()
 }
 
 struct Failure {
@@ -171,13 +176,16 @@ impl Transfers for TransferService {
         let own =
             own.ok_or_else(|| Status::failed_precondition(format!("this broker is not in set {:?}", request.to)))?;
         let request = Box::new(from_wire(request)?);
-        // A set that has reported itself drained must not get a virtual host afterwards.
         let is_begin = matches!(request.step, TransferStep::Begin);
         let _catalog = if is_begin { Some(group.lock_catalog().await) } else { None };
-        let is_active =
-            |view: &super::View| view.sets.iter().any(|set| set.name == own && set.state == SetState::Active);
-        if is_begin && !group.view().borrow().as_deref().is_some_and(is_active) {
-            return Err(Status::aborted(format!("set '{own}' is joining or draining; cancel the move, or wait")));
+        if !group.await_view().await {
+            return Err(Status::aborted(format!("set '{own}' is starting")));
+        }
+        if is_begin {
+            let (vhost, outside) = (request.vhost.clone(), || Status::aborted(format!("set '{own}' is joining; wait")));
+            let placement = group.node.inspect(move |core| core.placement(&vhost).cloned()).await?;
+            let state = group.state().await?.ok_or_else(outside)?;
+            state.check_arrival(placement.as_ref(), &request.from.to_text()).map_err(Status::aborted)?;
         }
         group
             .node

@@ -1,19 +1,21 @@
-//! A summary of the group for the rest of the broker, and the task that keeps it current.
+//! A summary of the group for the rest of the broker, and the task that keeps it current and suspends a stale set (rule 12).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::Status;
+use understudy_core::Core;
 use understudy_group::{GroupState, SetState};
 use understudy_node::ClientRoute;
 use understudy_protocol::{FieldTable, FieldValue};
 
-use super::{Group, held, state_text};
+use super::{Group, held};
 
 /// The time between metric updates, and the longest time between two reads of the group state.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A new primary reads the state in one turn of the core thread. The timeout matters only if it is demoted meanwhile.
+/// A new primary reads the state in one turn of the core thread. The timeout matters only if it is demoted meanwhile, or is stale
+/// and cannot commit.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -62,10 +64,13 @@ impl View {
 
 impl Group {
     /// Waits until a new primary knows its group, so that its first clients do not take it for a standalone cluster.
-    pub(crate) async fn await_view(&self) {
-        if self.membership.is_some() {
-            _ = tokio::time::timeout(VIEW_TIMEOUT, self.has_view.subscribe().wait_for(|has| *has)).await;
+    /// Returns `false` if it does not know yet whether it may serve them.
+    pub(crate) async fn await_view(&self) -> bool {
+        if self.membership.is_none() {
+            return true;
         }
+        _ = tokio::time::timeout(VIEW_TIMEOUT, self.has_view.subscribe().wait_for(|has| *has)).await;
+        *self.has_view.borrow() || !self.node.core().is_serving()
     }
 
     pub(super) async fn follow_state(self: Arc<Self>) {
@@ -80,18 +85,32 @@ impl Group {
             *viewed = None;
             self.has_view.send_replace(false);
             self.set_view(None);
-            self.membership.iter().for_each(|membership| membership.metrics.set_own(&[], None));
+            self.membership.iter().for_each(|membership| membership.metrics.set_own(&[], None, false));
         }
     }
 
     /// Updates the view now. A holder of the catalog lock calls this, so that the next holder sees its change.
     pub(super) async fn refresh_view(&self) -> Result<(), Status> {
         let mut viewed = self.viewed.lock().await;
-        let text = self.node.inspect(state_text).await?;
+        let read = |core: &Core, tenure| (tenure, core.group().map(str::to_owned), core.is_suspended());
+        let (tenure, text, is_suspended) = self.inspect(read).await?;
         if text != *viewed {
-            viewed.clone_from(&text);
-            let state = self.parse_state(text).inspect_err(|error| tracing::error!("{}", error.message()));
-            self.set_view(state.ok().flatten().as_ref().map(View::new));
+            let state =
+                tenure.parse_state(text.as_deref()).inspect_err(|error| tracing::error!("{error}")).ok().flatten();
+            if let Some(command) = tenure.suspension(state.as_ref(), is_suspended) {
+                match is_suspended {
+                    true => tracing::info!("the group has reviewed this set, which serves clients again"),
+                    false => tracing::warn!(
+                        "this set may have lost data, and refuses clients until the first set has heard from every set; \
+                         see `understudy group status`"
+                    ),
+                }
+                self.node.run(vec![command]).await?;
+                // A move that was suspended continues.
+                self.has_view.send_replace(true);
+            }
+            *viewed = text;
+            self.set_view(state.as_ref().map(View::new));
         }
         self.has_view.send_if_modified(|has| !std::mem::replace(has, true));
         Ok(())
@@ -113,8 +132,9 @@ impl Group {
     async fn sample(&self) {
         let Some(membership) = &self.membership else { return };
         loop {
-            if let Ok((vhosts, moving)) = self.node.inspect(|core| (held(core), core.move_status())).await {
-                membership.metrics.set_own(&vhosts, moving.as_ref());
+            let read = |core: &Core| (held(core), core.move_status(), core.is_suspended());
+            if let Ok((vhosts, moving, is_suspended)) = self.node.inspect(read).await {
+                membership.metrics.set_own(&vhosts, moving.as_ref(), is_suspended);
             }
             tokio::time::sleep(SAMPLE_INTERVAL).await;
         }

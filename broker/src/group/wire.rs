@@ -1,15 +1,40 @@
-//! Converts catalogs to and from their gRPC messages.
+//! Converts catalogs and replies to and from their gRPC messages.
 
 use std::collections::BTreeSet;
 
-use understudy_core::{AdminCommand, Definitions};
-use understudy_group::{Catalog, Configuration, GroupState, RUNNING, STOPPED, Stamp};
+use understudy_core::{AdminCommand, Core, Definitions};
+use understudy_group::{Catalog, Configuration, GroupState, Local, RUNNING, Reply, Role, STOPPED, Stamp};
 use understudy_proto::admin_change::Change;
 use understudy_proto::limit_change::Of;
 use understudy_proto::{self as wire, Limit};
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
 use crate::admin::{command_from_wire, definitions_to_wire};
+
+/// What a catalog has of a set's definitions: of the topology, only that of spread virtual hosts.
+pub(super) fn catalog_definitions(core: &Core, local: &Local) -> Definitions {
+    let spread = local.vhosts.iter().filter(|held| matches!(held.role, Role::Spread | Role::Draining(_)));
+    let spread: BTreeSet<_> = spread.map(|held| held.name.as_bytes()).collect();
+    let mut definitions = core.definitions(!spread.is_empty());
+    retain_topology(&mut definitions, &spread);
+    definitions
+}
+
+/// `configuration` is the one from which the catalog's was read.
+pub(super) fn catalog_message(catalog: &Catalog, configuration: wire::SetConfiguration) -> wire::GroupCatalog {
+    let (Stamp { epoch, index }, state, hints) = (catalog.stamp, catalog.state.to_json(), to_json(&catalog.hints));
+    wire::GroupCatalog { epoch, index, state, hints, configuration: Some(configuration) }
+}
+
+pub(super) fn read_reply(sent: wire::CatalogSyncReply) -> Result<Reply, String> {
+    let report = serde_json::from_str(&sent.report).map_err(|error| error.to_string())?;
+    Ok(Reply::new(report, read_optional(&sent.standing)?, sent.configuration.map(read_configuration).transpose()?))
+}
+
+/// `None` for the empty text of a field that the sender does not know.
+pub(super) fn read_optional<T: serde::de::DeserializeOwned>(json: &str) -> Result<Option<T>, String> {
+    (!json.is_empty()).then(|| serde_json::from_str(json)).transpose().map_err(|error| error.to_string())
+}
 
 pub(super) fn read_catalog(sent: wire::GroupCatalog) -> Result<Catalog, String> {
     Ok(Catalog {

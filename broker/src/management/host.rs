@@ -12,7 +12,8 @@ use tonic::{Code, Request, Status};
 use understudy_core::{Account, DefinitionSelection};
 use understudy_group::GroupStatus;
 use understudy_management::{
-    ApiError, Client, GroupChange, GroupOutcome, Host, LinkId, LinkReport, Listener, NodeReport, Progress,
+    ApiError, Client, GroupChange, GroupOutcome, GroupResolution, Host, LinkId, LinkReport, Listener, NodeReport,
+    Progress,
 };
 use understudy_net::tls::AmqpsMetrics;
 use understudy_node::RoleStatus;
@@ -132,6 +133,10 @@ impl Host for Process {
 
     async fn change_group(&self, change: GroupChange) -> Result<GroupOutcome, ApiError> {
         self.control.group.change(change).await
+    }
+
+    async fn resolve_group_conflict(&self, resolution: GroupResolution) -> Result<(), ApiError> {
+        self.control.group.resolve_conflict(resolution).await
     }
 
     fn links(&self) -> Vec<LinkReport> {

@@ -75,6 +75,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
         "understudy-sim",
         &[
             "understudy-link",
+            "understudy-group",
             "understudy-allocator",
             "understudy-core",
             "understudy-election",

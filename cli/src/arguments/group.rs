@@ -33,6 +33,30 @@ pub(crate) enum GroupCommand {
         #[command(flatten)]
         target: TargetOptions,
     },
+    /// Let a restored set serve clients again although other sets are unreachable; what only those know is lost
+    Recover {
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        target: TargetOptions,
+    },
+    /// Choose between the copies of a virtual host that `group status` reports after a restore
+    Resolve {
+        /// Name of the virtual host
+        vhost: String,
+        /// Serve this set's copy; the other copies are kept, unused
+        #[arg(long, value_name = "SET", required_unless_present = "discard", conflicts_with = "discard")]
+        keep: Option<String>,
+        /// Delete this set's unused copy, with its messages
+        #[arg(long, value_name = "SET")]
+        discard: Option<String>,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        target: TargetOptions,
+    },
     /// Make a former set, or a restored or promoted copy of one, a standalone cluster that serves all its virtual hosts;
     /// its brokers must run without the group flags
     Leave {

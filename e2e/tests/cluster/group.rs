@@ -17,6 +17,7 @@ use understudy_e2e::{
 use understudy_loadgen::Target;
 
 use crate::gateway::undisturbed;
+use crate::lease_deleted::delete_lease;
 use crate::management::{REQUEST_TIMEOUT, request};
 use crate::{PATIENCE, small};
 
@@ -122,6 +123,42 @@ async fn a_cluster_joins_and_a_set_is_added_and_removed() {
         // The volumes of shop-0 were retained, and must not come back unnoticed.
         group.scale(1).await?;
         group.await_status("the old volumes to be reported", |status| has(status, "Stalled", "VolumesLeft")).await?;
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn the_first_set_loses_its_volumes_while_the_other_serves() {
+    with_temp_ns("group_first_wiped", |space| async move {
+        let mut spec = small_group(2);
+        spec["placement"] = json!([{ "pattern": "orders", "set": "shop-1" }]);
+        spec["spreadPrimaries"] = false.into();
+        let (group, first) = (Group::create(&space, spec).await?, cluster(&space, "shop-0"));
+        group.ready().await?;
+        group.call("PUT", "/api/vhosts/orders", &json!({})).await?;
+        group.call("PUT", "/api/users/alice", &json!({ "password": "secret", "tags": "" })).await?;
+        group.served_by("orders", "shop-1").await?;
+        let target = group.target("orders").await?;
+        let backlog = Load::start_backlog(&target, "old").await?.stop_publishing().await?;
+        let load = Load::start_patient(&target, "work").await?;
+        let before = first.primary().await?.store;
+
+        let pods = first.pod_names(3);
+        futures::future::try_join_all(pods.iter().map(|pod| first.delete_volume_and_pod(pod))).await?;
+        load.confirms(RATE, PATIENCE).await?;
+        delete_lease(&first).await?;
+        eventually("an empty first set", SETTLES_WITHIN, async || {
+            ensure!(first.primary().await?.store != before, "the old store is still the primary");
+            Ok(())
+        })
+        .await?;
+        group.call("GET", "/api/users/alice", &Value::Null).await?;
+        group.served_by("orders", "shop-1").await?;
+        group.ready().await?;
+        undisturbed(load).await?;
+        ensure!(backlog.finish_at(&target).await?.account.confirmed > 0, "the backlog was empty");
         Ok(())
     })
     .await;

@@ -65,7 +65,7 @@ async fn the_lease_is_deleted_when_nobody_is_left() {
     .await;
 }
 
-async fn delete_lease(cluster: &Cluster) -> Result<()> {
+pub(crate) async fn delete_lease(cluster: &Cluster) -> Result<()> {
     cluster.api::<Lease>().delete(&cluster.name, &DeleteParams::default()).await?;
     Ok(())
 }

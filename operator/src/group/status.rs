@@ -122,6 +122,7 @@ pub(super) fn waits_for(member: &Member<'_>, must_drain: bool) -> Option<Problem
         (SetState::Removing, _) => ("SetRemoving", format!("removing {name}")),
         (_, Some(stalled)) => ("SetStalled", format!("{name}: {}: {}", stalled.reason, stalled.message)),
         _ if !member.is_admitted => ("SetsPending", format!("waiting for BrokerCluster {name}")),
+        _ if member.entry.is_some_and(|entry| entry.is_recovering()) => ("SetRecovering", format!("{name}{detail}")),
         (SetState::Draining, _) => ("SetDraining", format!("{name} is draining, {}{detail}", held_by(member))),
         _ if !is_ready(member) => ("SetNotReady", format!("{name} is not ready: {}", why_not_ready(member))),
         (SetState::Pending | SetState::Joining, _) => ("SetJoining", format!("waiting for {name} to join{detail}")),

@@ -26,6 +26,11 @@ impl Core {
         self.primary().zip(vhost).is_some_and(|(primary, vhost)| primary.check_served(vhost.id).is_ok())
     }
 
+    /// Whether this replica is the primary, and has carried out [`GroupRepair::Suspend`](crate::GroupRepair::Suspend).
+    pub fn is_suspended(&self) -> bool {
+        self.primary().is_some_and(Primary::is_suspended)
+    }
+
     /// One entry per virtual host, oldest first. This visits all queues and connections.
     pub fn holdings(&self) -> Vec<Holding> {
         let holding = |vhost: &Vhost| Holding {

@@ -38,8 +38,8 @@ fn placements_follow_newer_hints_and_messages_survive_an_omission() {
         ("v elsewhere:c 4", "v elsewhere:a 1", "state, v at c 4", ""),
         ("v owned 1", "v owned 3 5", "state", ""),
         ("v receiving:c 2", "v elsewhere:c 1", "state, v at c 2", ""),
-        ("v draining:c 1", "", "state, +vhost v, v spread 1", ""),
-        ("v spread 1", "v draining:c 1", "state, v spread 1", ""),
+        ("v draining:c 1", "", "state, +vhost v, v drains to a 1, v spread 1", ""),
+        ("v spread 1", "v draining:c 1", "state, v drains to a 1, v spread 1", ""),
         ("v", "", "state, +vhost v", ""),
         ("v deleting 9", "v owned 1 5", "state, -vhost v", ""),
         ("v deleting 9", "", "state", ""),
@@ -49,7 +49,7 @@ fn placements_follow_newer_hints_and_messages_survive_an_omission() {
         ("", "v owned 1", "state", "it keeps vhost 'v'"),
         ("", "v spread 1 5", "state", "it keeps vhost 'v' with 5 messages"),
         ("", "v elsewhere:a 1 5", "state", "it keeps vhost 'v'"),
-        ("v owned 2", "v elsewhere:a 2 5", "state", "it keeps 5 messages of vhost 'v'"),
+        ("v owned 2", "v elsewhere:a 2 5", "state", "it keeps an unused copy of vhost 'v' with 5 messages"),
     ];
     for (first, own, expected, problem) in cases {
         let (commands, problems) = in_b(&catalog(active(), first, ""), own, "");

@@ -33,6 +33,10 @@ fn the_highest_reported_generation_wins() {
         ("v owned 3", ["", "v sealed:a 2", ""], ""),
         ("v", ["", "", "v owned 4 5"], "v at c 4"),
         ("v deleting 9", ["", "v owned 1", ""], ""),
+        // Failed attempts to move a stale copy raise its generation too.
+        ("v elsewhere:b 3", ["", "v owned 3", "v sending:b 9"], ""),
+        ("v elsewhere:b 3", ["", "down", "v sending:b 9"], ""),
+        ("v elsewhere:b 3", ["", "v elsewhere:c 4", "v sending:a 5"], "v at c 5"),
     ];
     for (first, reports, expected) in cases {
         assert_eq!(text(&place(&active(), &vhosts(first), &peers(reports))), expected, "{first}, {reports:?}");

@@ -1,11 +1,11 @@
-//! The group's spec and cluster map, moves and drains. The first set answers these.
+//! The group's spec and cluster map, moves, drains and recovery. The first set answers these.
 
 use http::StatusCode;
 use serde_json::Value;
 
 use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::host::{GroupChange, GroupOutcome};
+use crate::host::{GroupChange, GroupOutcome, GroupResolution};
 use crate::response::{self, Response};
 
 pub(super) async fn get(call: Call) -> Result<Response> {
@@ -56,6 +56,20 @@ pub(super) async fn cancel_move(call: Call) -> Result<Response> {
 
 pub(super) async fn spread(call: Call) -> Result<Response> {
     change(&call, GroupChange::Spread { vhost: call.text("vhost")? }).await
+}
+
+pub(super) async fn recover(call: Call) -> Result<Response> {
+    call.api().host().resolve_group_conflict(GroupResolution::Recover).await.map(|()| response::no_content())
+}
+
+pub(super) async fn resolve(call: Call) -> Result<Response> {
+    let (vhost, mut fields) = (call.text("vhost")?, call.object()?);
+    let resolution = match (fields.remove("keep"), fields.remove("discard")) {
+        (Some(Value::String(set)), None) => GroupResolution::Keep { vhost, set },
+        (None, Some(Value::String(set))) => GroupResolution::Discard { vhost, set },
+        _ => return Err(ApiError::bad_request("either 'keep' or 'discard' must be the name of a set")),
+    };
+    call.api().host().resolve_group_conflict(resolution).await.map(|()| response::no_content())
 }
 
 async fn change(call: &Call, change: GroupChange) -> Result<Response> {

@@ -71,6 +71,8 @@ fn table() -> Vec<Route> {
         POST "understudy/group/vhosts/{vhost}/move" Administrator group::begin_move;
         DELETE "understudy/group/vhosts/{vhost}/move" Administrator group::cancel_move;
         POST "understudy/group/vhosts/{vhost}/spread" Administrator group::spread;
+        POST "understudy/group/vhosts/{vhost}/resolve" Administrator group::resolve;
+        POST "understudy/group/recover" Administrator group::recover;
 
         GET "health/checks/alarms" Viewer health::alarms;
         GET "health/checks/local-alarms" Viewer health::local_alarms;

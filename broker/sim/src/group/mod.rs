@@ -1,30 +1,43 @@
-//! [`Scenario::Group`]: two or three whole clusters, each with its own faults, between which one virtual host keeps moving.
+//! [`Scenario::Group`]: the group's real coordinator and members (`broker`, `tasks`), in two settings.
 //!
-//! The sets advance in step. Between the steps act the applications (`client`), the administrator with a cluster map that is
-//! often stale (`catalog`), and each primary's half of a move (`transfers`). `ledger` has the checks.
+//! - Two or three whole clusters, each with its own faults, between which one virtual host keeps moving. The sets advance in
+//!   step. Between the steps act the applications (`client`), the `administrator`, and each primary's half of a move
+//!   (`transfers`). `ledger` has the checks.
+//! - Several histories in which sets lose their data (`recovery`).
 
-mod catalog;
+mod administrator;
+mod broker;
 mod client;
 mod ledger;
+mod recovery;
+mod tasks;
 mod transfers;
 
 use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::StdRng;
-use understudy_core::{Core, Holding};
-use understudy_record::{ShortStr, VhostRole};
+use understudy_core::{AdminCommand, Core, Holding, TransferRequest, TransferStep};
+use understudy_group::{GroupSpec, GroupState, Rule, SetSpec, Tenure};
+use understudy_node::{AdminOutcomes, AdminReply, ClientRoute, ControlEvent};
+use understudy_record::{ShortStr, VhostRole, VhostSpec};
 
-use self::catalog::Catalog;
+use self::administrator::Administrator;
 use self::client::Client;
 use self::ledger::Ledger;
+use self::tasks::{Cluster, Tasks};
 use self::transfers::Transfers;
 use crate::run::{finish, no_member_is_left};
 use crate::scenario::Scenario;
 use crate::world::{Happening, World};
 
 const VHOST: &str = "tenant";
-const SETS: [&str; 3] = ["set-0", "set-1", "set-2"];
+/// The standard clients of every whole cluster use this virtual host, so the group is not told of it.
+const PRIVATE: &str = "/";
+const SETS: [&str; 4] = ["set-0", "set-1", "set-2", "set-3"];
+
+/// One seed in eight runs this scenario, so there is one history for each seed.
+const HISTORIES: u64 = 8;
 
 /// Time for moves after the last set's faults have ended, so that some runs have undisturbed ones.
 const QUIET_MOVES: Duration = Duration::from_secs(1);
@@ -36,9 +49,12 @@ pub(crate) fn sets(seed: u64, tells: bool) -> Vec<World> {
 }
 
 pub(crate) fn run(sets: &mut [World]) -> Result<(), String> {
+    let World { seed, counts, story, .. } = &mut sets[0];
+    (0..HISTORIES).try_for_each(|history| recovery::run(seed.wrapping_add(history), &mut counts.situations, story))?;
     let mut group = Group {
         rng: Scenario::Group.generator(!sets[0].seed),
-        catalog: Catalog::new(sets.len()),
+        tasks: Tasks::new(sets.len(), Some(PRIVATE)),
+        administrator: Administrator::default(),
         transfers: Transfers::default(),
         clients: vec![Client::publisher(), Client::publisher(), Client::consumer()],
         ledger: Ledger::default(),
@@ -65,7 +81,8 @@ pub(crate) fn run(sets: &mut [World]) -> Result<(), String> {
 
 struct Group {
     rng: StdRng,
-    catalog: Catalog,
+    tasks: Tasks,
+    administrator: Administrator,
     transfers: Transfers,
     clients: Vec<Client>,
     ledger: Ledger,
@@ -81,9 +98,11 @@ impl Group {
                 set.calm_down();
             }
         }
-        self.catalog.step(sets, &mut self.rng, is_busy);
+        self.administrator.step(sets, &mut self.tasks, &mut self.rng, is_busy);
+        let is_stormy = sets.iter().any(|set| !set.is_calm);
+        self.tasks.step(sets, &mut self.rng, is_stormy);
         self.transfers.step(sets, &mut self.rng)?;
-        if self.catalog.is_set_up() {
+        if self.administrator.is_set_up() {
             self.clients
                 .iter_mut()
                 .try_for_each(|client| client.step(sets, &mut self.ledger, &mut self.rng, is_busy))?;
@@ -98,7 +117,15 @@ impl Group {
         let owners = holdings.iter().filter(|it| role(it) == Some(VhostRole::Owned) && it.messages == 0).count();
         let others =
             holdings.iter().filter(|it| matches!(role(it), Some(VhostRole::Elsewhere { .. })) && it.is_empty).count();
-        owners == 1 && others == sets.len() - 1 && self.clients.iter().all(Client::is_idle)
+        // A set whose Lease was deleted refuses all its clients until its review.
+        let is_reviewed = |(number, set)| {
+            self.tasks.broker(number).is_some_and(|broker| broker.has_view())
+                && primary_core(set).is_some_and(|core| !core.is_suspended())
+        };
+        sets.iter().enumerate().all(is_reviewed)
+            && owners == 1
+            && others == sets.len() - 1
+            && self.clients.iter().all(Client::is_idle)
     }
 }
 
@@ -110,6 +137,51 @@ impl World {
         }
         Ok(())
     }
+}
+
+impl Cluster for World {
+    fn serving(&self, set: usize) -> Option<((u64, u64), &Core, Tenure)> {
+        let process = self.machines[self.primary()?].process.as_ref()?;
+        let (shared, epoch) = (&process.shared, process.shared.status.borrow().epoch);
+        let tenure = Tenure::new(SETS[set], epoch, shared.log_id()?, shared.continuous_since());
+        (*shared.door.borrow() == ClientRoute::Here).then(|| ((process.key, epoch.0), process.node.core(), tenure))
+    }
+
+    fn administer(&mut self, commands: Vec<AdminCommand>, reply: AdminReply<AdminOutcomes>) {
+        if let Some(primary) = self.primary() {
+            self.control(primary, ControlEvent::Administer(commands, reply));
+        }
+    }
+}
+
+/// The spec of a group of these sets.
+fn spec(sets: impl Iterator<Item = usize>) -> GroupSpec {
+    let set =
+        |set: usize| SetSpec { name: SETS[set].to_owned(), addresses: vec!["host:1".to_owned()], draining: false };
+    let rules = vec![Rule { pattern: recovery::SPREAD.to_owned(), set: None, spread: true }];
+    GroupSpec { name: "group".to_owned(), id: "1".to_owned(), sets: sets.map(set).collect(), rules }
+}
+
+/// What the target checks before its core gets the step of a move.
+fn check_arrival(core: &Core, request: &TransferRequest) -> Result<(), String> {
+    if request.step != TransferStep::Begin {
+        return Ok(());
+    }
+    let state = GroupState::parse(core.group().ok_or("the target is joining")?)?;
+    state.check_arrival(core.placement(&request.vhost), &request.from.to_text())
+}
+
+fn add_vhost(vhost: &str) -> AdminCommand {
+    AdminCommand::AddVhost(VhostSpec { name: short(vhost), ..VhostSpec::default() })
+}
+
+fn declare_queue(vhost: &str, queue: &str) -> AdminCommand {
+    let (vhost, name, arguments) = (short(vhost), short(queue), bytes::Bytes::new());
+    AdminCommand::DeclareQueue { vhost, name, durable: true, auto_delete: false, arguments }
+}
+
+fn short(text: &str) -> ShortStr {
+    text.try_into().unwrap_or_default()
 }
 
 fn name(text: &'static str) -> ShortStr {

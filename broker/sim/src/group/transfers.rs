@@ -11,7 +11,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use understudy_core::{OutgoingTransfer, TransferAnswer, TransferRequest, TransferStep, TransferTicket};
 use understudy_node::{AdminReply, ControlEvent, RoleStatus, TransferReader};
 
-use super::{SETS, name, set_named};
+use super::{SETS, check_arrival, name, set_named};
 use crate::report::Situation;
 use crate::world::World;
 
@@ -47,7 +47,11 @@ impl Transfers {
         let now = sets[0].schedule.now;
         for (_, to, request, reply) in self.under_way.extract_if(.., |(at, ..)| *at <= now) {
             if let Some((machine, _)) = primaries(&sets[to]).choose(rng) {
-                sets[to].control(*machine, ControlEvent::ReceiveTransfer(Box::new(request), reply));
+                let core = sets[to].machines[*machine].process.as_ref().map(|process| process.node.core());
+                match core.map_or(Ok(()), |core| check_arrival(core, &request)) {
+                    Ok(()) => sets[to].control(*machine, ControlEvent::ReceiveTransfer(Box::new(request), reply)),
+                    Err(reason) => _ = reply.send(Err(reason)),
+                }
             }
         }
         for (number, set) in sets.iter_mut().enumerate() {

@@ -1,21 +1,23 @@
 //! Handles declarations in a spread virtual host. The group adds the object to every set before the core gets the
-//! command. The connection's later commands wait meanwhile, while deliveries and heartbeats continue.
+//! command (rule 14). The connection's later commands wait meanwhile, while deliveries and heartbeats continue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::task::AbortOnDropHandle;
-use understudy_core::{AdminCommand, BindingDefinition, ChannelId, Command, ConnectionId, Core};
+use understudy_core::{AdminCommand, BindingDefinition, ChannelId, Command, ConnectionId, Core, SessionCommand};
 use understudy_proto as wire;
 use understudy_proto::admin_change::Change;
 use understudy_proto::admin_outcome::Kind;
+use understudy_protocol::{MethodId, ReplyCode};
 use understudy_record::ShortStr;
 
 use super::Connection;
 use crate::amqp::Amqp;
+use crate::group::Group;
 
-/// Long enough for a failover of the first set. After this timeout the core gets the command and refuses it.
+/// Long enough for a failover of any set.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -33,8 +35,17 @@ pub(super) struct Declaring {
 struct Waiting {
     channel: ChannelId,
     command: Command,
-    /// Returns the new value of `is_ordinary`.
-    task: AbortOnDropHandle<bool>,
+    task: AbortOnDropHandle<Outcome>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// The virtual host is not spread.
+    Ordinary,
+    /// Every set has the object, or this set lacks it and the core refuses the command.
+    Decided,
+    /// This set has the object, and another may lack it. The core would accept the command.
+    Undecided,
 }
 
 impl Declaring {
@@ -50,14 +61,28 @@ impl Declaring {
         self.last_queues.remove(&channel);
     }
 
-    /// Returns the waiting command once it may go to the core. Cancel-safe.
+    /// Returns the waiting command once it may go to the core, or `None` if it must not. Cancel-safe.
     pub(super) async fn finish(&mut self) -> Option<(ChannelId, Command)> {
-        self.is_ordinary = (&mut self.waiting.as_mut()?.task).await.unwrap_or_default();
-        self.waiting.take().map(|waiting| (waiting.channel, waiting.command))
+        let outcome = (&mut self.waiting.as_mut()?.task).await.unwrap_or(Outcome::Undecided);
+        self.is_ordinary = outcome == Outcome::Ordinary;
+        self.waiting.take().filter(|_| outcome != Outcome::Undecided).map(|waiting| (waiting.channel, waiting.command))
     }
 }
 
 impl Connection {
+    /// Takes the result of [`Declaring::finish`].
+    pub(super) fn finish_declaration(&mut self, finished: Option<(ChannelId, Command)>) {
+        if let Some((channel, command)) = finished {
+            return self.push(channel, command);
+        }
+        if self.traffic.is_session() {
+            self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
+        }
+        let text = "a set of the group has not confirmed a declaration in this spread vhost; check that all sets are \
+                    available, and connect again";
+        self.protocol.close_connection(self.now(), ReplyCode::ConnectionForced, text, MethodId::NONE);
+    }
+
     /// Queues a command for the core. A declaration that the group may need to see first is held instead.
     pub(super) fn submit(&mut self, channel: ChannelId, command: Command) {
         let declares = matches!(
@@ -95,42 +120,54 @@ struct Request {
 }
 
 impl Request {
-    /// Adds the object to the group's catalog if needed. Returns whether the virtual host is known not to be spread.
-    async fn run(self: Arc<Self>) -> bool {
-        let (deadline, mut problem) = (tokio::time::Instant::now() + TIMEOUT, None);
+    /// Adds the object to the group's catalog if needed, and waits until every set has it.
+    async fn run(self: Arc<Self>) -> Outcome {
+        let (deadline, vhost) = (tokio::time::Instant::now() + TIMEOUT, self.vhost.to_text());
+        let is_passive = matches!(
+            self.command,
+            Command::QueueDeclare { passive: true, .. } | Command::ExchangeDeclare { passive: true, .. }
+        );
+        let (mut is_everywhere, mut is_refused, mut problem) = (is_passive, false, None);
         loop {
             let this = self.clone();
             let read = move |core: &Core| {
-                (!core.is_spread(&this.vhost), core.spread_change(this.origin, &this.command, this.last_queue.as_ref()))
+                let state = core.group().filter(|_| core.is_spread(&this.vhost))?.to_owned();
+                Some((state, core.spread_change(this.origin, &this.command, this.last_queue.as_ref())))
             };
-            let (is_ordinary, change) = self.amqp.core.inspect(read).await.unwrap_or_default();
-            let Some(change) = change.and_then(to_wire) else { return is_ordinary };
+            // A replica that is no longer the primary answers nothing.
+            let Some(spread) = self.amqp.core.inspect(read).await else { return Outcome::Decided };
+            let Some((state, change)) = spread else { return Outcome::Ordinary };
+            let change = change.and_then(to_wire);
+            if if change.is_some() { is_refused } else { is_everywhere || Group::is_settled(&state, &vhost) } {
+                return Outcome::Decided;
+            }
             if let Some(problem) = &problem {
                 if tokio::time::Instant::now() + RETRY_PAUSE >= deadline {
                     tracing::warn!(
                         "cannot make a client's declaration in the spread vhost '{}': {problem}",
                         self.vhost
                     );
-                    return false;
+                    return if change.is_some() { Outcome::Decided } else { Outcome::Undecided };
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            let outcome = tokio::time::timeout_at(deadline, self.amqp.group.administer(vec![change])).await;
-            problem = Some(match outcome.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}"))) {
-                Ok(outcomes) => match outcomes.into_iter().find(|it| it.kind() == Kind::Refused) {
-                    Some(refusal) => {
-                        tracing::warn!(
-                            "the first set refused a client's declaration in vhost '{}': {}",
-                            self.vhost,
-                            refusal.why
-                        );
-                        return false;
-                    }
-                    None => "this set has not received the catalog".to_owned(),
-                },
-                Err(reason) => reason,
-            });
+            let outcome = tokio::time::timeout_at(deadline, self.ask_first_set(change)).await;
+            match outcome.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}"))) {
+                Ok(Some(why)) => {
+                    tracing::warn!("the first set refused a client's declaration in vhost '{}': {why}", self.vhost);
+                    is_refused = true;
+                }
+                Ok(None) => (is_everywhere, problem) = (true, Some("this set has not received the catalog".to_owned())),
+                Err(reason) => problem = Some(reason),
+            }
         }
+    }
+
+    /// Returns the reason for a refusal.
+    async fn ask_first_set(&self, change: Option<wire::AdminChange>) -> Result<Option<String>, String> {
+        let Some(change) = change else { return self.amqp.group.await_declarations().await.map(|()| None) };
+        let outcomes = self.amqp.group.administer(vec![change]).await?;
+        Ok(outcomes.into_iter().find(|it| it.kind() == Kind::Refused).map(|refusal| refusal.why))
     }
 }
 

@@ -102,7 +102,7 @@ fn a_cluster_joins_with_its_data_once_its_conflicts_are_resolved() {
     for (set, user) in [(first, "alice"), (joining, "alice"), (joining, "bob")] {
         set.expect(201, "PUT", &format!("/api/users/{user}"), &json!({"password": "secret", "tags": ""}));
     }
-    joining.administer([permit("bob", "legacy")]);
+    joining.administer([permit("bob", "legacy"), permit("bob", "/")]);
     let mut clients = [first.client("old"), log_in(joining, "bob", "legacy").unwrap()];
     clients.iter_mut().for_each(Client::select_confirms);
     let before = [first, joining].map(|set| set.definitions(false).unwrap());
@@ -112,11 +112,13 @@ fn a_cluster_joins_with_its_data_once_its_conflicts_are_resolved() {
     let status = group.await_status("the conflicts are shown", |status| status.sets[1].problem.is_some());
     let problem = status.sets[1].problem.as_ref().unwrap();
     assert!(problem.contains("vhost 'both'") && problem.contains("user 'alice'"), "{problem}");
+    assert!(problem.contains("user 'bob' in this set would apply to the group's vhost '/'"), "{problem}");
     assert_eq!(status.sets[1].state, SetState::Joining);
     assert_eq!([first, joining].map(|set| set.definitions(false).unwrap()), before);
     assert_refused(first, "POST", "/vhosts/old/move", &json!({"to": "shop-1"}), "is joining");
 
     joining.client("both").delete("q").unwrap();
+    joining.expect(204, "DELETE", "/api/permissions/%2F/bob", NONE);
     joining.administer([Change::DeleteUser("alice".to_owned())]);
     group.form();
     assert_eq!(["/", "old", "both", "legacy"].map(|vhost| group.owner(vhost)), [0, 0, 0, 1]);
@@ -217,24 +219,6 @@ fn the_catalog_survives_a_killed_first_primary_and_a_frozen_second_one() {
 }
 
 #[test]
-fn a_first_set_that_has_lost_its_data_takes_nothing_from_the_others() {
-    let mut group = Group::start(&[1, 1]);
-    group.sets[0].administer([add_vhost("a"), add_user("alice")]);
-    let before = group.sets[1].definitions(false).unwrap();
-    let first = &mut group.sets[0].brokers_mut()[0];
-    first.kill();
-    [&first.settings.data, &first.settings.lease].into_iter().for_each(|dir| std::fs::remove_dir_all(dir).unwrap());
-    first.restart();
-    // Its new log gets longer than the old one.
-    group.sets[0].administer((0..100).map(|number| add_user(&format!("user-{number}"))));
-    group.send_spec(&group.spec());
-    let status = group.await_status("the other set objects", |status| status.sets[1].problem.is_some());
-    assert!(status.sets[1].problem.as_ref().unwrap().contains("has lost its data"), "{status:?}");
-    assert_eq!(status.sets[1].state, SetState::Joining);
-    assert_eq!(group.sets[1].definitions(false).unwrap(), before);
-}
-
-#[test]
 fn a_set_refuses_another_group_and_another_sets_requests() {
     let mut group = Group::start(&[1, 1]);
     group.add_set(1, |_| {});
@@ -249,18 +233,18 @@ fn a_set_refuses_another_group_and_another_sets_requests() {
     assert!(problem(2).contains("belongs to set 'shop-0'"), "{status}");
 }
 
-fn declare(vhost: &str, queue: &'static str) -> Change {
+pub(super) fn declare(vhost: &str, queue: &'static str) -> Change {
     let vhost = vhost.to_owned();
     Change::DeclareQueue(wire::QueueDefinition { vhost, name: queue.into(), durable: true, ..Default::default() })
 }
 
 /// A user without a password.
-fn add_user(name: &str) -> Change {
+pub(super) fn add_user(name: &str) -> Change {
     let algorithm = wire::HashAlgorithm::Argon2id.into();
     Change::AddUser(wire::UserDefinition { name: name.to_owned(), algorithm, ..Default::default() })
 }
 
-fn permit(user: &str, vhost: &str) -> Change {
+pub(super) fn permit(user: &str, vhost: &str) -> Change {
     let [user, vhost, configure, write, read] = [user, vhost, ".*", ".*", ".*"].map(str::to_owned);
     Change::SetPermission(wire::PermissionDefinition { user, vhost, configure, write, read })
 }
@@ -277,7 +261,7 @@ fn messages(status: &GroupStatus) -> u64 {
 
 /// Waits until every set's own log has the first set's definitions, and returns them.
 #[track_caller]
-fn same_definitions(group: &Group) -> wire::Definitions {
+pub(super) fn same_definitions(group: &Group) -> wire::Definitions {
     let read = |set: &Set| {
         let mut definitions = set.definitions(false).ok()?;
         definitions.vhosts.sort_by(|one, other| one.name.cmp(&other.name));
@@ -291,7 +275,7 @@ fn same_definitions(group: &Group) -> wire::Definitions {
 
 /// `path` is below the group's route.
 #[track_caller]
-fn assert_refused(set: &Set, method: &str, path: &str, body: &Value, reason: &str) {
+pub(super) fn assert_refused(set: &Set, method: &str, path: &str, body: &Value, reason: &str) {
     let answer = set.expect(409, method, &format!("{GROUP}{path}"), body);
     assert!(answer["reason"].as_str().unwrap().contains(reason), "{answer}");
 }

@@ -5,6 +5,7 @@ mod backups;
 mod catalog;
 mod fragments;
 mod moves;
+mod recovery;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;

@@ -31,7 +31,8 @@ impl Catalog {
 
     /// A draining set counts as joined, because it still serves its virtual hosts.
     pub(super) async fn check_joined(&self) -> Result<(), String> {
-        match self.status().await?.sets.iter().find(|set| !set.reachable || set.state == SetState::Joining) {
+        let is_missing = |set: &&SetStatus| !set.reachable || set.state == SetState::Joining || set.is_recovering();
+        match self.status().await?.sets.iter().find(is_missing) {
             Some(set) => Err(describe(set, "has not answered yet")),
             None => Ok(()),
         }

@@ -41,6 +41,11 @@ async fn changing_counters_are_written_twice_a_minute() {
     world.pass(1).await;
     assert_eq!(world.ready(), "SetUnreachable: the first set cannot reach shop-1");
     assert_eq!(world.status().sets[1].messages, 60);
+
+    let problem = "it may have lost data, and refuses clients until every set has reported";
+    world.change_set("shop-1", |set| (set.reachable, set.problem) = (true, Some(problem.to_owned())));
+    world.pass(10).await;
+    assert_eq!(world.ready(), format!("SetRecovering: shop-1: {problem}"));
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use crate::command::Account;
 use crate::definitions::BindingDefinition;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
+use crate::group_repair::GroupRepair;
 use crate::policy::keys::keys_without_effect;
 use crate::primary::Primary;
 use crate::primary::admin::plan::{Planner, policy_kind};
@@ -26,6 +27,9 @@ use crate::unenforced::without_effect;
 
 impl Primary {
     pub(crate) fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<(), Refusal> {
+        if let Some(repair) = GroupRepair::of(&command) {
+            return self.repair(repair, out);
+        }
         let planner = Planner { state: &self.state, cluster_version: self.cx.cluster_version };
         match command {
             AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments } => {
@@ -73,9 +77,12 @@ impl Primary {
         Ok(())
     }
 
-    /// A change to the topology of a virtual host that this set does not serve would be lost.
+    /// A change to the topology of a virtual host that this set does not serve would be lost. A suspended set takes the
+    /// topology of spread virtual hosts from the catalog before it resumes.
     fn served(&self, vhost: VhostId) -> Result<VhostId, Refusal> {
-        self.check_served(vhost).map(|()| vhost).map_err(|failure| Refusal::Refused(failure.text()))
+        let checked =
+            if self.state.vhost(vhost).is_spread() { self.check_role(vhost) } else { self.check_served(vhost) };
+        checked.map(|()| vhost).map_err(|failure| Refusal::Refused(failure.text()))
     }
 
     /// All changes of one command concern the same user, so the first says whose permissions to renew.

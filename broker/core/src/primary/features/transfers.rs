@@ -21,6 +21,8 @@ pub(crate) struct Transfers {
     attempts: u64,
     problem: Option<String>,
     imports: BTreeMap<VhostId, Import>,
+    /// See [`GroupRepair::Suspend`](crate::GroupRepair::Suspend).
+    is_suspended: bool,
 }
 
 /// The source's side of one attempt.
@@ -59,6 +61,14 @@ pub(crate) struct ImportedQueue {
 }
 
 impl Transfers {
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended
+    }
+
+    pub(crate) fn set_suspended(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended;
+    }
+
     /// Whether this virtual host's clients are closed for its move.
     pub(crate) fn is_paused(&self, vhost: VhostId) -> bool {
         self.attempt.as_ref().is_some_and(|attempt| attempt.vhost == vhost && attempt.paused_at.is_some())

@@ -15,6 +15,11 @@ use crate::primary::session::requeue::RequeueReason;
 impl Primary {
     /// Why the virtual host admits no connection at all, if it does not.
     pub(crate) fn check_served(&self, id: VhostId) -> Result<(), Failure> {
+        if self.transfers.is_suspended() { Err(error::set_suspended()) } else { self.check_role(id) }
+    }
+
+    /// Like [`Self::check_served`], but ignores a suspension.
+    pub(in crate::primary) fn check_role(&self, id: VhostId) -> Result<(), Failure> {
         let vhost = self.state.vhost(id);
         match vhost.role() {
             None if self.state.group().is_some() => Err(error::connection_forced(format!(
@@ -37,6 +42,10 @@ impl Primary {
 
     /// A draining set still admits the management API and the links that empty it.
     pub(super) fn check_placement(&self, id: ConnectionId, info: &ConnectionInfo) -> Result<(), Failure> {
+        // A suspended set may lack newer virtual hosts, so it must not say that one does not exist.
+        if self.transfers.is_suspended() {
+            return Err(error::set_suspended());
+        }
         let Some(vhost) = self.state.vhosts().named(&info.vhost) else { return Ok(()) };
         match vhost.role() {
             Some(VhostRole::Draining { set }) if is_client(id, info) => Err(error::served_by(set, vhost.name())),

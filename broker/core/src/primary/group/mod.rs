@@ -4,4 +4,5 @@
 mod deadlines;
 pub(crate) mod placement;
 pub(crate) mod receiving;
+pub(crate) mod repair;
 pub(crate) mod sending;

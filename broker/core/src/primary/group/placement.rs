@@ -44,17 +44,7 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(), Refusal> {
         let vhost = self.group_vhost(name)?;
-        let role = match to {
-            Assignment::Here => VhostRole::Owned,
-            Assignment::Set(set) => VhostRole::Elsewhere { set },
-            Assignment::Spread => VhostRole::Spread,
-            Assignment::Draining(set) => VhostRole::Draining { set },
-            Assignment::Deleting if vhost.id == VhostId::DEFAULT => {
-                return refused(format!("virtual host '{name}' cannot be deleted"));
-            }
-            Assignment::Deleting => VhostRole::Deleting,
-        };
-        let (id, wanted) = (vhost.id, VhostPlacement { generation, role });
+        let (id, wanted) = (vhost.id, VhostPlacement { generation, role: role_for(to, vhost)? });
         if !supersedes(&wanted, vhost) {
             return Ok(());
         }
@@ -223,7 +213,7 @@ impl Primary {
         }
     }
 
-    fn group_vhost(&self, name: &ShortStr) -> Result<&Vhost, Refusal> {
+    pub(super) fn group_vhost(&self, name: &ShortStr) -> Result<&Vhost, Refusal> {
         self.check_group_version()?;
         self.state.vhosts().named(name).ok_or_else(|| Refusal::Refused(format!("there is no virtual host '{name}'")))
     }
@@ -234,6 +224,19 @@ impl Primary {
         }
         Err(Refusal::Unsupported(format!("a group needs cluster version {SETTINGS_SINCE}; upgrade all replicas first")))
     }
+}
+
+pub(super) fn role_for(to: Assignment, vhost: &Vhost) -> Result<VhostRole, Refusal> {
+    Ok(match to {
+        Assignment::Here => VhostRole::Owned,
+        Assignment::Set(set) => VhostRole::Elsewhere { set },
+        Assignment::Spread => VhostRole::Spread,
+        Assignment::Draining(set) => VhostRole::Draining { set },
+        Assignment::Deleting if vhost.id == VhostId::DEFAULT => {
+            return refused(format!("virtual host '{}' cannot be deleted", vhost.name()));
+        }
+        Assignment::Deleting => VhostRole::Deleting,
+    })
 }
 
 /// Whether an entry of the cluster map is newer than what the log says. Within a generation, only draining begins or ends.

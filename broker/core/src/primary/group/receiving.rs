@@ -20,6 +20,9 @@ const RESTARTED: &str = "the target no longer has this attempt's copy; its prima
 impl Primary {
     pub(crate) fn receive_transfer(&mut self, request: TransferRequest, out: &mut Outputs) -> Result<(), String> {
         let TransferRequest { vhost: name, from, generation, step } = request;
+        if self.is_suspended() {
+            return Err("the target is recovering from a loss of data".to_owned());
+        }
         let unknown = || format!("the target has not received virtual host '{name}' from the catalog yet");
         let vhost = self.state.vhosts().named(&name).ok_or_else(unknown)?;
         let (id, from, known) = (vhost.id, from.detached(), vhost.placement.as_ref().ok_or_else(unknown)?);
@@ -52,7 +55,10 @@ impl Primary {
             // The source is sealed, so only an earlier activation can have raised the generation.
             (TransferStep::Activate, _) if known.generation > generation => {}
             (TransferStep::Activate, _) => {
-                return Err(format!("the target has lost its copy of virtual host '{name}'; the source keeps its own"));
+                return Err(format!(
+                    "the target has lost its copy of virtual host '{name}'; to serve the source's, run `understudy group \
+                     resolve {name} --keep {from}`"
+                ));
             }
             (_, role) => {
                 return Err(format!(

@@ -21,7 +21,7 @@ impl Primary {
         answer: Option<TransferAnswer>,
         out: &mut Outputs,
     ) -> Option<OutgoingTransfer> {
-        let (vhost, to) = self.outgoing_move()?;
+        let (vhost, to) = self.outgoing_move().filter(|_| !self.is_suspended())?;
         let (id, name, to) = (vhost.id, vhost.name().clone(), to.clone());
         let is_sealed = matches!(vhost.role(), Some(VhostRole::Sealed { .. }));
         let is_answer = answer.is_some();

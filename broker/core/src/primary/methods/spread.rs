@@ -56,7 +56,7 @@ impl Primary {
             _ if self.missing(caller, command, None)?.is_none() => return Ok(()),
             _ => {
                 return Err(precondition_failed(format!(
-                    "vhost '{}' is spread, and the group's first set has not made this change; check that the set is \
+                    "vhost '{}' is spread, and the group's first set has not made this change; check that all sets are \
                      available, and try again",
                     self.state.vhost(caller.vhost).name()
                 )));

@@ -16,7 +16,7 @@ use super::api::{Api, Refusal, Request, Transport, encode};
 use super::grpc::Grpc;
 use super::progress::Progress;
 use crate::arguments::{GroupCommand, GroupOptions, MoveVhostOptions, TargetOptions};
-use crate::output;
+use crate::{output, prompt};
 
 const PATH: &str = "/api/understudy/group";
 
@@ -33,6 +33,25 @@ pub(crate) async fn run(options: GroupOptions) -> anyhow::Result<ExitCode> {
             super::print(json, &value, || table::status(&status))
         }
         GroupCommand::Drain { set, no_wait, cancel, target } => drain(&connect(target)?, &set, no_wait, cancel).await,
+        GroupCommand::Recover { yes, target } => {
+            let api = connect(target)?;
+            read(&api).await?;
+            confirm(yes, "Continue without the unreachable sets, and lose the changes that only they have?")?;
+            api.send_repeatable(&Request { method: Method::POST, path: format!("{PATH}/recover"), body: None }, || {})
+                .await?;
+            done("no recovery waits for an unreachable set; `understudy group status` shows the result")
+        }
+        GroupCommand::Resolve { vhost, keep, discard, yes, target } => {
+            let api = connect(target)?;
+            // The arguments have either `--keep` or `--discard`.
+            let (action, set, question, result) = match (keep, discard.unwrap_or_default()) {
+                (Some(set), _) => ("keep", set, "Serve", "is served"),
+                (None, set) => ("discard", set, "Delete", "is deleted"),
+            };
+            confirm(yes, &format!("{question} the copy of virtual host '{vhost}' in {set}?"))?;
+            change(&api, Method::POST, Subject::Vhost(&vhost), "resolve", Some(json!({action: set}))).await?;
+            done(&format!("the copy of virtual host '{vhost}' in {set} {result}"))
+        }
         GroupCommand::Leave { target } => {
             let request = Request { method: Method::DELETE, path: PATH.into(), body: None };
             // A repeated request finds no group.
@@ -84,6 +103,10 @@ async fn drain(api: &Api<Grpc>, set: &str, no_wait: bool, cancel: bool) -> anyho
     progress.finish();
     outcome?;
     done(&format!("{set} is drained"))
+}
+
+fn confirm(yes: bool, question: &str) -> anyhow::Result<()> {
+    if yes { Ok(()) } else { prompt::confirm(&escape(question), "nothing was changed; pass --yes to confirm") }
 }
 
 fn connect(target: TargetOptions) -> anyhow::Result<Api<Grpc>> {

@@ -1,19 +1,25 @@
 //! What every set stores about its group, as JSON in its log. Fields may be added but not changed.
 
+mod recovery;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use understudy_core::AdminCommand;
 use understudy_record::LogId;
 
-use crate::{GroupSpec, Hints, SetState};
+use crate::{GroupSpec, GroupVariant, Hints, History, SetState};
 
 /// The low bits of a generation count a virtual host's moves. The high bits are its incarnation, so that a virtual host outranks
 /// every copy of a deleted one of the same name.
 pub(crate) const MOVES: u64 = (1 << MOVE_BITS) - 1;
 const MOVE_BITS: u32 = 32;
 
-/// The first set's log position when it read a catalog. A later catalog has a higher stamp.
+/// The most virtual hosts that the state names as unsettled. Beyond that, all count as unsettled.
+const MAX_UNSETTLED: usize = 32;
+
+/// The first set's log position when it read a catalog. A later catalog has a higher stamp. The high half of `epoch` is the
+/// *term*, which rises with every recovery of the first set (rule 13).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Stamp {
     pub epoch: u64,
@@ -39,8 +45,23 @@ pub struct GroupState {
     /// The virtual hosts that are being imported, each with its set. A failover can keep a virtual host's creation and lose its
     /// placement, which must then not be chosen by load.
     claims: BTreeMap<String, String>,
-    /// Of the latest catalog that this set has begun to apply. Zero in the first set.
+    /// Of the latest catalog that this set has begun to apply, or that the first set has published.
     stamp: Stamp,
+    /// Of the latest catalog that this set has applied in full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    completed: Option<Stamp>,
+    /// The history in which this state is current (rule 12). Absent in a state that 0.1.1 has written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    history: Option<History>,
+    /// The first set has not heard from every set yet, so it may be the empty successor of a lost one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_provisional: bool,
+    /// Of the newest catalog that the first set's last recovery has seen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recovered_from: Option<Stamp>,
+    /// The spread virtual hosts with a declaration that some set may lack (rule 14).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    unsettled: BTreeSet<String>,
 }
 
 impl GroupState {
@@ -56,6 +77,11 @@ impl GroupState {
             drained: BTreeSet::new(),
             claims: BTreeMap::new(),
             stamp: Stamp::default(),
+            completed: None,
+            history: None,
+            is_provisional: false,
+            recovered_from: None,
+            unsettled: BTreeSet::new(),
             spec,
         }
     }
@@ -94,6 +120,44 @@ impl GroupState {
     /// Whether both states descend from the same first set, so that their stamps and generations are comparable.
     pub fn has_origin_of(&self, other: &Self) -> bool {
         self.origin == other.origin
+    }
+
+    /// # Errors
+    /// If the set is not in the group with this id.
+    pub fn check_group(&self, id: &str) -> Result<(), String> {
+        if self.spec.id == id {
+            return Ok(());
+        }
+        Err(format!(
+            "the set belongs to group '{}' with id '{}'; to release it, start it without the group flags and run `understudy \
+             group leave`",
+            self.spec.name, self.spec.id
+        ))
+    }
+
+    /// Whether every set has all the exchanges, queues and bindings that this set has in a spread virtual host. Only then may it
+    /// answer a repeated declaration by itself (rule 14).
+    pub fn is_settled(&self, vhost: &str) -> bool {
+        (self.unsettled.len() <= MAX_UNSETTLED && !self.unsettled.contains(vhost))
+            || GroupVariant::AnswerRepeatAtOnce.is_enabled()
+    }
+
+    pub(crate) fn has_unsettled(&self) -> bool {
+        !self.unsettled.is_empty()
+    }
+
+    pub(crate) fn with_unsettled<'a>(&self, vhosts: impl Iterator<Item = &'a str>) -> Self {
+        let mut next = self.clone();
+        for vhost in vhosts {
+            if next.unsettled.len() <= MAX_UNSETTLED {
+                next.unsettled.insert(vhost.to_owned());
+            }
+        }
+        next
+    }
+
+    pub(crate) fn settled(&self) -> Self {
+        Self { unsettled: BTreeSet::new(), ..self.clone() }
     }
 
     /// Whether the set may have applied a catalog.

@@ -1,0 +1,212 @@
+//! A set's side of coordination: it applies the first set's catalogs, and reports its state.
+
+use understudy_core::AdminCommand;
+
+use crate::apply::corrections;
+use crate::{
+    Catalog, Configuration, Directions, GroupState, GroupVariant, Hints, Join, Local, Report, SetState, Stamp,
+    Standing, apply, enter,
+};
+
+/// The most problems in one report. The others appear once these are resolved.
+const MAX_PROBLEMS: usize = 8;
+
+const GROUPS_SINCE: u32 = 4;
+
+const OTHER_ORIGIN: &str = "it belongs to an earlier group with the same id, so it ignores this catalog; start it without the \
+                            group flags, run `understudy group leave`, and let it join again";
+
+/// The result of receiving the latest catalog. Only the primary that received it has it.
+#[derive(Clone, Debug, Default)]
+pub struct Applied {
+    /// The result is valid only in this epoch, because a failover may have undone the changes.
+    epoch: u64,
+    /// `None` if the catalog was not applied.
+    stamp: Option<Stamp>,
+    /// This set has no conflicts, and is only waiting to be admitted.
+    is_ready: bool,
+    needs_import: bool,
+    hints: Hints,
+    problems: Vec<String>,
+}
+
+/// The steps with which a set receives one catalog. The set must receive one at a time.
+pub struct Receipt {
+    /// `None` if the first set runs 0.1.1.
+    directions: Option<Directions>,
+    stage: Stage,
+    /// `None` if the catalog is ignored.
+    outcome: Option<Applied>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Received,
+    Entered,
+    Corrected,
+}
+
+/// The caller carries out the commands, waits for their commit, and passes the refusals to the next call.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Step {
+    pub commands: Vec<AdminCommand>,
+    /// The next call is [`Receipt::finish`], and not [`Receipt::step`].
+    pub is_last: bool,
+}
+
+impl Receipt {
+    pub fn new(directions: Option<Directions>) -> Self {
+        Self { directions, stage: Stage::Received, outcome: None }
+    }
+
+    /// `local` and `own` must show the effects of all earlier commands.
+    ///
+    /// # Errors
+    /// If the catalog is not meant for this set.
+    pub fn step(
+        &mut self,
+        catalog: &Catalog,
+        local: &Local,
+        own: &Configuration,
+        refusals: Vec<String>,
+    ) -> Result<Step, String> {
+        let (set, nothing) = (local.tenure.set(), Applied { epoch: local.tenure.epoch(), ..Applied::default() });
+        let state = catalog.state.for_set(set, catalog.stamp).continuing(local.state.as_ref(), &local.tenure);
+        match (self.stage, &local.state) {
+            (Stage::Received, None) => {
+                // A set that the catalog lists as joined has lost its data.
+                let has_joined = catalog.state.state_of(set).is_some_and(|it| it != SetState::Joining);
+                if has_joined && !self.is_reviewed(local) {
+                    return Ok(self.end(Some(nothing), Vec::new()));
+                }
+                if let Some(obstacle) = join_obstacle(catalog, local, own) {
+                    return Ok(self.end(Some(obstacle), Vec::new()));
+                }
+            }
+            (Stage::Received, Some(known)) => {
+                check_member(known, catalog)?;
+                if !known.has_origin_of(&catalog.state) {
+                    return Ok(
+                        self.end(Some(Applied { problems: vec![OTHER_ORIGIN.to_owned()], ..nothing }), Vec::new())
+                    );
+                }
+                let is_older = known.stamp() > catalog.stamp && !GroupVariant::ApplyOlderCatalog.is_enabled();
+                if if local.is_stale() { !self.is_reviewed(local) } else { is_older } {
+                    return Ok(self.end(None, Vec::new()));
+                }
+            }
+            (Stage::Entered, None) => return Ok(self.end(Some(Applied { problems: refusals, ..nothing }), Vec::new())),
+            // This set's clients may have created something since the first check.
+            (Stage::Entered, Some(_)) => {
+                if let Some(obstacle) = join_obstacle(catalog, local, own) {
+                    return Ok(self.end(Some(obstacle), vec![AdminCommand::SetGroup { state: String::new() }]));
+                }
+            }
+            (Stage::Corrected, _) => {}
+        }
+        if !catalog.state.is_admitted(set) {
+            return Ok(self.end(Some(Applied { is_ready: true, ..nothing }), Vec::new()));
+        }
+        if local.state.is_none() {
+            self.stage = Stage::Entered;
+            return Ok(Step { commands: enter(catalog, &state, &local.vhosts), is_last: false });
+        }
+        if local.is_stale() && self.stage == Stage::Received {
+            self.stage = Stage::Corrected;
+            return Ok(Step { commands: corrections(&catalog.hints, &state, &local.vhosts), is_last: false });
+        }
+        let mut changes = apply(catalog, &state, own, &local.vhosts, local.tenure.log());
+        if changes.commands.len() == 1 {
+            changes.commands.clear();
+        }
+        changes.commands.push(state.completed(&local.tenure).store());
+        let (stamp, hints) = (Some(catalog.stamp), catalog.hints.clone());
+        Ok(self.end(Some(Applied { stamp, hints, problems: changes.problems, ..nothing }), changes.commands))
+    }
+
+    /// `None` if the catalog was ignored, so that the previous result still holds.
+    pub fn finish(self, refusals: Vec<String>) -> Option<Applied> {
+        let mut applied = self.outcome?;
+        applied
+            .problems
+            .extend(refusals.into_iter().map(|why| format!("it cannot apply a part of the catalog: {why}")));
+        applied.problems.dedup();
+        applied.problems.truncate(MAX_PROBLEMS);
+        Some(applied)
+    }
+
+    fn end(&mut self, outcome: Option<Applied>, commands: Vec<AdminCommand>) -> Step {
+        self.outcome = outcome;
+        Step { commands, is_last: true }
+    }
+
+    /// A first set that runs 0.1.1 makes no reviews, so any of its catalogs counts.
+    fn is_reviewed(&self, local: &Local) -> bool {
+        self.directions.as_ref().is_none_or(|it| it.reviewed.as_ref() == Some(local.tenure.history()))
+    }
+}
+
+impl Applied {
+    /// The first set's own result, in the epoch in which it has published the catalog.
+    pub fn of_first_set(catalog: Option<&Catalog>, epoch: u64) -> Self {
+        let (stamp, hints) = (catalog.map(|it| it.stamp), catalog.map(|it| it.hints.clone()).unwrap_or_default());
+        Self { epoch, stamp, hints, ..Self::default() }
+    }
+
+    /// Whether the group must import from this set before it can join. The reply must then have its configuration.
+    pub fn needs_import(&self) -> bool {
+        self.needs_import
+    }
+
+    pub fn problems(&self) -> &[String] {
+        &self.problems
+    }
+
+    /// `local` must be committed, and must have been read after this result.
+    pub fn report(&self, local: Local, primary: String, directions: &Directions) -> (Report, Standing) {
+        let (is_stale, nothing) = (local.is_stale(), Self::default());
+        let Local { tenure, state, mut vhosts, moving, .. } = local;
+        let applied = if self.epoch == tenure.epoch() { self } else { &nothing };
+        if !directions.wants_copy {
+            vhosts.retain(|held| held.is_reported(&applied.hints));
+        }
+        let report = Report {
+            primary,
+            epoch: tenure.epoch(),
+            applied: applied.stamp,
+            is_ready: applied.is_ready,
+            vhosts,
+            moving,
+            problems: applied.problems.clone(),
+        };
+        let standing = Standing {
+            history: tenure.history().clone(),
+            origin: state.as_ref().map(|state| state.origin().to_owned()),
+            is_stale,
+            is_drained: state.as_ref().is_some_and(|state| state.state_of(tenure.set()) == Some(SetState::Drained)),
+            stamp: state.as_ref().map(GroupState::stamp).unwrap_or_default(),
+            completed: state.as_ref().and_then(GroupState::completed_stamp),
+            state: state.filter(|_| directions.wants_state),
+        };
+        (report, standing)
+    }
+}
+
+fn check_member(state: &GroupState, catalog: &Catalog) -> Result<(), String> {
+    state.check_group(&catalog.state.spec().id)?;
+    if state.is_first() { Err("this set holds a catalog itself".to_owned()) } else { Ok(()) }
+}
+
+fn join_obstacle(catalog: &Catalog, local: &Local, own: &Configuration) -> Option<Applied> {
+    let nothing = Applied { epoch: local.tenure.epoch(), ..Applied::default() };
+    if local.cluster_version < GROUPS_SINCE {
+        let problem = format!("a group needs cluster version {GROUPS_SINCE}; upgrade all replicas of this set");
+        return Some(Applied { problems: vec![problem], ..nothing });
+    }
+    match Join::check(catalog, local.tenure.set(), own, &local.vhosts, local.tenure.log()) {
+        Join::Ready => None,
+        Join::Import(_) => Some(Applied { needs_import: true, ..nothing }),
+        Join::Conflicts(problems) => Some(Applied { problems, ..nothing }),
+    }
+}
