@@ -27,6 +27,11 @@ pub enum GroupRepair {
     Discard {
         vhost: ShortStr,
     },
+    /// Deletes an exchange with its bindings, if it exists, so that the catalog's of the same name can take its place.
+    DeleteExchange {
+        vhost: ShortStr,
+        name: ShortStr,
+    },
 }
 
 impl From<GroupRepair> for AdminCommand {
@@ -36,6 +41,7 @@ impl From<GroupRepair> for AdminCommand {
             GroupRepair::Suspend => ("suspend", none(), none(), 0),
             GroupRepair::Resume => ("resume", none(), none(), 0),
             GroupRepair::Discard { vhost } => ("discard", vhost, none(), 0),
+            GroupRepair::DeleteExchange { vhost, name } => ("delete-exchange", vhost, name, 0),
             GroupRepair::Place { vhost, generation, to } => match to {
                 Assignment::Here => ("here", vhost, none(), generation),
                 Assignment::Set(set) => ("set", vhost, set, generation),
@@ -62,6 +68,7 @@ impl GroupRepair {
             "suspend" => return Some(Self::Suspend),
             "resume" => return Some(Self::Resume),
             "discard" => return Some(Self::Discard { vhost }),
+            "delete-exchange" => return Some(Self::DeleteExchange { vhost, name: set }),
             "here" => Assignment::Here,
             "set" => Assignment::Set(set),
             "spread" => Assignment::Spread,

@@ -53,6 +53,10 @@ impl Hints {
         self.0.iter().map(|(vhost, hint)| (vhost.as_str(), hint))
     }
 
+    pub fn is_spread(&self, vhost: &str) -> bool {
+        self.target(vhost) == Some(&Target::Spread)
+    }
+
     /// Whether a virtual host is placed in this set.
     pub fn names(&self, set: &str) -> bool {
         self.0.values().any(|hint| hint.is_at(set))
@@ -92,12 +96,13 @@ impl Hint {
         Some(AdminCommand::Assign { vhost: short(&held.name), generation: self.generation, to })
     }
 
-    /// The command that applies the hint in a stale set, if an assignment could not: the set's own placement is not older, or it
-    /// is to own a virtual host of which it has a partial copy.
+    /// The command that applies the hint in a stale set, if an assignment could not: the set's own placement is not older, it is
+    /// to own a virtual host of which it has a partial copy, or its clients have used one that it had not placed yet.
     pub(crate) fn correction(&self, held: &Held, state: &GroupState) -> Option<AdminCommand> {
         let own = state.own_set();
         let is_partial = self.is_at(own) && matches!(held.role, Role::Receiving(_));
-        if !is_partial && (self.generation > held.generation || held.hint(own).as_ref() == Some(self)) {
+        let is_used = held.role == Role::Unplaced && !held.is_empty;
+        if !is_partial && !is_used && (self.generation > held.generation || held.hint(own).as_ref() == Some(self)) {
             return None;
         }
         let to = match &self.target {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use understudy_core::{AdminCommand, Limit, LimitOf};
+use understudy_core::{AdminCommand, GroupRepair, Limit, LimitOf};
 use understudy_record::{LogId, ParameterSpec, QueueType, ShortStr};
 
 /// The owner of a parameter whose links run. Each set replaces it with the ID of its own log.
@@ -89,6 +89,19 @@ impl Configuration {
         other.topology.iter().filter(|command| Declared::of(command).is_some_and(is_missing)).cloned().collect()
     }
 
+    /// The commands that remove from a stale set's configuration `own` what applying this one would leave, although it must not
+    /// stay: exchanges that have been declared anew, and permissions on virtual hosts that have been deleted.
+    pub(crate) fn revocations(&self, own: &Self) -> Vec<AdminCommand> {
+        let wanted: BTreeMap<_, _> = self.topology.iter().filter_map(|it| Some((Declared::of(it)?, it))).collect();
+        let exchanges = own.topology.iter().filter_map(|command| {
+            let AdminCommand::DeclareExchange { vhost, name, .. } = command else { return None };
+            let differs = *wanted.get(&Declared::of(command)?)? != command;
+            differs.then(|| GroupRepair::DeleteExchange { vhost: vhost.clone(), name: name.clone() }.into())
+        });
+        let is_revoked = |key: &&Key| matches!(key, Key::Permission { vhost, .. } | Key::TopicPermission { vhost, .. } if !self.has_vhost(vhost));
+        exchanges.chain(own.items.keys().filter(is_revoked).map(|key| key.clone().removal())).collect()
+    }
+
     /// Whether this has all these declarations, and `counts` accepts their virtual hosts.
     pub(crate) fn has_topology(&self, declarations: &[AdminCommand], counts: impl Fn(&str) -> bool) -> bool {
         let known: BTreeSet<_> = self.topology.iter().filter_map(Declared::of).collect();
@@ -146,6 +159,11 @@ impl<'a> Declared<'a> {
             _ => return None,
         })
     }
+}
+
+/// The virtual hosts of these declarations.
+pub(crate) fn declared_in(declarations: &[AdminCommand]) -> BTreeSet<String> {
+    declarations.iter().filter_map(Declared::of).map(|it| it.vhost.to_text().into_owned()).collect()
 }
 
 /// An item's command as the set with this log carries it out.

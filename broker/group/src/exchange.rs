@@ -20,8 +20,12 @@ pub struct Request {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Directions {
-    /// The catalog accounts for what the set has reported in this history, so the set may apply it and serve again (rule 12).
-    pub(crate) reviewed: Option<History>,
+    /// The history in which the set has last answered. A delayed catalog must not reach a set that has lost data since.
+    pub(crate) history: Option<History>,
+    /// The catalog accounts for what the set has reported in that history, so the set may apply it and serve again (rule 12).
+    pub(crate) is_reviewed: bool,
+    /// The catalog has taken what it can of the set's topology in spread virtual hosts (rule 14).
+    pub(crate) has_topology: bool,
     /// The reply is to have the set's group state.
     pub(crate) wants_state: bool,
     /// The reply is to have the set's copy of the catalog: its configuration, and the placement of every virtual host.
@@ -33,7 +37,7 @@ pub struct Directions {
 pub struct Reply {
     pub report: Report,
     pub standing: Option<Standing>,
-    /// That of a joining set with something that the catalog lacks, or the copy that was asked for.
+    /// That of a set with something that the catalog lacks, or the copy that was asked for.
     pub configuration: Option<Configuration>,
 }
 

@@ -78,9 +78,10 @@ impl Tenure {
     }
 
     /// The command that suspends a stale set or resumes a current one, if it is needed. A new primary must carry it out before
-    /// it admits a client or continues a move.
-    pub fn suspension(&self, state: Option<&GroupState>, is_suspended: bool) -> Option<AdminCommand> {
-        let is_stale = state.is_some_and(|state| self.is_stale(state)) && !GroupVariant::ServeBeforeReview.is_enabled();
+    /// it admits a client or continues a move. `text` is that of [`Core::group`]. A set with another set's data stays suspended.
+    pub fn suspension(&self, text: Option<&str>, is_suspended: bool) -> Option<AdminCommand> {
+        let is_stale = self.parse_state(text).map_or(true, |state| state.is_some_and(|state| self.is_stale(&state)));
+        let is_stale = is_stale && !GroupVariant::ServeBeforeReview.is_enabled();
         (is_stale != is_suspended).then(|| if is_stale { GroupRepair::Suspend } else { GroupRepair::Resume }.into())
     }
 }

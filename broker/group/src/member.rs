@@ -60,6 +60,12 @@ impl Receipt {
         Self { directions, stage: Stage::Received, outcome: None }
     }
 
+    /// Whether this set or the first has lost data since this set applied a catalog. The configuration for [`Self::step`] must
+    /// then have the topology of the virtual hosts that are spread in the catalog.
+    pub fn compares_topology(catalog: &Catalog, local: &Local) -> bool {
+        local.is_stale() || local.state.as_ref().is_some_and(|state| state.stamp().term() != catalog.stamp.term())
+    }
+
     /// `local` and `own` must show the effects of all earlier commands.
     ///
     /// # Errors
@@ -71,16 +77,22 @@ impl Receipt {
         own: &Configuration,
         refusals: Vec<String>,
     ) -> Result<Step, String> {
+        if self.directions.as_ref().is_some_and(|it| it.history.as_ref() != Some(local.tenure.history())) {
+            return Ok(self.end(None, Vec::new()));
+        }
         let (set, nothing) = (local.tenure.set(), Applied { epoch: local.tenure.epoch(), ..Applied::default() });
         let state = catalog.state.for_set(set, catalog.stamp).continuing(local.state.as_ref(), &local.tenure);
         match (self.stage, &local.state) {
             (Stage::Received, None) => {
-                // A set that the catalog lists as joined has lost its data.
+                let obstacle = join_obstacle(catalog, local, own);
+                // A set that the catalog lists as joined has lost its data. As a stale member it refuses clients, and keeps what
+                // they have created meanwhile as unused copies.
                 let has_joined = catalog.state.state_of(set).is_some_and(|it| it != SetState::Joining);
-                if has_joined && !self.is_reviewed(local) {
-                    return Ok(self.end(Some(nothing), Vec::new()));
+                let is_lost = has_joined && self.directions.is_some() && local.cluster_version >= GROUPS_SINCE;
+                if is_lost && !obstacle.as_ref().is_some_and(Applied::needs_import) {
+                    return Ok(self.end(Some(nothing), vec![state.stale().store()]));
                 }
-                if let Some(obstacle) = join_obstacle(catalog, local, own) {
+                if let Some(obstacle) = obstacle {
                     return Ok(self.end(Some(obstacle), Vec::new()));
                 }
             }
@@ -92,7 +104,7 @@ impl Receipt {
                     );
                 }
                 let is_older = known.stamp() > catalog.stamp && !GroupVariant::ApplyOlderCatalog.is_enabled();
-                if if local.is_stale() { !self.is_reviewed(local) } else { is_older } {
+                if if local.is_stale() { !self.is_reviewed() } else { is_older } {
                     return Ok(self.end(None, Vec::new()));
                 }
             }
@@ -112,9 +124,19 @@ impl Receipt {
             self.stage = Stage::Entered;
             return Ok(Step { commands: enter(catalog, &state, &local.vhosts), is_last: false });
         }
+        // A queue that only this set has would get the messages of this set's clients, and no others (rule 14).
+        if self.stage == Stage::Received
+            && Self::compares_topology(catalog, local)
+            && self.directions.as_ref().is_some_and(|directions| !directions.has_topology)
+            && !catalog.configuration.missing_topology(own, |vhost| catalog.hints.is_spread(vhost)).is_empty()
+        {
+            return Ok(self.end(Some(Applied { needs_import: true, ..nothing }), Vec::new()));
+        }
         if local.is_stale() && self.stage == Stage::Received {
             self.stage = Stage::Corrected;
-            return Ok(Step { commands: corrections(&catalog.hints, &state, &local.vhosts), is_last: false });
+            let mut commands = corrections(&catalog.hints, &state, &local.vhosts);
+            commands.extend(catalog.configuration.revocations(own));
+            return Ok(Step { commands, is_last: false });
         }
         let mut changes = apply(catalog, &state, own, &local.vhosts, local.tenure.log());
         if changes.commands.len() == 1 {
@@ -142,8 +164,8 @@ impl Receipt {
     }
 
     /// A first set that runs 0.1.1 makes no reviews, so any of its catalogs counts.
-    fn is_reviewed(&self, local: &Local) -> bool {
-        self.directions.as_ref().is_none_or(|it| it.reviewed.as_ref() == Some(local.tenure.history()))
+    fn is_reviewed(&self) -> bool {
+        self.directions.as_ref().is_none_or(|directions| directions.is_reviewed)
     }
 }
 
@@ -154,7 +176,7 @@ impl Applied {
         Self { epoch, stamp, hints, ..Self::default() }
     }
 
-    /// Whether the group must import from this set before it can join. The reply must then have its configuration.
+    /// Whether the group must import from this set before it can apply the catalog. The reply must then have its configuration.
     pub fn needs_import(&self) -> bool {
         self.needs_import
     }

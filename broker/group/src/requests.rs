@@ -45,7 +45,9 @@ impl Local {
     pub fn set_spec(&self, spec: GroupSpec) -> Result<Vec<AdminCommand>, String> {
         let own = self.tenure.set();
         match self.catalog_state()? {
-            Some(state) => Ok(vec![state.with_spec(spec, &Hints::of(own, &self.vhosts))?.store()]),
+            Some(state) => {
+                Ok(vec![state.with_spec(spec, &Hints::of(own, &self.vhosts))?.with_spec_received(&self.tenure).store()])
+            }
             None if spec.first_set() != own => {
                 Err(format!("this is set '{own}'; send the spec to set '{}'", spec.first_set()))
             }
@@ -56,7 +58,12 @@ impl Local {
                     generation: 1,
                     to: Assignment::Here,
                 };
-                Ok(self.vhosts.iter().map(keep).chain([GroupState::provisional(spec, &self.tenure).store()]).collect())
+                Ok(self
+                    .vhosts
+                    .iter()
+                    .map(keep)
+                    .chain([GroupState::provisional(spec, &self.tenure).with_spec_received(&self.tenure).store()])
+                    .collect())
             }
         }
     }

@@ -329,6 +329,13 @@ impl World {
 
     /// `parts`: those of the effect's message.
     fn hear_effect(&mut self, client: usize, effect: Effect, parts: &[Body]) -> Result<(), String> {
+        // A set of a group closes its clients if its Lease has been deleted (rule 12).
+        if matches!(&effect.kind, EffectKind::CloseConnection { error } if error.text.contains("this set may have lost data"))
+        {
+            let id = self.clients[client].connection.as_ref().map(|connection| connection.id);
+            id.into_iter().for_each(|id| self.client_lost(client, id));
+            return Ok(());
+        }
         if let EffectKind::CloseChannel { error } | EffectKind::CloseConnection { error } = effect.kind {
             return Err(format!("a client was closed for an error of its own: {error:?}"));
         }

@@ -11,13 +11,13 @@ use understudy_proto::placement_change::Action;
 use understudy_record::ShortStr;
 
 use super::Group;
-use super::wire::{catalog_definitions, configuration, read_configuration};
+use super::wire::{catalog_definitions, configuration, definitions_of, read_configuration};
 
 impl Group {
     /// Applies a catalog. Returns this set's configuration instead if the group must import from it first.
     pub(super) async fn receive(
         &self,
-        catalog: &Catalog,
+        catalog: Arc<Catalog>,
         directions: Option<Directions>,
     ) -> Result<Option<wire::SetConfiguration>, Status> {
         let _lock = self.lock_catalog().await;
@@ -25,10 +25,15 @@ impl Group {
         let (mut receipt, mut refusals, was_member) =
             (Receipt::new(directions), Vec::new(), self.state().await?.is_some());
         let description = loop {
-            let (local, definitions) = self.read(|core, _| core.definitions(false)).await?;
+            let received = catalog.clone();
+            let read = move |core: &Core, local: &Local| {
+                let compares = Receipt::compares_topology(&received, local);
+                definitions_of(core, local, |held| compares && received.hints.is_spread(&held.name))
+            };
+            let (local, definitions) = self.read(read).await?;
             let description = configuration(definitions, local.tenure.log());
             let own = read_configuration(description.clone()).map_err(Status::internal)?;
-            let step = receipt.step(catalog, &local, &own, refusals).map_err(Status::failed_precondition)?;
+            let step = receipt.step(&catalog, &local, &own, refusals).map_err(Status::failed_precondition)?;
             refusals = self.node.run(step.commands).await?;
             if step.is_last {
                 break description;

@@ -74,9 +74,10 @@ impl Group {
         self.settle().await;
         let lock = self.lock_catalog().await;
         self.node.await_earlier_changes().await.map_err(unavailable)?;
-        let (state, _) = self.catalog_state().await?;
+        self.catalog_state().await?;
+        let local = self.local().await.map_err(unavailable)?;
         let (waived, command) =
-            self.board.with(|coordinator| coordinator.force_recovery(&state)).map_err(unavailable)?;
+            self.board.with(|coordinator| coordinator.force_recovery(&local)).map_err(unavailable)?;
         if !waived.is_empty() {
             tracing::warn!(sets = ?waived, "an administrator lets the group recover without its unreachable sets");
         }

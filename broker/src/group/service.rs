@@ -26,7 +26,7 @@ impl Catalog for CatalogService {
         self.admit(to.as_ref()).await?;
         let directions: Option<Directions> = read_optional(&directions).map_err(Status::invalid_argument)?;
         let description = match catalog.map(read_catalog).transpose().map_err(Status::invalid_argument)? {
-            Some(catalog) => self.0.receive(&catalog, directions.clone()).await?,
+            Some(catalog) => self.0.receive(Arc::new(catalog), directions.clone()).await?,
             None => None,
         };
         let (report, standing, copy) = self.0.report(&self.0.applied(), &directions.unwrap_or_default()).await?;

@@ -97,7 +97,7 @@ impl Group {
         if text != *viewed {
             let state =
                 tenure.parse_state(text.as_deref()).inspect_err(|error| tracing::error!("{error}")).ok().flatten();
-            if let Some(command) = tenure.suspension(state.as_ref(), is_suspended) {
+            if let Some(command) = tenure.suspension(text.as_deref(), is_suspended) {
                 match is_suspended {
                     true => tracing::info!("the group has reviewed this set, which serves clients again"),
                     false => tracing::warn!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use understudy_core::{AdminCommand, Core, Definitions};
-use understudy_group::{Catalog, Configuration, GroupState, Local, RUNNING, Reply, Role, STOPPED, Stamp};
+use understudy_group::{Catalog, Configuration, GroupState, Held, Local, RUNNING, Reply, Role, STOPPED, Stamp};
 use understudy_proto::admin_change::Change;
 use understudy_proto::limit_change::Of;
 use understudy_proto::{self as wire, Limit};
@@ -13,10 +13,15 @@ use crate::admin::{command_from_wire, definitions_to_wire};
 
 /// What a catalog has of a set's definitions: of the topology, only that of spread virtual hosts.
 pub(super) fn catalog_definitions(core: &Core, local: &Local) -> Definitions {
-    let spread = local.vhosts.iter().filter(|held| matches!(held.role, Role::Spread | Role::Draining(_)));
-    let spread: BTreeSet<_> = spread.map(|held| held.name.as_bytes()).collect();
-    let mut definitions = core.definitions(!spread.is_empty());
-    retain_topology(&mut definitions, &spread);
+    definitions_of(core, local, |held| matches!(held.role, Role::Spread | Role::Draining(_)))
+}
+
+/// A set's definitions, with the topology of the chosen virtual hosts.
+pub(super) fn definitions_of(core: &Core, local: &Local, is_chosen: impl Fn(&Held) -> bool) -> Definitions {
+    let chosen: BTreeSet<_> =
+        local.vhosts.iter().filter(|held| is_chosen(held)).map(|held| held.name.as_bytes()).collect();
+    let mut definitions = core.definitions(!chosen.is_empty());
+    retain_topology(&mut definitions, &chosen);
     definitions
 }
 

@@ -29,12 +29,22 @@ pub(super) struct Contact {
     pub(super) wants_copy: bool,
     /// From the latest reply, if that was asked for a copy.
     pub(super) copy: Option<Configuration>,
-    /// The configuration of a joining set with something that the catalog lacks.
+    /// The configuration of a set with something that the catalog lacks.
     pub(super) description: Option<Configuration>,
+    pub(super) topology: Topology,
     /// Whether it has answered a catalog, and so would have described itself.
     pub(super) has_seen_catalog: bool,
     /// No review waits for it while it is unreachable.
     pub(super) is_waived: bool,
+}
+
+/// How far the import of a member's topology has come.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Topology {
+    #[default]
+    Unknown,
+    Imported,
+    Published,
 }
 
 /// Exists while a set is stale.
@@ -59,11 +69,16 @@ pub struct News {
 
 impl Contact {
     pub(super) fn forget_recovery(&mut self) {
-        (self.is_ahead, self.wants_copy, self.copy) = (false, false, None);
+        (self.is_ahead, self.wants_copy, self.copy, self.topology) = (false, false, None, Topology::Unknown);
     }
 
     pub(super) fn is_reachable(&self) -> bool {
         self.peer.as_ref().is_some_and(|peer| peer.error.is_none())
+    }
+
+    /// Whether it has a group state, as far as it says.
+    pub(super) fn has_state(&self) -> bool {
+        self.standing.as_ref().is_some_and(|standing| standing.origin.is_some())
     }
 
     pub(super) fn awaits_review(&self) -> bool {
@@ -80,7 +95,9 @@ impl Coordinator {
         let contact = self.contacts.get(set).filter(|_| !is_own);
         let review = contact.and_then(|contact| contact.review.as_ref());
         let directions = Directions {
-            reviewed: review.filter(|review| review.is_done).map(|review| review.history.clone()),
+            history: contact.and_then(|contact| Some(contact.standing.as_ref()?.history.clone())),
+            is_reviewed: review.is_some_and(|review| review.is_done),
+            has_topology: contact.is_some_and(|contact| contact.topology == Topology::Published),
             wants_state: self.recovers_since.is_some(),
             wants_copy: contact.is_some_and(|contact| contact.wants_copy),
         };
@@ -107,12 +124,14 @@ impl Coordinator {
             report.problems.push(IGNORES_CATALOG.to_owned());
         }
         match standing.as_ref().filter(|_| is_stale) {
-            Some(Standing { history, .. }) => {
+            Some(Standing { history, origin, .. }) => {
                 let known = contact.review.take().filter(|review| review.history == *history);
-                self.demand += u64::from(known.is_none());
+                if known.is_none() {
+                    (contact.topology, self.demand) = (Topology::Unknown, self.demand + 1);
+                }
                 let (since, is_done) = known.map_or((self.sequence, false), |review| (review.since, review.is_done));
-                let vhosts = if is_done { report.vhosts.clone() } else { std::mem::take(&mut report.vhosts) };
-                report.vhosts.retain(|_| description.is_some());
+                // A set without a group state claims nothing, and an import needs its virtual hosts.
+                let vhosts = if origin.is_some() { std::mem::take(&mut report.vhosts) } else { Vec::new() };
                 report.moving = None;
                 contact.review = Some(Review { history: history.clone(), since, vhosts, is_done });
             }
@@ -176,7 +195,9 @@ impl Coordinator {
     /// problems gets the catalog again, because applying it shows whether they are resolved.
     fn needs_catalog(&self, set: &str) -> bool {
         let (Some(catalog), Some(contact)) = (&self.catalog, self.contacts.get(set)) else { return false };
-        let Some(peer) = contact.peer.as_ref().filter(|_| contact.answered > 0 && !contact.awaits_review()) else {
+        // A set that has lost its group state needs a catalog to learn that it is stale.
+        let must_wait = contact.answered == 0 || (contact.awaits_review() && contact.has_state());
+        let Some(peer) = contact.peer.as_ref().filter(|_| !must_wait) else {
             return false;
         };
         !self.shows_loss(set, contact) && (!peer.has_applied(catalog.stamp) || !peer.report.problems.is_empty())

@@ -4,14 +4,14 @@
 //! The caller runs two kinds of loop:
 //!
 //! - **Rounds**, one at a time: [`Coordinator::begin_round`], then [`Coordinator::step`] until it returns `None`. A round reviews
-//!   stale sets (`recovery`), places virtual hosts, publishes the catalog, and advances joins (`joining`), drains and deletions.
+//!   stale sets (`recovery`), places virtual hosts, publishes the catalog, and advances joins (`imports`), drains and deletions.
 //! - **Exchanges**, one at a time for each set, including the first: [`Coordinator::request`], then
 //!   [`Coordinator::handle_reply`] or [`Coordinator::handle_failure`] (`contacts`).
 //!
 //! `requests` checks administrators' changes against what the coordinator knows.
 
 mod contacts;
-mod joining;
+mod imports;
 mod recovery;
 mod requests;
 
@@ -37,7 +37,11 @@ pub struct Coordinator {
     sequence: u64,
     /// The sequence at which the first set was found stale, while it is.
     recovers_since: Option<u64>,
+    /// The spec lists all sets: it has been sent since the loss, or an administrator says so.
+    trusts_spec: bool,
     demand: u64,
+    /// As of the last step.
+    unix_seconds: u64,
     stage: Stage,
     /// The sets that this round has reviewed. They learn of it once the round has published the result.
     reviewed: Vec<(String, History)>,
@@ -66,7 +70,9 @@ impl Coordinator {
             contacts: BTreeMap::new(),
             sequence: 0,
             recovers_since: None,
+            trusts_spec: false,
             demand: 0,
+            unix_seconds: 0,
             stage: Stage::Done,
             reviewed: Vec::new(),
         };
@@ -97,7 +103,7 @@ impl Coordinator {
     /// Returns the next commands of the round. The caller carries them out, and calls again with their `refusals`.
     ///
     /// `local` and `configuration` must be committed, and must be from one position of the log. The configuration includes the
-    /// topology of spread virtual hosts. `unix_seconds` only orders the terms of groups that know nothing of each other.
+    /// topology of spread virtual hosts. `unix_seconds` dates the terms.
     pub fn step(
         &mut self,
         local: &Local,
@@ -106,14 +112,15 @@ impl Coordinator {
         unix_seconds: u64,
     ) -> Option<Vec<AdminCommand>> {
         self.read_state(local);
+        self.unix_seconds = unix_seconds;
         loop {
             let commands = match std::mem::replace(&mut self.stage, Stage::Done) {
-                Stage::Review if local.is_stale() => self.recover(local, configuration, unix_seconds),
+                Stage::Review if local.is_stale() => self.recover(local, configuration),
                 Stage::Review => match self.evidence_of_loss() {
                     Some(stale) => vec![stale.store()],
                     None => {
                         self.stage = Stage::Place;
-                        self.review_members(local, configuration)
+                        self.review_members(local)
                     }
                 },
                 Stage::Place => {
@@ -150,7 +157,9 @@ impl Coordinator {
             self.start = self.state.stamp().next(local.tenure.epoch(), local.index);
             (self.catalog, self.demand) = (None, self.demand + 1);
             self.contacts.values_mut().for_each(Contact::forget_recovery);
+            self.trusts_spec = false;
         }
+        self.trusts_spec |= self.state.has_fresh_spec(&local.tenure);
     }
 
     /// Logs the stamp of a changed catalog before any set can have it, so that a backup says how new its catalog is (rule 13).
@@ -180,6 +189,7 @@ impl Coordinator {
     /// Each of these decisions overwrites the state that was published, so a round makes only one of them.
     fn advance(&mut self, local: &Local) -> Vec<AdminCommand> {
         self.announce_reviews();
+        self.announce_topology();
         let Some(catalog) = self.catalog.clone() else { return Vec::new() };
         // A reply may have arrived since this round's review.
         if self.check_change().is_err() || (self.state.is_provisional() && !self.has_formed()) {
@@ -195,6 +205,6 @@ impl Coordinator {
         if self.state.has_unsettled() && self.sets_without(catalog.stamp).next().is_none() {
             return vec![self.state.settled().store()];
         }
-        self.import(&catalog, local.tenure.log())
+        self.import_topology(&catalog).unwrap_or_else(|| self.import(&catalog, local.tenure.log()))
     }
 }

@@ -6,38 +6,50 @@ use understudy_core::AdminCommand;
 
 use super::{Contact, Coordinator};
 use crate::apply::corrections;
+use crate::configuration::declared_in;
 use crate::review::{Witness, review};
 use crate::status::IS_STALE;
 use crate::{
-    Catalog, Configuration, GroupState, GroupVariant, Held, Hints, Local, Role, Stamp, Standing, Target, apply, short,
+    Catalog, Configuration, GroupState, GroupVariant, Held, Hints, Local, Role, Stamp, Standing, apply, short,
 };
 
 const REMEDY: &str = "if that is lost, start it without data or run `understudy group recover`";
 
-pub(super) const IS_SUPERSEDED: &str = "has a catalog from a newer first set; if no other copy of the first set is running, run \
-                                        `understudy group recover`";
+const AWAITS_SPEC: &str = "; it waits for the group's spec, because sets may have joined since its backup; if none has, run \
+                           `understudy group recover`";
+
+pub(super) const IS_SUPERSEDED: &str = "has a catalog that the first set lacks; if no other copy of the first set is running, \
+                                        `understudy group recover` makes it the group's catalog";
+
+/// For this long after a recovery, a set that it did not know of starts another. Later that would undo too many changes.
+const LATE_JOIN_SECONDS: u64 = 600;
 
 impl Coordinator {
     /// The first set's state, marked as stale, if a set has shown that the first set has lost data without knowing it.
     pub(super) fn evidence_of_loss(&self) -> Option<GroupState> {
         let mut showing = self.contacts.iter().filter(|(set, contact)| self.shows_loss(set, contact));
         showing.find_map(|(set, contact)| {
-            let standing = contact.standing.as_ref().filter(|standing| !self.is_superseded_by(standing))?;
-            Some(match &standing.origin {
-                Some(origin) if !self.is_member(standing) => self.state.lost_group(origin),
-                _ if self.has_missed_join(set, standing) => self.state.lost_join(),
-                _ => self.state.lost_records(),
-            })
+            let standing = contact.standing.as_ref().filter(|standing| !self.is_superseded_by(set, standing))?;
+            Some(self.state_after_loss(set, standing))
         })
+    }
+
+    pub(super) fn state_after_loss(&self, set: &str, standing: &Standing) -> GroupState {
+        match &standing.origin {
+            Some(origin) if !self.is_member(standing) => self.state.lost_group(origin),
+            _ if self.has_missed_join(set, standing) => self.state.lost_join(),
+            _ => self.state.lost_records(),
+        }
     }
 
     pub(super) fn shows_loss(&self, set: &str, contact: &Contact) -> bool {
         contact.standing.as_ref().is_some_and(|standing| {
-            let is_of_lost_group = self.state.is_new() && standing.origin.is_some() && !self.is_member(standing);
+            let is_of_lost_group =
+                self.state.is_provisional() && standing.origin.is_some() && !self.is_member(standing);
             is_of_lost_group
                 || contact.is_ahead
                 || self.has_missed_join(set, standing)
-                || self.is_superseded_by(standing)
+                || self.is_superseded_by(set, standing)
         })
     }
 
@@ -47,17 +59,19 @@ impl Coordinator {
         is_unknown && self.state.has_abandoned(standing.stamp)
     }
 
-    /// This primary may have been replaced, or another copy of the first set may be running, so it must not react by itself.
-    fn is_superseded_by(&self, standing: &Standing) -> bool {
-        self.recovers_since.is_none()
-            && self.is_member(standing)
-            && !standing.is_stale
-            && standing.stamp.epoch > self.start.epoch
+    /// Whether only an administrator may decide to recover from this set's catalog: this primary may have been replaced, another
+    /// copy of the first set may be running, or the first set has long continued without the set.
+    fn is_superseded_by(&self, set: &str, standing: &Standing) -> bool {
+        let is_newer = self.is_member(standing) && !standing.is_stale && standing.stamp.epoch > self.start.epoch;
+        let is_late =
+            self.has_missed_join(set, standing) && self.start.age_of_term(self.unix_seconds) > LATE_JOIN_SECONDS;
+        self.recovers_since.is_none() && (is_newer || is_late)
     }
 
-    pub(super) fn superseding_set(&self) -> Option<&str> {
-        let is_newer = |contact: &Contact| contact.standing.as_ref().is_some_and(|it| self.is_superseded_by(it));
-        self.contacts.iter().find(|(_, contact)| is_newer(contact)).map(|(set, _)| set.as_str())
+    pub(super) fn superseding_set(&self) -> Option<(&str, &Standing)> {
+        let mut known =
+            self.contacts.iter().filter_map(|(set, contact)| Some((set.as_str(), contact.standing.as_ref()?)));
+        known.find(|(set, standing)| self.is_superseded_by(set, standing))
     }
 
     /// Whether every set has answered a new first set. Until then, one of them may have the catalog of a group that it has lost.
@@ -66,7 +80,7 @@ impl Coordinator {
     }
 
     /// Brings the catalog up to date with what the stale members and all others have reported.
-    pub(super) fn review_members(&mut self, local: &Local, configuration: &Configuration) -> Vec<AdminCommand> {
+    pub(super) fn review_members(&mut self, local: &Local) -> Vec<AdminCommand> {
         let Some(since) = self.review_since() else { return Vec::new() };
         if self.unanswered(since, |set| self.state.is_admitted(set)).next().is_some() {
             return Vec::new();
@@ -74,21 +88,9 @@ impl Coordinator {
         let stale = self.contacts.iter().filter(|(_, contact)| contact.awaits_review() && !contact.is_waived);
         let stale: Vec<_> =
             stale.filter_map(|(set, it)| Some((set.clone(), it.review.as_ref()?.history.clone()))).collect();
-        if !self.has_copies(stale.iter().map(|(set, _)| set.as_str())) {
-            return Vec::new();
-        }
         let hints = review(&self.witnesses(local, since));
-        let assign = |held: &Held| hints.get(&held.name)?.assignment(held, &self.state);
-        let mut commands: Vec<_> = local.vhosts.iter().filter_map(assign).collect();
-        // A queue that only a restored set had would get the messages of that set's clients, and no others.
-        for copy in stale.iter().filter_map(|(set, _)| self.contacts.get(set)?.copy.as_ref()) {
-            commands.extend(configuration.missing_topology(copy, |vhost| hints.target(vhost) == Some(&Target::Spread)));
-        }
-        if commands.iter().any(|command| !matches!(command, AdminCommand::Assign { .. })) {
-            commands.insert(0, self.state.with_unsettled(spread(&hints)).store());
-        }
         self.reviewed = stale;
-        commands
+        local.vhosts.iter().filter_map(|held| hints.get(&held.name)?.assignment(held, &self.state)).collect()
     }
 
     pub(super) fn announce_reviews(&mut self) {
@@ -99,12 +101,12 @@ impl Coordinator {
                 .iter_mut()
                 .filter(|review| review.history == history)
                 .for_each(|review| review.is_done = true);
-            (contact.wants_copy, contact.copy, self.demand) = (false, None, self.demand + 1);
+            self.demand += 1;
         }
     }
 
     /// The first set's own recovery. The last command ends it.
-    pub(super) fn recover(&mut self, local: &Local, own: &Configuration, unix_seconds: u64) -> Vec<AdminCommand> {
+    pub(super) fn recover(&mut self, local: &Local, own: &Configuration) -> Vec<AdminCommand> {
         if let Some(origin) = self.lost_origin().filter(|origin| *origin != self.state.origin()) {
             return vec![self.state.lost_group(origin).store()];
         }
@@ -117,8 +119,11 @@ impl Coordinator {
         let Some(since) = self.review_since().filter(|since| self.unanswered(*since, |_| true).next().is_none()) else {
             return Vec::new();
         };
+        if self.awaits_spec() {
+            return Vec::new();
+        }
         let donor = self.donor().map(str::to_owned);
-        if !self.has_copies(donor.iter().map(String::as_str)) {
+        if donor.as_ref().is_some_and(|set| !self.has_copy(set)) {
             return Vec::new();
         }
         let copy = donor.as_ref().and_then(|set| self.contacts.get(set)?.copy.as_ref());
@@ -141,9 +146,12 @@ impl Coordinator {
         let newest = stamps.max_by_key(|stamp| stamp.rank()).unwrap_or_default();
         let stamp = match GroupVariant::KeepTerm.is_enabled() {
             true => self.state.stamp(),
-            false => newest.next_term(unix_seconds),
+            false => newest.next_term(self.unix_seconds),
         };
-        commands.push(self.state.with_unsettled(spread(&hints)).recovered(stamp, newest, &local.tenure).store());
+        // The other sets lack what has been deleted since the backup.
+        let revived = copy.map(|copy| copy.missing_topology(own, |vhost| hints.is_spread(vhost))).unwrap_or_default();
+        let state = self.state.with_unsettled(declared_in(&revived).iter().map(String::as_str));
+        commands.push(state.recovered(stamp, newest, &local.tenure).store());
         commands
     }
 
@@ -151,11 +159,12 @@ impl Coordinator {
     pub(super) fn recovery_problems(&self) -> Vec<(String, String)> {
         let names = |sets: Vec<&str>| (!sets.is_empty()).then(|| sets.join("', '"));
         let mut problems =
-            Vec::from_iter(self.superseding_set().map(|set| (set.to_owned(), format!("it {IS_SUPERSEDED}"))));
+            Vec::from_iter(self.superseding_set().map(|(set, _)| (set.to_owned(), format!("it {IS_SUPERSEDED}"))));
         let is_needed = |set: &str| self.recovers_since.is_some() || self.state.is_admitted(set);
         let missing = self.review_since().into_iter().flat_map(|since| self.unanswered(since, is_needed));
         let missing = names(missing.filter(|set| !self.contacts[*set].is_reachable()).collect());
-        let wait = missing.map(|sets| format!("; it waits for set '{sets}'; {REMEDY}")).unwrap_or_default();
+        let wait = missing.map(|sets| format!("; it waits for set '{sets}'; {REMEDY}"));
+        let wait = wait.or(self.awaits_spec().then(|| AWAITS_SPEC.to_owned())).unwrap_or_default();
         let is_stale =
             |contact: &Contact| contact.awaits_review() || contact.standing.as_ref().is_some_and(|it| it.is_stale);
         let members = self.contacts.iter().filter(|(_, contact)| is_stale(contact)).map(|(set, _)| set.as_str());
@@ -164,23 +173,41 @@ impl Coordinator {
         problems.extend(stale.map(|set| (set.to_owned(), format!("{IS_STALE}{wait}"))));
         if self.state.is_provisional() && !is_own_stale {
             let missing = self.unanswered(0, |_| true).filter(|set| self.contacts[*set].peer.is_some());
-            let text = |sets| format!("no set can join before set '{sets}' has answered; {REMEDY}");
+            let text = |sets| {
+                format!("no set can join before set '{sets}' has answered; start it, or remove it from the group")
+            };
             problems.extend(names(missing.collect()).map(|sets| (self.state.own_set().to_owned(), text(sets))));
         }
         problems
     }
 
-    /// The group that a new first set continues. If the sets are of several, a healthy set decides, and then the newest catalog.
+    /// Whether the stale first set may not know all sets: its list is from a backup, and no current set has confirmed it.
+    fn awaits_spec(&self) -> bool {
+        let is_current = |(set, contact): (&String, &Contact)| {
+            let is_member =
+                contact.standing.as_ref().is_none_or(|standing| self.is_member(standing) && !standing.is_stale);
+            set != self.state.own_set() && contact.answered > 0 && is_member
+        };
+        self.recovers_since.is_some() && !self.trusts_spec && !self.contacts.iter().any(is_current)
+    }
+
+    /// The group that the first set continues. If the sets are of several, a healthy set decides, and then the newest catalog. An
+    /// established group gives way only to one that a set of its own has joined since.
     fn lost_origin(&self) -> Option<&str> {
-        let standings = self.contacts.values().filter_map(|contact| contact.standing.as_ref());
-        let members = standings.filter(|standing| self.state.is_new() && standing.origin.is_some());
-        members.max_by_key(|standing| (!standing.is_stale, standing.stamp.rank()))?.origin.as_deref()
+        let known = self.contacts.iter().filter_map(|(set, contact)| Some((set, contact.standing.as_ref()?)));
+        let counts = |(set, standing): &(&String, &Standing)| {
+            let has_moved_on = self.state.is_admitted(set) && !standing.is_stale;
+            standing.origin.is_some() && (self.state.is_provisional() || self.is_member(standing) || has_moved_on)
+        };
+        let (_, newest) =
+            known.filter(counts).max_by_key(|(_, standing)| (!standing.is_stale, standing.stamp.rank()))?;
+        newest.origin.as_deref()
     }
 
     /// The commands that replace the first set's configuration with a set's copy, and the virtual hosts that it has afterwards.
     fn adopt(&self, copy: &Configuration, local: &Local, own: &Configuration) -> (Vec<AdminCommand>, Vec<Held>) {
-        // A provisional first set has accepted changes that are newer than the copy.
-        let configuration = copy.without_topology(Some(own).filter(|_| self.state.is_provisional()));
+        let merges = self.state.has_only_additions(&local.tenure);
+        let configuration = copy.without_topology(merges.then_some(own));
         let (kept, deleted): (Vec<_>, Vec<_>) = local.vhosts.iter().partition(|held| {
             !held.is_empty || held.role == Role::Deleting || configuration.has_vhost(&short(&held.name))
         });
@@ -190,6 +217,9 @@ impl Coordinator {
         let catalog =
             Catalog { stamp: Stamp::default(), state: self.state.clone(), hints: Hints::default(), configuration };
         let mut commands = apply(&catalog, &self.state, own, &[], local.tenure.log()).commands;
+        if !merges {
+            commands.extend(copy.revocations(own));
+        }
         commands.extend(deleted.into_iter().map(|held| AdminCommand::DeleteVhost { name: short(&held.name) }));
         (commands, vhosts.into_values().collect())
     }
@@ -208,15 +238,11 @@ impl Coordinator {
         known.filter(|(_, standing)| self.is_member(standing))
     }
 
-    /// Whether the latest replies of these sets have their copies of the catalog. Asks for those that are missing.
-    fn has_copies<'a>(&mut self, sets: impl Iterator<Item = &'a str>) -> bool {
-        let mut has_all = true;
-        for set in sets {
-            let Some(contact) = self.contacts.get_mut(set).filter(|contact| contact.copy.is_none()) else { continue };
-            self.demand += u64::from(!std::mem::replace(&mut contact.wants_copy, true));
-            has_all = false;
-        }
-        has_all
+    /// Whether the set's latest reply has its copy of the catalog. If not, it is asked for that.
+    fn has_copy(&mut self, set: &str) -> bool {
+        let Some(contact) = self.contacts.get_mut(set).filter(|contact| contact.copy.is_none()) else { return true };
+        self.demand += u64::from(!std::mem::replace(&mut contact.wants_copy, true));
+        false
     }
 
     /// The sequence at which the latest loss became known. `None` if no set awaits a review.
@@ -254,8 +280,4 @@ impl Coordinator {
             .chain([Witness { set: self.state.own_set(), is_stale: local.is_stale(), vhosts: &local.vhosts }])
             .collect()
     }
-}
-
-fn spread(hints: &Hints) -> impl Iterator<Item = &str> {
-    hints.iter().filter(|(_, hint)| hint.target == Target::Spread).map(|(vhost, _)| vhost)
 }

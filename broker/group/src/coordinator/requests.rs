@@ -15,7 +15,7 @@ impl Coordinator {
     /// If a change to the catalog would be lost or ignored now (rule 13).
     pub fn check_change(&self) -> Result<u64, String> {
         match self.superseding_set() {
-            Some(set) => Err(format!("set '{set}' {IS_SUPERSEDED}")),
+            Some((set, _)) => Err(format!("set '{set}' {IS_SUPERSEDED}")),
             None if self.recovers_since.is_some() || self.evidence_of_loss().is_some() => {
                 Err(format!("the first set {IS_RECOVERING}"))
             }
@@ -67,12 +67,12 @@ impl Coordinator {
         })
     }
 
-    /// Lets every recovery continue without the sets that are unreachable now, which it returns. If a set has a newer first
-    /// set's catalog, the command makes this first set recover from it.
-    pub fn force_recovery(&mut self, state: &GroupState) -> (Vec<String>, Option<AdminCommand>) {
-        let is_needed = self.recovers_since.is_some()
-            || state.is_provisional()
-            || self.contacts.values().any(|it| it.awaits_review());
+    /// Lets every recovery continue without the sets that are unreachable now, which it returns. If a set has a catalog that
+    /// the first set lacks, the command makes this first set recover from it.
+    pub fn force_recovery(&mut self, local: &Local) -> (Vec<String>, Option<AdminCommand>) {
+        self.read_state(local);
+        self.trusts_spec = true;
+        let is_needed = self.recovers_since.is_some() || self.contacts.values().any(|it| it.awaits_review());
         let unreachable =
             self.contacts.iter_mut().filter(|(_, it)| is_needed && it.peer.is_some() && !it.is_reachable());
         let mut waived = Vec::new();
@@ -80,7 +80,7 @@ impl Coordinator {
             contact.is_waived = true;
             waived.push(set.clone());
         }
-        (waived, self.superseding_set().map(|_| state.lost_records().store()))
+        (waived, self.superseding_set().map(|(set, standing)| self.state_after_loss(set, standing).store()))
     }
 
     /// The change with which `set` makes its copy of a virtual host the one that is served. `None` if it is the only owner.

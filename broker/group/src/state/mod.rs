@@ -53,9 +53,13 @@ pub struct GroupState {
     /// The history in which this state is current (rule 12). Absent in a state that 0.1.1 has written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     history: Option<History>,
-    /// The first set has not heard from every set yet, so it may be the empty successor of a lost one.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_provisional: bool,
+    /// The history in which the first set has last received its spec.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    spec_history: Option<History>,
+    /// The history in which the first set has formed the group, until it has heard from every set. It may be the empty successor
+    /// of a lost one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    provisional_in: Option<History>,
     /// Of the newest catalog that the first set's last recovery has seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovered_from: Option<Stamp>,
@@ -79,7 +83,8 @@ impl GroupState {
             stamp: Stamp::default(),
             completed: None,
             history: None,
-            is_provisional: false,
+            spec_history: None,
+            provisional_in: None,
             recovered_from: None,
             unsettled: BTreeSet::new(),
             spec,

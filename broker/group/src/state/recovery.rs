@@ -24,6 +24,11 @@ impl Stamp {
         (self.term(), self.index)
     }
 
+    /// The seconds since this term began, or 0 if the clock is behind it.
+    pub(crate) fn age_of_term(self, unix_seconds: u64) -> u64 {
+        unix_seconds.saturating_sub(TERMS_BEGIN_AT).saturating_sub(self.term())
+    }
+
     /// The beginning of a later term. The clock puts it above earlier terms that no set remembers.
     pub(crate) fn next_term(self, unix_seconds: u64) -> Self {
         let term = (self.term() + 1).max(unix_seconds.saturating_sub(TERMS_BEGIN_AT).min(LAST_CLOCK_TERM));
@@ -34,21 +39,31 @@ impl Stamp {
 impl GroupState {
     /// The state of a first set that has just received its first spec.
     pub(crate) fn provisional(spec: GroupSpec, tenure: &Tenure) -> Self {
-        Self { history: Some(tenure.history().clone()), is_provisional: true, ..Self::new(spec, tenure.log()) }
+        let history = Some(tenure.history().clone());
+        Self { provisional_in: history.clone(), history, ..Self::new(spec, tenure.log()) }
     }
 
     /// Whether the first set has yet to hear from every set. Until then it may be the empty successor of a lost one.
     pub fn is_provisional(&self) -> bool {
-        self.is_provisional
+        self.provisional_in.is_some()
     }
 
-    /// Whether it is provisional and has never recovered, so that its origin may still change.
-    pub(crate) fn is_new(&self) -> bool {
-        self.is_provisional && self.recovered_from.is_none()
+    /// Whether it has begun empty in this history, so that all it has is newer than any other set's catalog.
+    pub(crate) fn has_only_additions(&self, tenure: &Tenure) -> bool {
+        self.provisional_in.as_ref() == Some(tenure.history())
+    }
+
+    pub(crate) fn with_spec_received(self, tenure: &Tenure) -> Self {
+        Self { spec_history: Some(tenure.history().clone()), ..self }
+    }
+
+    /// Whether the spec is not from a backup.
+    pub(crate) fn has_fresh_spec(&self, tenure: &Tenure) -> bool {
+        self.spec_history.as_ref() == Some(tenure.history())
     }
 
     pub(crate) fn established(&self) -> Self {
-        Self { is_provisional: false, ..self.clone() }
+        Self { provisional_in: None, ..self.clone() }
     }
 
     pub(crate) fn origin(&self) -> &str {
@@ -86,39 +101,54 @@ impl GroupState {
         stamp.term() < self.stamp.term() && self.recovered_from.is_some_and(|from| stamp.rank() > from.rank())
     }
 
+    /// Current in no history.
+    pub(crate) fn stale(&self) -> Self {
+        Self { history: Some(History::default()), ..self.clone() }
+    }
+
     /// Stale, and older than any catalog of its term.
     pub(crate) fn lost_records(&self) -> Self {
-        Self { history: Some(History::default()), stamp: self.stamp.next(0, 0), ..self.clone() }
+        Self { stamp: self.stamp.next(0, 0), ..self.stale() }
     }
 
     /// Stale, and older than any catalog of the group with this origin.
     pub(crate) fn lost_group(&self, origin: &str) -> Self {
-        Self { origin: origin.to_owned(), stamp: Stamp::default(), ..self.lost_records() }
+        Self { origin: origin.to_owned(), stamp: Stamp::default(), ..self.stale() }
     }
 
-    /// Stale, and as old as at its last recovery. What has been added since is kept.
+    /// Stale, and as old as at its last recovery.
     pub(crate) fn lost_join(&self) -> Self {
-        Self { stamp: self.recovered_from.unwrap_or_default(), is_provisional: true, ..self.lost_records() }
+        Self { stamp: self.recovered_from.unwrap_or_default(), ..self.stale() }
     }
 
     /// The state with the sets of a newer one. It keeps its own addresses, because restored sets may have new ones, and the sets
     /// that are joining only here. A provisional state keeps its spec, and gains the sets that it lacks.
     pub(crate) fn with_sets_of(&self, newer: &Self) -> Self {
-        let (base, other) = if self.is_provisional { (self, newer) } else { (newer, self) };
+        let (base, other) = if self.is_provisional() { (self, newer) } else { (newer, self) };
         let mut spec = base.spec.clone();
-        let stays =
-            |set: &&SetSpec| base.spec.set(&set.name).is_none() && other.is_admitted(&set.name) == self.is_provisional;
+        let stays = |set: &&SetSpec| {
+            base.spec.set(&set.name).is_none() && other.is_admitted(&set.name) == self.is_provisional()
+        };
         spec.sets.extend(other.spec.sets.iter().filter(stays).cloned());
         for set in &mut spec.sets {
             self.spec.set(&set.name).into_iter().for_each(|own| set.addresses.clone_from(&own.addresses));
         }
         let Self { admitted, joined, drains, drained, .. } = newer.clone();
         let incarnation = self.incarnation.max(newer.incarnation);
-        Self { spec, admitted, joined, drains, drained, incarnation, ..self.clone() }.pruned()
+        Self {
+            spec,
+            admitted,
+            joined,
+            drains,
+            drained,
+            incarnation,
+            ..self.with_unsettled(newer.unsettled.iter().map(String::as_str))
+        }
+        .pruned()
     }
 
     /// The first set's state at the end of a recovery. `from` is the newest catalog that it has seen.
     pub(crate) fn recovered(self, stamp: Stamp, from: Stamp, tenure: &Tenure) -> Self {
-        Self { is_provisional: false, recovered_from: Some(from), ..self.stamped(stamp, tenure) }
+        Self { provisional_in: None, recovered_from: Some(from), ..self.stamped(stamp, tenure) }
     }
 }

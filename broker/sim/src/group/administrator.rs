@@ -34,6 +34,10 @@ impl Administrator {
         let hint = tasks.broker(0).and_then(|broker| broker.with(read).ok()?);
         self.history.extend(hint.filter(|hint| self.history.last() != Some(hint)));
         for (number, set) in sets.iter_mut().enumerate() {
+            // A first set whose Lease was deleted may wait for the spec.
+            if number == 0 && tasks.tick().is_multiple_of(100) && self.is_set_up() {
+                tasks.spawn(0, async move |broker| _ = broker.decide(|local| local.set_spec(spec(0..count))).await);
+            }
             if !self.is_set_up() {
                 form(set, number, count, tasks);
                 continue;
@@ -67,6 +71,7 @@ fn form(set: &World, number: usize, count: usize, tasks: &mut Tasks) {
     let Some(core) = primary_core(set) else { return };
     let (is_placed, has_group, has_vhost) =
         (core.placement(&name(PRIVATE)).is_some(), core.group().is_some(), core.has_vhost(&name(VHOST)));
+    let is_suspended = core.is_suspended();
     if !is_placed {
         tasks.cut_off(number, 2);
     }
@@ -77,7 +82,7 @@ fn form(set: &World, number: usize, count: usize, tasks: &mut Tasks) {
                     .run(vec![AdminCommand::Assign { vhost: name(PRIVATE), generation: 1, to: Assignment::Here }])
                     .await
                     .map(drop)
-            } else if number == 0 && !has_group {
+            } else if number == 0 && (!has_group || is_suspended) {
                 broker.decide(|local| local.set_spec(spec(0..count))).await
             } else if number == 0 && !has_vhost {
                 broker.change(add_vhost(VHOST)).await.map(drop)

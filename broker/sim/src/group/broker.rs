@@ -8,7 +8,9 @@ use std::task::Poll;
 
 use tokio::sync::{Mutex, oneshot};
 use understudy_core::AdminCommand;
-use understudy_group::{Applied, Configuration, Coordinator, Local, PlacementChange, Receipt, Reply, Request, Stamp};
+use understudy_group::{
+    Applied, Configuration, Coordinator, GroupState, Local, PlacementChange, Receipt, Reply, Request, Stamp,
+};
 use understudy_node::AdminOutcomes;
 
 use super::{SETS, short};
@@ -156,7 +158,9 @@ impl Broker {
 
     async fn refresh_view(&self) -> Outcome<()> {
         let Snapshot { local, is_suspended, .. } = self.read().await?;
-        if let Some(command) = local.tenure.suspension(local.state.as_ref(), is_suspended) {
+        if let Some(command) =
+            local.tenure.suspension(local.state.as_ref().map(GroupState::to_json).as_deref(), is_suspended)
+        {
             self.run(vec![command]).await?;
         }
         self.has_view.set(true);

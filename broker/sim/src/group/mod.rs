@@ -50,7 +50,9 @@ pub(crate) fn sets(seed: u64, tells: bool) -> Vec<World> {
 
 pub(crate) fn run(sets: &mut [World]) -> Result<(), String> {
     let World { seed, counts, story, .. } = &mut sets[0];
-    (0..HISTORIES).try_for_each(|history| recovery::run(seed.wrapping_add(history), &mut counts.situations, story))?;
+    (0..HISTORIES).try_for_each(|history| {
+        recovery::run(seed.wrapping_mul(HISTORIES).wrapping_add(history), &mut counts.situations, story)
+    })?;
     let mut group = Group {
         rng: Scenario::Group.generator(!sets[0].seed),
         tasks: Tasks::new(sets.len(), Some(PRIVATE)),

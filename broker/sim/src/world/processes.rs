@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use rand::Rng;
-use understudy_node::{Event, FollowerEvent, LeaseEvent, UpstreamEvent, read_log, read_messages, read_part};
+use understudy_node::{
+    ClientEvent, Event, FollowerEvent, LeaseEvent, Outgoing, UpstreamEvent, read_log, read_messages, read_part,
+};
 use understudy_record::StoreId;
 
 use super::{ForProcess, Happening, World};
@@ -122,6 +124,13 @@ impl World {
                 self.backup_looks(place);
                 self.schedule.after(BACKUP_LOOKS, Happening::To(place, ForProcess::Look));
                 Ok(())
+            }
+            // The standard clients read no answer to their login, so a refusal reaches them as a close.
+            ForProcess::Client(ClientEvent::Opened { outbox, answer, .. })
+                if answer.is_closed() && machine.process.as_ref().is_some_and(|it| it.node.core().is_suspended()) =>
+            {
+                _ = outbox.sender.send(Outgoing::Force("the set is suspended".into()));
+                self.turn(place, |_| {})
             }
             ForProcess::Client(event) => self.turn(place, |process| process.node.handle_client(event)),
             ForProcess::Link(link, input) => self.serve_link(link, input),

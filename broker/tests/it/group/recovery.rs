@@ -166,20 +166,24 @@ fn an_empty_first_set_rebuilds_the_catalog_while_the_others_serve() {
 
 #[test]
 fn a_recovery_waits_for_an_unreachable_set_until_an_administrator_decides() {
-    let mut group = Group::start(&[1, 1]);
+    let mut group = placed(json!([{"pattern": "jobs", "spread": true}]), 2);
+    group.sets[0].administer([add_vhost("jobs"), declare("jobs", "q")]);
+    // One more change, so that the backup is from after the first set has learnt that all sets have the queue.
+    group.add_vhost("/");
     let backup = group.sets[0].back_up();
-    group.sets[0].administer([add_user("lost")]);
+    group.sets[0].administer([add_user("lost"), declare("jobs", "late")]);
     group.kill_set(1);
     group.sets[0].lose_data(Some(&backup));
     group.sets[0].assert_suspended("/");
     group.await_problem(0, "run `understudy group recover`");
 
     group.sets[0].expect(204, "POST", &format!("{GROUP}/recover"), NONE);
-    group.sets[0].await_client("/").close();
+    group.sets[0].await_client("jobs").declare("q").unwrap();
     group.sets[0].administer([add_user("new")]);
     group.sets[1].brokers_mut()[0].restart();
     same_definitions(&group);
     assert_eq!(group.sets[1].users(), ["new"]);
+    assert!(group.sets[0].client("jobs").try_get("late", true).is_ok());
 }
 
 #[test]
@@ -232,4 +236,72 @@ fn a_binding_is_answered_only_when_every_set_has_it() {
     publisher.publish_to("amq.fanout", "", "routed");
     publisher.await_confirms().unwrap();
     assert_eq!(bodies(publisher), ["routed"]);
+}
+
+#[test]
+fn a_first_set_that_is_restored_from_before_a_join_takes_the_catalog_of_the_set_that_joined() {
+    let mut group = Group::start(&[1]);
+    group.sets[0].administer([add_user("deleted")]);
+    let backup = group.sets[0].back_up();
+    group.add_set(1, |_| {});
+    group.form();
+    group.move_vhost("/", 1);
+    group.sets[0].administer([Change::DeleteUser("deleted".to_owned()), add_user("added")]);
+
+    group.sets[0].lose_data(Some(&backup));
+    group.sets[0].assert_suspended("/");
+    group.await_problem(0, "it waits for the group's spec");
+    group.send_spec(&group.spec());
+    group.await_healthy();
+    same_definitions(&group);
+    assert_eq!((group.sets[1].users(), group.owner("/")), (vec!["added".to_owned()], 1));
+}
+
+#[test]
+fn a_restored_set_routes_and_admits_as_the_others_do() {
+    let mut group = placed(json!([{"pattern": "jobs", "spread": true}, {"pattern": "^[st]$", "set": "shop-1"}]), 2);
+    let bind = |group: &Group, kind: &str, key: &str| {
+        group.sets[0].expect(201, "PUT", "/api/exchanges/jobs/x", &json!({"type": kind}));
+        group.sets[0].expect(201, "POST", "/api/bindings/jobs/e/x/q/q", &json!({"routing_key": key}));
+    };
+    group.sets[0]
+        .administer(["jobs", "s", "t"].map(add_vhost).into_iter().chain(["jobs", "s", "t"].map(|it| declare(it, "q"))));
+    group.sets[0].administer([add_user("bob"), permit("bob", "t")]);
+    bind(&group, "direct", "old");
+    let backup = group.sets[1].back_up();
+    group.sets[0].expect(204, "DELETE", "/api/exchanges/jobs/x", NONE);
+    bind(&group, "topic", "#");
+    group.sets[0].administer([
+        Change::DeleteVhost("t".to_owned()),
+        Change::DeleteVhost("s".to_owned()),
+        add_vhost("s"),
+    ]);
+    group.sets[0].expect(204, "POST", &format!("{GROUP}/vhosts/s/spread"), NONE);
+
+    group.sets[1].lose_data(Some(&backup));
+    let mut client = group.sets[1].await_client("jobs");
+    client.select_confirms();
+    client.publish_to("x", "new", "routed");
+    client.await_confirms().unwrap();
+    assert_eq!(bodies(client), ["routed"]);
+    assert_eq!(group.sets[1].definitions(false).unwrap().permissions, []);
+    // The queue of the former ordinary virtual host is in every set.
+    assert!(group.sets[0].client("s").try_get("q", true).is_ok());
+}
+
+#[test]
+fn an_empty_set_returns_although_a_client_has_used_it() {
+    let mut group = placed(json!([{"pattern": "a", "set": "shop-1"}]), 2);
+    group.add_vhost("a");
+    group.sets[0].brokers_mut()[0].kill();
+    group.sets[1].lose_data(None);
+    send(group.sets[1].client("/"), "stranded");
+    group.sets[0].brokers_mut()[0].restart();
+    group.sets[1].await_client("a").close();
+    group.await_problem(1, "an unused copy of vhost '/' with 1 messages");
+
+    // With another set's data, it would be a second owner.
+    let backup = group.sets[0].back_up();
+    group.sets[1].lose_data(Some(&backup));
+    group.sets[1].assert_suspended("/");
 }

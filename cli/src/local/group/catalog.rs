@@ -38,10 +38,10 @@ impl Catalog {
         }
     }
 
-    /// Whether the first set lists and reaches every set of `spec`.
+    /// Whether the first set lists and reaches every set of `spec`, and none is recovering.
     pub(super) async fn reaches_all(&self, spec: &GroupSpec) -> bool {
         let status = self.status().await.unwrap_or_default();
-        spec.sets.iter().all(|set| status.set(&set.name).is_some_and(|set| set.reachable))
+        spec.sets.iter().all(|set| status.set(&set.name).is_some_and(|set| set.reachable && !set.is_recovering()))
     }
 
     pub(super) async fn check_drained(&self, name: &str) -> Result<(), String> {

@@ -17,6 +17,12 @@ impl Primary {
             GroupRepair::Resume => self.resume_vhosts(),
             GroupRepair::Place { vhost, generation, to } => self.force_placement(&vhost, generation, to, out)?,
             GroupRepair::Discard { vhost } => self.discard_copy(&vhost, out)?,
+            GroupRepair::DeleteExchange { vhost, name } => {
+                let vhost = self.group_vhost(&vhost)?;
+                if vhost.exchanges.get(&name).is_some_and(|exchange| !exchange.is_built_in()) {
+                    self.delete_one_exchange(vhost.id, name, out);
+                }
+            }
         }
         Ok(())
     }

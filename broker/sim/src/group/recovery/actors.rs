@@ -71,9 +71,8 @@ impl Recovery {
         let is_dropped = |set: &usize| state.is_some_and(|state| state.state_of(SETS[*set]).is_none());
         let mut listed: BTreeSet<_> = self.listed.iter().copied().filter(|set| !is_dropped(set)).collect();
         // A restored first set may list a set that was removed.
-        listed.extend(
-            (0..self.sets.len()).filter(|set| self.wanted.contains(set) || (state.is_some() && !is_dropped(set))),
-        );
+        let is_known = |set: &usize| self.sets[0].state().is_some_and(|state| state.state_of(SETS[*set]).is_some());
+        listed.extend((0..self.sets.len()).filter(|set| self.wanted.contains(set) || is_known(set)));
         let mut spec = spec(listed.iter().copied().filter(|set| self.wanted.contains(set) || !is_drained(set)));
         for set in &mut spec.sets {
             set.draining = set_named(set.name.as_bytes()).is_some_and(|set| !self.wanted.contains(&set));
@@ -96,6 +95,8 @@ impl Recovery {
                 self.situations.note(Situation::CopyDiscarded);
                 let call = Call::Place(vhost.to_owned(), PlacementChange::Discard);
                 self.tasks.spawn(0, async move |broker| _ = broker.call(number, call).await);
+            } else if problem.contains("has a catalog that the first set lacks") {
+                self.lose(number, Loss::Wipe);
             } else if after(problem, "it keeps vhost '") == Some(TEMPORARY) {
                 self.tasks.spawn(0, async move |broker| _ = broker.change(add_vhost(TEMPORARY)).await);
             } else if problem.contains("it belongs to an earlier group")
@@ -141,7 +142,8 @@ impl Recovery {
         self.tasks.spawn(0, async move |broker| {
             let Ok(stamp) = broker.change(command).await else { return };
             let peers: Peers = broker.with(|coordinator| coordinator.peers()).unwrap_or_default();
-            let holders = peers.iter().filter(|(_, peer)| peer.report.applied >= Some(stamp));
+            let is_admitted = |set: &str| broker.with(|coordinator| coordinator.state().is_admitted(set)) == Ok(true);
+            let holders = peers.iter().filter(|(set, peer)| peer.report.applied >= Some(stamp) && is_admitted(set));
             let holders = holders.filter_map(|(set, _)| set_named(set.as_bytes())).chain([0]).collect();
             answers.borrow_mut().push(Answered::Change { subject, exists, holders, losses });
         });

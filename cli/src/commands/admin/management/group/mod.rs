@@ -39,18 +39,18 @@ pub(crate) async fn run(options: GroupOptions) -> anyhow::Result<ExitCode> {
             confirm(yes, "Continue without the unreachable sets, and lose the changes that only they have?")?;
             api.send_repeatable(&Request { method: Method::POST, path: format!("{PATH}/recover"), body: None }, || {})
                 .await?;
-            done("no recovery waits for an unreachable set; `understudy group status` shows the result")
+            done("any recovery now continues without the unreachable sets; `understudy group status` shows the result")
         }
         GroupCommand::Resolve { vhost, keep, discard, yes, target } => {
             let api = connect(target)?;
             // The arguments have either `--keep` or `--discard`.
             let (action, set, question, result) = match (keep, discard.unwrap_or_default()) {
-                (Some(set), _) => ("keep", set, "Serve", "is served"),
-                (None, set) => ("discard", set, "Delete", "is deleted"),
+                (Some(set), _) => ("keep", set, "Serve", "serves its copy of"),
+                (None, set) => ("discard", set, "Delete", "has no unused copy of"),
             };
             confirm(yes, &format!("{question} the copy of virtual host '{vhost}' in {set}?"))?;
             change(&api, Method::POST, Subject::Vhost(&vhost), "resolve", Some(json!({action: set}))).await?;
-            done(&format!("the copy of virtual host '{vhost}' in {set} {result}"))
+            done(&format!("{set} {result} virtual host '{vhost}'"))
         }
         GroupCommand::Leave { target } => {
             let request = Request { method: Method::DELETE, path: PATH.into(), body: None };

@@ -1,14 +1,35 @@
-//! Imports the virtual hosts, users and settings of joining sets into the catalog.
+//! Imports the virtual hosts, users and settings of joining sets into the catalog, and after a loss of data the topology that
+//! members have in spread virtual hosts.
 
 use std::collections::BTreeSet;
 
 use understudy_core::AdminCommand;
 use understudy_record::LogId;
 
+use super::contacts::Topology;
 use super::{Contact, Coordinator, Stage};
+use crate::configuration::declared_in;
 use crate::{Catalog, Join, SetState};
 
 impl Coordinator {
+    /// Makes one attempt for one member, which then applies the catalog even if a declaration was refused.
+    pub(super) fn import_topology(&mut self, catalog: &Catalog) -> Option<Vec<AdminCommand>> {
+        let is_due = |it: &Contact| it.has_state() && it.topology == Topology::Unknown && it.description.is_some();
+        let (set, contact) = self.contacts.iter_mut().find(|(_, contact)| is_due(contact))?;
+        let missing =
+            catalog.configuration.missing_topology(&contact.description.take()?, |it| catalog.hints.is_spread(it));
+        (contact.topology, self.stage) = (Topology::Imported, Stage::Imported(set.clone()));
+        let mark = self.state.with_unsettled(declared_in(&missing).iter().map(String::as_str)).store();
+        Some([mark].into_iter().chain(missing).collect())
+    }
+
+    /// Follows the publication of a catalog.
+    pub(super) fn announce_topology(&mut self) {
+        for contact in self.contacts.values_mut().filter(|contact| contact.topology == Topology::Imported) {
+            (contact.topology, self.demand) = (Topology::Published, self.demand + 1);
+        }
+    }
+
     /// Imports from at most one set, because the next set's check must see what this one has added.
     pub(super) fn import(&mut self, catalog: &Catalog, log: LogId) -> Vec<AdminCommand> {
         let is_joining = |set: &str| self.state.state_of(set) == Some(SetState::Joining);
@@ -23,7 +44,8 @@ impl Coordinator {
         let vhosts = joining.flat_map(|peer| &peer.report.vhosts);
         let used: BTreeSet<_> = vhosts.filter(|held| !held.is_empty).map(|held| held.name.as_str()).collect();
         let found = self.contacts.iter().find_map(|(set, contact)| {
-            let (own, vhosts) = (contact.description.as_ref()?, &contact.peer.as_ref()?.report.vhosts);
+            let (own, vhosts) =
+                (contact.description.as_ref().filter(|_| !contact.has_state())?, &contact.peer.as_ref()?.report.vhosts);
             let unused = vhosts.iter().filter(|held| held.is_empty).map(|held| held.name.as_str());
             let reserved = unused.filter(|vhost| used.contains(vhost) && catalog.hints.get(vhost).is_none()).collect();
             match Join::check_without(&reserved, catalog, set, own, vhosts, log) {
