@@ -23,6 +23,7 @@ pub fn place(state: &GroupState, vhosts: &[Held], peers: &Peers) -> Vec<AdminCom
             }
         }
     }
+    end_abandoned_moves(&mut hints, own, vhosts, peers);
     let mut chooser = Chooser::new(state, &hints, peers);
     let first = |target| Hint { generation: state.first_generation(), target };
     let mut assign = |held: &Held| {
@@ -39,6 +40,26 @@ pub fn place(state: &GroupState, vhosts: &[Held], peers: &Peers) -> Vec<AdminCom
         commands.push(state.with_claims(BTreeMap::new()).store());
     }
     commands
+}
+
+/// Raises the generation of a virtual host whose owner is not sending the copy that another set is receiving, so that the copy is
+/// discarded. Only a loss of data leaves both in one generation. A move that the owner has begun since is not affected, because
+/// it is in that next generation already.
+fn end_abandoned_moves(hints: &mut Hints, own: &str, vhosts: &[Held], peers: &Peers) {
+    let others = peers.iter().filter(|(set, _)| *set != own).flat_map(|(_, peer)| &peer.report.vhosts);
+    for copy in others.chain(vhosts) {
+        let (Role::Receiving(source) | Role::Received(source)) = &copy.role else { continue };
+        let at_source =
+            if source == own { Some(vhosts) } else { peers.get(source).map(|peer| &peer.report.vhosts[..]) };
+        let is_idle =
+            |held: &Held| (&held.name, held.generation, &held.role) == (&copy.name, copy.generation, &Role::Owned);
+        if at_source.is_some_and(|vhosts| vhosts.iter().any(is_idle)) {
+            hints.learn(
+                &copy.name,
+                Hint { generation: copy.generation.saturating_add(1), target: Target::Set(source.clone()) },
+            );
+        }
+    }
 }
 
 /// The owner in the catalog that `set` must not displace by sending a virtual host, because it may still be serving it.

@@ -33,6 +33,7 @@ fn the_highest_reported_generation_wins() {
         ("v owned 3", ["", "v sealed:a 2", ""], ""),
         ("v", ["", "", "v owned 4 5"], "v at c 4"),
         ("v deleting 9", ["", "v owned 1", ""], ""),
+        ("v elsewhere:b 2", ["", "v owned 2", "v receiving:b 2"], "v at b 3"),
         // Failed attempts to move a stale copy raise its generation too.
         ("v elsewhere:b 3", ["", "v owned 3", "v sending:b 9"], ""),
         ("v elsewhere:b 3", ["", "down", "v sending:b 9"], ""),
