@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
-use kube::api::{ListParams, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use understudy_crds::{BrokerCluster, BrokerGroup, BrokerGroupStatus, ConditionStatus};
+use understudy_crds::{BrokerCluster, BrokerGroup, BrokerGroupStatus, ConditionStatus, HIBERNATION_ANNOTATION};
 use understudy_e2e::{
     Cluster, Failure, Goal, Load, OperatorPause, Outage, RATE, Row, Space, eventually, operator_node, replace_operator,
     with_temp_ns,
@@ -145,10 +145,26 @@ async fn the_first_set_loses_its_volumes_while_the_other_serves() {
         let load = Load::start_patient(&target, "work").await?;
         let before = first.primary().await?.store;
 
-        let pods = first.pod_names(3);
-        futures::future::try_join_all(pods.iter().map(|pod| first.delete_volume_and_pod(pod))).await?;
-        load.confirms(RATE, PATIENCE).await?;
+        // Without pods, no replica can copy the data to another's new volume.
+        first.annotate(HIBERNATION_ANNOTATION, Some("on")).await?;
+        let (pods, claims) = (first.api::<Pod>(), first.api::<PersistentVolumeClaim>());
+        for pod in first.pod_names(3) {
+            let claim = format!("data-{pod}");
+            eventually(format!("{pod} to be gone"), SETTLES_WITHIN, async || {
+                ensure!(pods.get_opt(&pod).await?.is_none(), "it still exists");
+                Ok(())
+            })
+            .await?;
+            claims.delete(&claim, &DeleteParams::default()).await?;
+            eventually(format!("{claim} to be gone"), SETTLES_WITHIN, async || {
+                ensure!(claims.get_opt(&claim).await?.is_none(), "it still exists");
+                Ok(())
+            })
+            .await?;
+        }
         delete_lease(&first).await?;
+        load.confirms(RATE, PATIENCE).await?;
+        first.annotate(HIBERNATION_ANNOTATION, None).await?;
         eventually("an empty first set", SETTLES_WITHIN, async || {
             ensure!(first.primary().await?.store != before, "the old store is still the primary");
             Ok(())
