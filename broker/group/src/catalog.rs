@@ -83,6 +83,10 @@ impl Hint {
     pub(crate) fn assignment(&self, held: &Held, state: &GroupState) -> Option<AdminCommand> {
         let is_newer = self.generation > held.generation;
         let to = match &self.target {
+            // Only a loss of data makes a set the owner before its copy is complete. It then serves none of it.
+            Target::Set(set) if is_newer && set == state.own_set() && matches!(held.role, Role::Receiving(_)) => {
+                return self.correction(held, state);
+            }
             Target::Set(set) if is_newer && set == state.own_set() => Assignment::Here,
             Target::Set(set) if is_newer => Assignment::Set(short(set)),
             Target::Spread if self.generation >= held.generation => match (successor(held, state), &held.role) {
