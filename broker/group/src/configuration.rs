@@ -90,7 +90,7 @@ impl Configuration {
     }
 
     /// The commands that remove from a stale set's configuration `own` what applying this one would leave, although it must not
-    /// stay: exchanges that have been declared anew, and permissions on virtual hosts that have been deleted.
+    /// stay: exchanges that have been recreated, and permissions on virtual hosts that have been deleted.
     pub(crate) fn revocations(&self, own: &Self) -> Vec<AdminCommand> {
         let wanted: BTreeMap<_, _> = self.topology.iter().filter_map(|it| Some((Declared::of(it)?, it))).collect();
         let exchanges = own.topology.iter().filter_map(|command| {
