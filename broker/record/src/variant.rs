@@ -233,12 +233,43 @@ impl Variant {
     ];
 }
 
+/// Further deliberate bugs. [`Variant`] is exhaustive, so it cannot take more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExtraVariant {
+    /// Rule 5: a message that reaches no queue is confirmed without a later commit.
+    ConfirmDropAtOnce,
+}
+
+impl ExtraVariant {
+    pub const ALL: &[Self] = &[Self::ConfirmDropAtOnce];
+
+    /// Enables this variant on this thread.
+    #[cfg(feature = "variants")]
+    pub fn enable(self) {
+        EXTRA.set(Some(self));
+    }
+
+    /// Whether this variant is enabled on this thread.
+    #[cfg(feature = "variants")]
+    pub fn is_enabled(self) -> bool {
+        EXTRA.get() == Some(self)
+    }
+
+    /// Always `false`, because this build has no variants.
+    #[cfg(not(feature = "variants"))]
+    pub const fn is_enabled(self) -> bool {
+        false
+    }
+}
+
 /// Whether this build can enable a variant. The broker asserts at compile time that it cannot.
 pub const IS_COMPILED_IN: bool = cfg!(feature = "variants");
 
 #[cfg(feature = "variants")]
 thread_local! {
     static BROKEN: std::cell::Cell<Option<Variant>> = const { std::cell::Cell::new(None) };
+    static EXTRA: std::cell::Cell<Option<ExtraVariant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Enables `variant` on this thread, or with `None` restores the correct behaviour.

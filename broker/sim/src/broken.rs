@@ -5,24 +5,28 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use understudy_group::GroupVariant;
-use understudy_record::variant::{Variant, break_rule};
+use understudy_record::variant::{ExtraVariant, Variant, break_rule};
 use understudy_sim::{Failure, Scenario, run_scenario};
 
-/// A deliberate bug of either kind.
+/// A deliberate bug of any kind.
 #[derive(Clone, Copy)]
 pub(crate) enum Bug {
     Cluster(Variant),
+    Extra(ExtraVariant),
     Group(GroupVariant),
 }
 
 impl Bug {
     fn all() -> impl Iterator<Item = Self> {
-        Variant::ALL.into_iter().map(Self::Cluster).chain(GroupVariant::ALL.iter().copied().map(Self::Group))
+        let extra = ExtraVariant::ALL.iter().copied().map(Self::Extra);
+        let group = GroupVariant::ALL.iter().copied().map(Self::Group);
+        Variant::ALL.into_iter().map(Self::Cluster).chain(extra).chain(group)
     }
 
     fn name(self) -> String {
         match self {
             Self::Cluster(variant) => format!("{variant:?}"),
+            Self::Extra(variant) => format!("{variant:?}"),
             Self::Group(variant) => format!("{variant:?}"),
         }
     }
@@ -31,6 +35,7 @@ impl Bug {
     pub(crate) fn enable(self) {
         match self {
             Self::Cluster(variant) => break_rule(Some(variant)),
+            Self::Extra(variant) => variant.enable(),
             Self::Group(variant) => variant.enable(),
         }
     }
@@ -39,7 +44,8 @@ impl Bug {
     fn scenario(self) -> Scenario {
         match self {
             Self::Cluster(variant) => scenario_for(variant),
-            Self::Group(_) => Scenario::Group,
+            Self::Extra(ExtraVariant::ConfirmDropAtOnce) => Scenario::Standard,
+            Self::Extra(_) | Self::Group(_) => Scenario::Group,
         }
     }
 }
