@@ -26,6 +26,7 @@ use crate::bodies::Label;
 use crate::ledger::{DEAD_LETTER_QUEUES, DUE, INBOX, MessageId, PILE, REFUSING, RING, TIMED, WORK};
 use crate::machine::ClientEnd;
 use crate::network::Place;
+use crate::scenario::Scenario;
 use crate::world::{ForProcess, Happening, World};
 
 /// Of every consumer.
@@ -109,6 +110,8 @@ struct Session {
     number: u64,
     last_tag: u64,
     unconfirmed: BTreeMap<u64, MessageId>,
+    /// For each epoch, the tag of the first publish that was sent after one of its records had been committed.
+    first_tags: BTreeMap<Epoch, u64>,
     /// The rest of a large message that is being sent.
     uploading: VecDeque<Command>,
     /// Acknowledged since the last mark.
@@ -330,7 +333,9 @@ impl World {
     /// `parts`: those of the effect's message.
     fn hear_effect(&mut self, client: usize, effect: Effect, parts: &[Body]) -> Result<(), String> {
         // A set of a group closes its clients if its Lease has been deleted (rule 12).
-        if matches!(&effect.kind, EffectKind::CloseConnection { error } if error.text.contains("this set may have lost data"))
+        if self.counts.leases_deleted > 0
+            && matches!(self.plan.scenario, Scenario::Group | Scenario::Links)
+            && matches!(&effect.kind, EffectKind::CloseConnection { error } if error.text.contains("this set may have lost data"))
         {
             let id = self.clients[client].connection.as_ref().map(|connection| connection.id);
             id.into_iter().for_each(|id| self.client_lost(client, id));

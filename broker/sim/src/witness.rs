@@ -257,6 +257,11 @@ impl Witness {
         }
     }
 
+    /// The epoch of the last record that any replica has seen committed.
+    pub(crate) fn committed_epoch(&self) -> Epoch {
+        self.committed.last_key_value().map_or(Epoch(0), |(_, (epoch, _))| *epoch)
+    }
+
     /// A confirmed message that is in no record up to `index`.
     pub(crate) fn confirmed_after(&self, index: Index) -> Option<MessageId> {
         self.confirmed.iter().copied().find(|id| self.records_of(*id).next().is_some_and(|(first, _)| first > index))

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use understudy_record::variant::ExtraVariant;
 use understudy_record::{Binding, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, Stamp, VhostId};
 
 use crate::bounds::{DELIVERY_MARKS_SINCE, EXPIRING_SINCE, SEEN_PER_RECORD};
@@ -90,6 +91,17 @@ impl State {
         let Some(parts) = parts else { return };
         self.write(Record::Discard { parts: parts.iter().map(|part| part.index).collect() }, out);
         self.pin_parts(parts.clone());
+    }
+
+    /// Returns a record that no backup has been sent yet, and writes one without effect if there is none. Its commit proves
+    /// that no later primary had changed anything by now (rule 5).
+    pub(super) fn write_barrier(&mut self, out: &mut Outputs) -> Index {
+        match out.records.last() {
+            Some((index, _)) => *index,
+            None if ExtraVariant::ConfirmDropAtOnce.is_enabled() => self.last_index(),
+            // Unlike a session's barrier, every cluster version has this record.
+            None => self.write(Record::Discard { parts: Vec::new() }, out),
+        }
     }
 
     /// Writes the deduplication keys that messages leave at exchanges, and returns the last record. The keys take effect with

@@ -103,6 +103,13 @@ fn a_return_waits_for_its_transaction_and_counts_as_memory() {
 }
 
 #[test]
+fn commit_ok_for_a_dropped_message_waits_for_a_later_commit() {
+    let mut story = after([TxSelect]);
+    story.say(1, 1, [publish("nowhere", "m"), TxCommit]);
+    assert_only_after_commit(&mut story, &["1/1 > tx.commit-ok"]);
+}
+
+#[test]
 fn commit_ok_waits_for_the_deletion_that_made_its_acknowledgement_unnecessary() {
     let mut story = after([declare("q", ""), publish("q", "m"), get("q", ""), TxSelect]);
     story.say(2, 1, [delete("q", "")]).say(1, 1, [ack(1), TxCommit]);

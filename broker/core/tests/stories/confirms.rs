@@ -61,27 +61,29 @@ fn runs_become_one_confirm_and_channels_have_their_own() {
         "#]]);
 }
 
-/// What no queue takes is confirmed at once, but never in the name of an earlier publish that waits.
+/// A replaced primary commits nothing, so it cannot confirm a message for which its successor has a queue.
 #[test]
-fn unroutable_publishes_are_confirmed_at_once_and_for_themselves() {
+fn unroutable_publishes_are_confirmed_after_a_later_commit() {
     uncommitted_story()
         .say(1, 1, [declare("a", ""), select()])
         .commit()
         .skip()
         .say(1, 1, [publish("nowhere", "1"), publish("nowhere", "2"), publish("nowhere", "3")])
         .expect(expect![[r#"
-            1/1 > confirm up to 3
+            log 2 discard
         "#]])
-        .say(1, 1, [publish("a", "4"), publish("nowhere", "5"), publish("nowhere", "6"), publish("a", "7")])
+        .say(1, 1, [publish("a", "4"), publish("nowhere", "5"), publish("nowhere", "6")])
         .expect(expect![[r#"
-            log 2 publish '4' to #1
-            log 3 publish '7' to #1
-            1/1 > confirm 5
-            1/1 > confirm 6
+            log 3 publish '4' to #1
+        "#]])
+        .say(1, 1, [publish("nowhere", "7")])
+        .say(2, 1, [publish("nowhere", "without confirms")])
+        .expect(expect![[r#"
+            log 4 discard
         "#]])
         .commit()
         .expect(expect![[r#"
-            committed 3, confirmable 3
+            committed 4, confirmable 4
             1/1 > confirm up to 7
         "#]]);
 }

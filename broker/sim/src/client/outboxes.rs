@@ -60,18 +60,25 @@ impl World {
             connection.down_at = connection.down_at.max(now + delay);
             let at = connection.down_at;
             if let Outgoing::Effects(effects) = &outgoing {
-                effects.iter().try_for_each(|effect| self.check_promise(client, place, effect))?;
+                effects.iter().try_for_each(|effect| self.check_promise(client, place, epoch, effect))?;
             }
             self.schedule.at(at, Happening::Client(client, ClientStep::Hears(id, outgoing)));
         }
         Ok(())
     }
 
-    /// The messages of a confirm or a `commit-ok` must be on every member of the in-sync set.
-    fn check_promise(&mut self, client: usize, place: Place, effect: &Effect) -> Result<(), String> {
+    /// The messages of a confirm or a `commit-ok` must be on every member of the in-sync set. A primary confirms nothing
+    /// that was sent after a successor had committed a record.
+    fn check_promise(&mut self, client: usize, place: Place, epoch: Epoch, effect: &Effect) -> Result<(), String> {
         let Some(key) = self.key_of(client, effect.channel) else { return Ok(()) };
         let messages: Vec<MessageId> = match effect.kind {
             EffectKind::PublisherAck { delivery_tag, multiple } => {
+                let mut first_tags = self.session(key).into_iter().flat_map(|session| &session.first_tags);
+                if let Some((later, _)) = first_tags.find(|(it, first)| **it > epoch && **first <= delivery_tag.0) {
+                    return Err(format!(
+                        "epoch {epoch} confirms a message that was sent after a commit of epoch {later}"
+                    ));
+                }
                 self.confirmed_by(key, delivery_tag.0, multiple).into_iter().map(|(_, message)| message).collect()
             }
             EffectKind::TxCommitOk => {

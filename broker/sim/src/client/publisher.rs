@@ -1,4 +1,4 @@
-//! Publishing with confirms: plain, expiring, delayed and deduplicated messages, bursts to bounded queues, and large messages.
+//! Publishing with confirms: plain, unroutable, expiring, delayed, deduplicated and large messages, and bursts to bounded queues.
 
 use std::time::Duration;
 
@@ -90,6 +90,9 @@ impl World {
             let message = self.ledger.publish_timed(TIMED, self.schedule.now + lives);
             return Some(Draft { properties: expiring(lives), ..Draft::to(TIMED, message) });
         }
+        if self.rng.random_bool(0.05) {
+            return Some(Draft::to("nowhere", self.ledger.publish(&[])));
+        }
         if self.rng.random_bool(0.1) {
             let message = self.ledger.publish_once();
             return self.next_attempt(message);
@@ -118,8 +121,10 @@ impl World {
     }
 
     fn expect_confirm(&mut self, key: SessionKey, message: MessageId) -> Option<u64> {
+        let epoch = self.witness.committed_epoch();
         let session = self.session(key)?;
         session.last_tag += 1;
+        session.first_tags.entry(epoch).or_insert(session.last_tag);
         session.unconfirmed.insert(session.last_tag, message);
         Some(session.last_tag)
     }

@@ -105,15 +105,15 @@ impl Primary {
         } else {
             let is_from_link = origin.connection.is_link();
             let is_returned = mandatory && is_unrouted && !(is_from_link && is_duplicate);
-            let is_dropped =
-                is_unrouted && !is_returned && !is_duplicate && self.direct_replies.recipient(&message).is_none();
+            let reaches_client = is_returned || self.direct_replies.recipient(&message).is_some();
+            let is_dropped = is_unrouted && !reaches_client && !is_duplicate;
             self.activity.unroutable_returned += u64::from(is_returned);
             self.activity.unroutable_dropped += u64::from(is_dropped);
             if is_returned && is_from_link {
                 seen.clear();
             }
             // Dropping a message can be repeated, but a return or a direct reply cannot.
-            let in_session = (is_returned || self.direct_replies.recipient(&message).is_some())
+            let in_session = reaches_client
                 && self
                     .arm_stamp(origin, || Vec::from_iter(is_returned.then_some(OutcomeKind::Returned { position: 0 })));
             self.sessions
@@ -126,11 +126,17 @@ impl Primary {
             let remembered = self.state.write_seen(seen, true, out).is_some();
             self.state.write_armed_stamp(out);
             // The confirm waits while a failover could undo the reason for dropping: the topology, or a duplicate's original.
-            match if is_duplicate || remembered { self.state.last_index() } else { self.state.topology_index() } {
-                index if index > self.cx.confirmable => {
-                    self.sessions.confirm_after(origin, ConfirmGate { index, from_memory: false });
-                }
-                _ => self.sessions.confirm_now(origin, out),
+            // Rule 5: a successor may also have a queue for the message already.
+            let index = if !reaches_client && self.sessions.channel(origin).is_confirming() {
+                self.state.write_barrier(out)
+            } else if is_duplicate || remembered {
+                self.state.last_index()
+            } else {
+                self.state.topology_index()
+            };
+            match index > self.cx.confirmable {
+                true => self.sessions.confirm_after(origin, ConfirmGate { index, from_memory: false }),
+                false => self.sessions.confirm_now(origin, out),
             }
         }
         Ok(())

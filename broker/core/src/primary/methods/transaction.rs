@@ -72,6 +72,7 @@ impl Primary {
                 gate = self.state.last_index();
             }
         }
+        let drops = published.iter().any(|held| held.routed.targets.is_empty() && !held.mandatory);
         let (mut routed, mut returns) = (Vec::new(), Vec::new());
         for (position, held) in (0..).zip(published) {
             match held.routed.targets.is_empty() {
@@ -88,6 +89,9 @@ impl Primary {
         if in_session {
             self.state.write_armed_stamp(out);
             (gate, returns) = (self.state.last_index(), Vec::new());
+        } else if drops {
+            // Rule 5: a successor may have a queue for the dropped message.
+            gate = self.state.write_barrier(out);
         }
         direct_replies.iter().for_each(|message| self.direct_replies.offer(message, gate));
         returns.into_iter().for_each(|(_, returned)| self.reply_after(gate, origin, returned, out));

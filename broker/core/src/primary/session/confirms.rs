@@ -1,8 +1,8 @@
 //! The publisher confirms of one channel: tracks the commit that each publish waits for, and merges consecutive
 //! confirms into one ack.
 //!
-//! Publishes are confirmed in order, so one that may be confirmed from memory waits for an earlier one that may not. An
-//! unroutable publish is confirmed at once and individually. A `multiple` ack thus never covers a publish that is still waiting.
+//! Publishes are confirmed in order, so one that may be confirmed from memory waits for an earlier one that may not. A
+//! returned publish is confirmed at once and individually. A `multiple` ack thus never covers a publish that is still waiting.
 
 use std::collections::VecDeque;
 
@@ -32,15 +32,14 @@ pub(crate) struct Ack {
 }
 
 impl Confirms {
-    /// Adds a publish that became the gate's record, or that the topology as of that record routed nowhere. Returns whether
-    /// it is the only one waiting.
+    /// Adds a publish whose confirm waits for the gate's record. Returns whether it is the only one waiting.
     pub(crate) fn routed(&mut self, gate: ConfirmGate) -> bool {
         self.published += 1;
         self.waiting.push_back((DeliveryTag(self.published), gate));
         self.waiting.len() == 1
     }
 
-    /// Confirms at once a publish that reached no queue. The caller may merge consecutive ones into a `multiple` ack if
+    /// Confirms at once a returned publish or a direct reply. The caller may merge consecutive ones into a `multiple` ack if
     /// no earlier publish waits.
     pub(crate) fn unroutable(&mut self) -> Ack {
         self.published += 1;

@@ -198,6 +198,10 @@ impl Channel {
         self.deliveries.len() + in_transaction >= MAX_UNACKED_PER_CHANNEL
     }
 
+    pub(crate) fn is_confirming(&self) -> bool {
+        self.confirms.is_some()
+    }
+
     pub(crate) fn select_confirms(&mut self) -> Result<(), Failure> {
         if self.transaction.is_some() {
             return Err(precondition_failed("cannot switch from tx to confirm mode"));

@@ -9,7 +9,7 @@
 //! | `bind-ok`, `unbind-ok`, `delete-ok`, a channel error | the last topology change |
 //! | `cancel-ok`, `basic.cancel` | the deletion of the queue, if it is deleted |
 //! | `get-ok` | the message |
-//! | `tx.commit-ok`, a transaction's returns and direct replies | the transaction |
+//! | `tx.commit-ok`, a transaction's returns and direct replies | the transaction, or a later record if it only drops messages |
 //! | `close-ok` | see `closes` |
 //!
 //! The other replies wait for no record, because a failover cannot make them false: a returned or refused message is not stored,

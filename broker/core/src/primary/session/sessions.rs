@@ -230,7 +230,7 @@ impl Sessions {
         gates.wait(gate.index, origin);
     }
 
-    /// Confirms a publish that no queue took. If no earlier publish waits, consecutive ones share one ack.
+    /// Confirms a returned publish or a direct reply. If no earlier publish waits, consecutive ones share one ack.
     pub(crate) fn confirm_now(&mut self, origin: Origin, out: &mut Outputs) {
         let Some(confirms) = &mut self.channel(origin).confirms else { return };
         let (ack, alone) = (confirms.unroutable(), confirms.waiting() == 0);
