@@ -5,6 +5,7 @@ use std::time::Duration;
 use understudy_protocol::{ClientEvent, Method, PublishRef, confirm, exchange, queue};
 
 use crate::peer::{DATA, Failure, Peer, Step};
+use crate::receipts;
 use crate::spec::{Destination, Kind, LinkSpec};
 use crate::window::Window;
 
@@ -87,6 +88,7 @@ impl Publisher {
         let may_publish = self.paused_until.is_none() && peer.is_idle();
         while may_publish && window.waiting() > 0 && (self.suspects == 0 || window.unconfirmed() == 0) {
             let published = window.publish_next(|message| {
+                message.delivery.into_iter().for_each(|delivery| receipts::announce(peer, delivery));
                 let (exchange, routing_key) = (message.exchange.as_bytes(), message.routing_key.as_bytes());
                 let (mandatory, properties, body) = (message.mandatory, message.properties.as_bytes(), &message.body);
                 peer.connection().publish(DATA, &PublishRef { exchange, routing_key, mandatory, properties, body })

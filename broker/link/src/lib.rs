@@ -14,6 +14,7 @@ mod id;
 mod link;
 mod peer;
 pub mod proxy;
+mod receipts;
 mod removal;
 mod rewrite;
 mod source;

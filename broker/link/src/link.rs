@@ -1,21 +1,23 @@
 //! A link with its two connections. They fail and reconnect independently: while the destination is away, the source's
 //! deliveries are kept, because requeueing them would count against a delivery limit. If the source requeues them all the
-//! same, the link publishes its copies before it consumes again, so an outage costs a message one delivery.
+//! same, the link publishes its copies before it consumes again, so an outage costs a message one delivery. A link between
+//! fragments is the exception: it replaces both connections together, and relies on receipts.
 //!
 //! The caller dials an end when [`Link::wants_connection`] says so, moves the bytes of [`Link::connection`], and calls
 //! [`Link::advance`] after anything has happened. It closes an end's socket when that has no connection.
 
 use std::time::Duration;
 
-use understudy_protocol::{ClientConfig, ClientConnection, ClientEvent, Delivery, Method};
+use understudy_protocol::{ChannelId, ClientConfig, ClientConnection, ClientEvent, Delivery, Method};
 
 use crate::destination::Publisher;
-use crate::peer::{DATA, Event, Failure, Peer};
+use crate::peer::{Event, Failure, Peer};
+use crate::receipts::Receipts;
 use crate::removal::{Removal, Remover};
 use crate::rewrite::{MAX_VISITS, Place, VISITED, Verdict, rewrite};
 use crate::source::{Subscription, upstream_bindings};
 use crate::spec::{Binding, Kind, Limit, LinkSpec};
-use crate::window::Window;
+use crate::window::{Message, Window};
 
 /// The source is not read while the link holds this many bytes of messages. One more message may be arriving.
 const WINDOW_BYTES: usize = 16 << 20;
@@ -87,6 +89,8 @@ pub struct Link {
     subscription: Option<Subscription>,
     publisher: Publisher,
     window: Window,
+    /// Only between fragments.
+    receipts: Option<Receipts>,
     bindings: Vec<Binding>,
     /// `None` unless the link taps an exchange.
     rebind_at: Option<Duration>,
@@ -111,6 +115,7 @@ impl Link {
         Self {
             has_demand: true,
             source_counts_requeues: spec.kind != Kind::Fragment,
+            receipts: (spec.kind == Kind::Fragment).then(Receipts::default),
             remover: None,
             allowance: 0,
             prefetch: spec.prefetch,
@@ -178,7 +183,9 @@ impl Link {
     /// `uri` names the broker in headers and messages, and must have no credentials.
     pub fn handle_connected(&mut self, now: Duration, end: End, config: ClientConfig, uri: String) {
         if let side @ Side::Dialling = &mut self.sides[end as usize] {
-            *side = Side::Up(Box::new(Peer::new(now, config, uri)));
+            let mut peer = Peer::new(now, config, uri);
+            self.receipts.iter().for_each(|_| peer.defer_channels());
+            *side = Side::Up(Box::new(peer));
         }
     }
 
@@ -266,6 +273,9 @@ impl Link {
                 self.handle(now, unix_seconds, end, event);
             }
         }
+        if let Some((receipts, peers)) = self.receipts.as_mut().zip(open_peers(&mut self.sides)) {
+            receipts.advance(&self.spec, peers);
+        }
         if self.stop.is_some() || self.discards() {
             self.window.drop_copies();
         }
@@ -290,7 +300,7 @@ impl Link {
             (_, Event::Closed) => self.sides[end as usize] = Side::Ended,
             (_, Event::Connected) => {
                 self.places[end as usize] = Place::of(peer);
-                if end == End::Destination {
+                if end == End::Destination && self.receipts.is_none() {
                     Publisher::start(peer, &self.spec);
                 }
             }
@@ -305,6 +315,13 @@ impl Link {
                 }
                 if peer.is_idle() {
                     self.failures[end as usize] = None;
+                }
+            }
+            (_, Event::Other(ClientEvent::Method(channel, method)))
+                if channel == ChannelId::CONNECTION || matches!(method, Method::SessionDelivery(_)) =>
+            {
+                if let Some((receipts, peers)) = self.receipts.as_mut().zip(open_peers(&mut self.sides)) {
+                    receipts.handle(end, method, &self.spec, peers);
                 }
             }
             (End::Destination, Event::Other(event)) => {
@@ -324,11 +341,12 @@ impl Link {
 
     fn take(&mut self, delivery: Delivery, unix_seconds: u64) {
         let (tag, is_redelivered) = (delivery.delivery_tag, delivery.redelivered);
+        let id = self.receipts.as_mut().and_then(Receipts::take_delivery);
         if self.has_taken_all() || self.window.has_copies() || self.discards() {
             return self.window.hold(tag);
         }
         match rewrite(&self.spec, &self.places, delivery, unix_seconds) {
-            Verdict::Publish(message) => self.window.add(tag, message, is_redelivered),
+            Verdict::Publish(message) => self.window.add(tag, Message { delivery: id, ..message }, is_redelivered),
             Verdict::Skip => self.window.skip(tag),
             Verdict::Hold => {
                 self.holds_cycle = true;
@@ -377,7 +395,8 @@ impl Link {
             (None, Kind::Fragment) => return,
             (None, _) => {}
         }
-        self.window.take_acks().into_iter().for_each(|ack| peer.connection().send_ack(DATA, ack.tag, ack.multiple));
+        self.window.take_acks().into_iter().for_each(|ack| peer.acknowledge(ack.tag, ack.multiple));
+        self.receipts.iter_mut().for_each(|receipts| receipts.note_acknowledged(peer, self.window.confirmed()));
     }
 
     fn rebind(&mut self, now: Duration) {
@@ -406,9 +425,9 @@ impl Link {
     fn wind_down(&mut self, now: Duration) {
         let Some(stop) = &mut self.stop else { return };
         let is_late = now >= stop.deadline;
-        let is_source_busy =
-            peer_of(&mut self.sides, End::Source).is_some_and(|peer| peer.is_open() && !peer.is_idle());
-        if (self.window.unconfirmed() > 0 || is_source_busy) && !is_late {
+        let is_source_busy = peer_of(&mut self.sides, End::Source).is_some_and(|peer| peer.is_open() && peer.is_busy());
+        let is_in_doubt = self.receipts.as_ref().is_some_and(|it| !it.is_settled(self.window.confirmed()));
+        if (self.window.unconfirmed() > 0 || is_source_busy || is_in_doubt) && !is_late {
             return;
         }
         if let (Some(subscription), Some(peer)) = (&self.subscription, peer_of(&mut self.sides, End::Source))
@@ -430,6 +449,17 @@ impl Link {
     fn fail(&mut self, now: Duration, end: End, failure: &Failure) {
         let uri = peer_of(&mut self.sides, end).map(|peer| format!(" {}", peer.uri())).unwrap_or_default();
         self.failures[end as usize] = Some(format!("{}{uri}: {}", end.name(), failure.reason));
+        // Dropping a connection, unlike closing it, leaves its session to the next attempt.
+        match self.receipts.as_mut().filter(|receipts| receipts.has_begun()) {
+            Some(receipts) => {
+                *receipts = Receipts::new(self.window.confirmed());
+                End::BOTH.into_iter().for_each(|end| self.disconnect(now, end, failure));
+            }
+            None => self.disconnect(now, end, failure),
+        }
+    }
+
+    fn disconnect(&mut self, now: Duration, end: End, failure: &Failure) {
         match end {
             End::Source => {
                 (self.subscription, self.holds_cycle) = (None, false);
@@ -451,6 +481,12 @@ impl Link {
             self.stop(now, false);
         }
     }
+}
+
+/// The source and the destination, if both are connected.
+fn open_peers(sides: &mut [Side; 2]) -> Option<[&mut Peer; 2]> {
+    let [Side::Up(source), Side::Up(destination)] = sides else { return None };
+    (source.is_open() && destination.is_open()).then_some([&mut **source, &mut **destination])
 }
 
 fn peer_of(sides: &mut [Side; 2], end: End) -> Option<&mut Peer> {

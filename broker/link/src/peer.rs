@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use understudy_protocol::discovery::LINK_CAPABILITY;
 use understudy_protocol::{
-    ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldValue, Method, ReplyCode, queue,
+    ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, DeliveryTag, FieldValue, Method, ReplyCode,
+    queue,
 };
 
 use crate::spec::Declaration;
 
-const CONTROL: ChannelId = ChannelId(1);
+pub(crate) const CONTROL: ChannelId = ChannelId(1);
 pub(crate) const DATA: ChannelId = ChannelId(2);
 
 /// How long the handshake may take. A broker may hold any later reply for as long as it sends heartbeats.
@@ -95,7 +96,11 @@ pub(crate) struct Peer {
     sent: usize,
     /// The last step has closed its channel, and the next may too. That discards whatever was sent after it.
     has_missed: bool,
+    /// The channels are opened by [`Self::open_channels`], instead of after the handshake.
+    defers_channels: bool,
     opening_channels: u8,
+    /// The steps and acknowledgements that have been sent.
+    commands: u64,
     handshake_deadline: Option<Duration>,
     is_late: bool,
 }
@@ -112,10 +117,31 @@ impl Peer {
             steps: VecDeque::new(),
             sent: 0,
             has_missed: false,
+            defers_channels: false,
             opening_channels: 0,
+            commands: 0,
             handshake_deadline: Some(now + HANDSHAKE_TIMEOUT),
             is_late: false,
         }
+    }
+
+    /// Leaves the connection without channels, so that it can attach a session first.
+    pub(crate) fn defer_channels(&mut self) {
+        self.defers_channels = true;
+    }
+
+    pub(crate) fn open_channels(&mut self) {
+        self.defers_channels = false;
+        [CONTROL, DATA].into_iter().for_each(|channel| self.open(channel));
+    }
+
+    pub(crate) fn commands(&self) -> u64 {
+        self.commands
+    }
+
+    pub(crate) fn acknowledge(&mut self, tag: DeliveryTag, multiple: bool) {
+        self.commands += 1;
+        self.connection.send_ack(DATA, tag, multiple);
     }
 
     pub(crate) fn connection(&mut self) -> &mut ClientConnection {
@@ -154,7 +180,12 @@ impl Peer {
 
     /// Whether it is connected and every step has been answered.
     pub(crate) fn is_idle(&self) -> bool {
-        self.is_open() && self.opening_channels == 0 && self.steps.is_empty()
+        self.is_open() && !self.defers_channels && !self.is_busy()
+    }
+
+    /// Whether it waits for an answer.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.opening_channels > 0 || !self.steps.is_empty()
     }
 
     pub(crate) fn push(&mut self, step: Step) {
@@ -180,7 +211,9 @@ impl Peer {
             match self.connection.poll_event()? {
                 ClientEvent::Connected { .. } => {
                     self.handshake_deadline = None;
-                    [CONTROL, DATA].into_iter().for_each(|channel| self.open(channel));
+                    if !self.defers_channels {
+                        self.open_channels();
+                    }
                     return Some(Event::Connected);
                 }
                 ClientEvent::ChannelOpened(_) => {
@@ -215,7 +248,10 @@ impl Peer {
     }
 
     fn is_reply(&self, channel: ChannelId, method: &Method) -> bool {
-        let is_unasked = matches!(method, Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicCancel(_));
+        let is_unasked = matches!(
+            method,
+            Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicCancel(_) | Method::SessionDelivery(_)
+        );
         self.sent > 0 && !is_unasked && self.steps.front().is_some_and(|step| step.channel() == channel)
     }
 
@@ -230,7 +266,7 @@ impl Peer {
             && (self.sent == 0 || step.changes_binding() && self.steps.front().is_some_and(Step::changes_binding))
         {
             self.connection.send_method(step.channel(), step.method());
-            self.sent += 1;
+            (self.sent, self.commands) = (self.sent + 1, self.commands + 1);
         }
     }
 

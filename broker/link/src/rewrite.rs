@@ -72,7 +72,7 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
     if spec.kind == Kind::Fragment {
         // On a pull connection, `mandatory` carries the flag `redelivered`.
         let Delivery { exchange, routing_key, redelivered: mandatory, properties, body, .. } = delivery;
-        return Verdict::Publish(Message { exchange, routing_key, mandatory, properties, body });
+        return Verdict::Publish(Message { exchange, routing_key, mandatory, properties, body, delivery: None });
     }
     let (exchange, routing_key) = match &spec.destination {
         Destination::Queue(queue) => (ShortStr::EMPTY, queue.name.clone()),
@@ -150,7 +150,14 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
         && headers.get("x-delay").and_then(FieldValue::as_int).is_some_and(|it| it > 0);
     let mandatory = !is_delayed && !matches!(spec.kind, Kind::Exchange { .. } | Kind::Bridge);
     properties.headers = Some(headers);
-    Verdict::Publish(Message { exchange, routing_key, mandatory, properties: properties.encode(), body: delivery.body })
+    Verdict::Publish(Message {
+        exchange,
+        routing_key,
+        mandatory,
+        properties: properties.encode(),
+        body: delivery.body,
+        delivery: None,
+    })
 }
 
 fn take_list(headers: &mut FieldTable, name: &str) -> Vec<FieldValue> {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use understudy_protocol::{BasicProperties, FieldTable, Method, queue};
 use understudy_record::ShortStr;
 
-/// Bounds the duplicates after a failure, per pair of fragments.
+/// Bounds the messages in transit between two fragments.
 const FRAGMENT_PREFETCH: u16 = 1000;
 
-/// About as long as a failover takes.
-const FRAGMENT_RETRY: Duration = Duration::from_millis(500);
+/// A new primary of the source holds the fragment until its links have returned.
+const FRAGMENT_RETRY: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct LinkSpec {

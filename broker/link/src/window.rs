@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use understudy_protocol::{BasicProperties, DeliveryTag, Properties, Return};
+use understudy_protocol::{BasicProperties, DeliveryId, DeliveryTag, Properties, Return};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Body, ShortStr};
 
@@ -19,6 +19,8 @@ pub(crate) struct Message {
     pub(crate) mandatory: bool,
     pub(crate) properties: Properties,
     pub(crate) body: Body,
+    /// For the destination's receipt, if the source is a fragment.
+    pub(crate) delivery: Option<DeliveryId>,
 }
 
 #[derive(Debug)]
@@ -279,6 +281,7 @@ mod tests {
             mandatory: true,
             properties: Properties::EMPTY,
             body,
+            delivery: None,
         }
     }
 

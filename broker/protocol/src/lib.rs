@@ -20,6 +20,7 @@ mod ids;
 mod method;
 mod output;
 mod properties;
+pub mod pull;
 mod reply;
 pub mod sasl;
 mod server;

@@ -239,10 +239,14 @@ impl Variant {
 pub enum ExtraVariant {
     /// Rule 5: a message that reaches no queue is confirmed without a later commit.
     ConfirmDropAtOnce,
+    /// A link between fragments does not claim the messages that its destination has stored.
+    IgnoreReceipts,
+    /// A fragment logs a receipt when a pulled message is announced, instead of with the message.
+    ReceiptBeforeMessage,
 }
 
 impl ExtraVariant {
-    pub const ALL: &[Self] = &[Self::ConfirmDropAtOnce];
+    pub const ALL: &[Self] = &[Self::ConfirmDropAtOnce, Self::IgnoreReceipts, Self::ReceiptBeforeMessage];
 
     /// Enables this variant on this thread.
     #[cfg(feature = "variants")]

@@ -45,6 +45,7 @@ impl Bug {
         match self {
             Self::Cluster(variant) => scenario_for(variant),
             Self::Extra(ExtraVariant::ConfirmDropAtOnce) => Scenario::Standard,
+            Self::Extra(ExtraVariant::IgnoreReceipts | ExtraVariant::ReceiptBeforeMessage) => Scenario::Links,
             Self::Extra(_) | Self::Group(_) => Scenario::Group,
         }
     }

@@ -1,4 +1,4 @@
-//! A primary dies while it sends a transaction, so that its backups get only some of the records. The records of one turn
+//! A primary dies while it sends a transaction or a pulled message, so that its backups get only some of the records. The records of one turn
 //! otherwise travel together, and no other fault would separate them.
 
 use rand::Rng;
@@ -7,7 +7,7 @@ use understudy_record::Index;
 use crate::network::Place;
 use crate::world::World;
 
-/// Of each transaction and each batch of dead letters or delayed messages: about one death in a run.
+/// Of each transaction, pulled message and batch of dead letters or delayed messages: about one death in a run.
 const PROBABILITY: f64 = 0.01;
 
 /// The most records that are lost before and including the decision.
@@ -21,6 +21,14 @@ impl World {
         let is_eligible = has_transactions && !plan.faults.is_empty() && !plan.is_scripted() && !self.is_calm;
         if is_eligible && self.rng.random_bool(PROBABILITY) && self.may_end(place.machine) {
             self.last_to_send = Some(Index(decision.0.saturating_sub(self.rng.random_range(0..=MOST_LOST))));
+        }
+    }
+
+    /// The primary has made the receipt of a pulled message, which comes next.
+    pub(crate) fn plan_torn_receipt(&mut self, place: Place, receipt: Index) {
+        let is_eligible = !self.plan.faults.is_empty() && !self.plan.is_scripted() && !self.is_calm;
+        if is_eligible && self.rng.random_bool(PROBABILITY) && self.may_end(place.machine) {
+            self.last_to_send = Some(receipt);
         }
     }
 

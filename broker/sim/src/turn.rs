@@ -125,6 +125,7 @@ impl World {
             self.witness.note_record(place.machine, frame, &record);
             self.check_session_record(frame, &record)?;
             self.check_withheld(epoch, &record)?;
+            self.note_link_record(place, frame.position.index, &record);
             self.check_move_record(place, frames, &record)?;
             if self.plan.workload.bounded_queues
                 && let Some(process) = &self.machines[place.machine].process

@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use understudy_core::{Account, AdminCommand, Command, ConnectionId, SessionCommand};
 use understudy_management::Registration;
-use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConnection};
+use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_record::ShortStr;
 
 use self::declaring::Declaring;
@@ -88,8 +88,13 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(amqp: Arc<Amqp>, peer: Peer) -> Self {
+        let config = amqp.server_for(&peer);
+        Self::with_config(amqp, peer, config)
+    }
+
+    fn with_config(amqp: Arc<Amqp>, peer: Peer, config: ServerConfig) -> Self {
         let id = ConnectionId(amqp.next_connection.fetch_add(1, Ordering::Relaxed));
-        let mut protocol = ServerConnection::new(amqp.started.elapsed(), amqp.server_for(&peer));
+        let mut protocol = ServerConnection::new(amqp.started.elapsed(), config);
         protocol.announce_parts();
         let (sender, inbox) = mpsc::unbounded_channel();
         let outbox = Outbox {

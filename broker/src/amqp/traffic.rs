@@ -16,6 +16,7 @@ pub(super) struct Traffic {
     confirming: Vec<Option<Box<Confirming>>>,
     since: Counts,
     session: Option<Box<SessionPublishes>>,
+    ignores_session: bool,
 }
 
 /// A session's client generates the confirms, so every publish that is not refused counts once it is confirmable.
@@ -86,7 +87,12 @@ struct Confirming {
 
 impl Traffic {
     pub(super) fn new(metrics: Arc<Metrics>) -> Self {
-        Self { metrics, confirming: Vec::new(), since: Counts::default(), session: None }
+        Self { metrics, confirming: Vec::new(), since: Counts::default(), session: None, ignores_session: false }
+    }
+
+    /// For a link between fragments, which uses ordinary confirms within its session.
+    pub(super) fn ignore_session(&mut self) {
+        self.ignores_session = true;
     }
 
     /// Whether the client has asked for a resumable session.
@@ -97,7 +103,9 @@ impl Traffic {
     pub(super) fn note_read(&mut self, channel: ChannelId, command: &Command) {
         self.session.iter_mut().for_each(|session| session.note_read(command));
         match command {
-            Command::Session(SessionCommand::Attach(_)) => _ = self.session.get_or_insert_default(),
+            Command::Session(SessionCommand::Attach(_)) if !self.ignores_session => {
+                _ = self.session.get_or_insert_default()
+            }
             Command::BasicPublish { .. } => {
                 self.since.published += 1;
                 if let Some(confirming) = self.of(channel) {

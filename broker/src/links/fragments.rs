@@ -127,6 +127,10 @@ impl Fragments {
             );
             take_turns(&mut pulls, now);
             self.limit_to_room(&mut pulls).await?;
+            if is_receiving {
+                let interrupted = self.host.core.inspect(read_interrupted).await?;
+                self.reconnect(&interrupted, active.iter().chain(&draining));
+            }
             self.apply(&pulls, |set| is_receiving && (active.contains(set) || draining.contains(set)));
             tokio::time::sleep(INTERVAL).await;
         }
@@ -165,6 +169,15 @@ impl Fragments {
                 true => entry.allow(0),
                 false => entry.stop(),
             }
+        }
+    }
+
+    /// Keeps the links of these fragments connected, so that they settle the messages that were in transit.
+    fn reconnect<'a>(&self, fragments: &[Fragment], sets: impl Iterator<Item = &'a ShortStr>) {
+        let mut entries = self.entries();
+        for pull in sets.flat_map(|from| fragments.iter().map(move |into| Pull { into, from, messages: 0 })) {
+            let entry = entries.entry((pull.into.id, pull.from.clone())).or_insert_with(|| self.start_link(&pull));
+            entry.wanted_at = Instant::now();
         }
     }
 
@@ -221,6 +234,10 @@ fn read_topology(core: &Core, lists_queues: bool) -> (bool, Vec<Fragment>) {
     vhosts.retain(|vhost| receives(core, vhost));
     let ids = vhosts.iter().filter(|_| lists_queues).flat_map(|vhost| core.queue_ids(Some(vhost)));
     (!vhosts.is_empty(), ids.filter_map(|id| fragment(core, id)).collect())
+}
+
+fn read_interrupted(core: &Core) -> Vec<Fragment> {
+    core.interrupted_pulls().into_iter().filter_map(|id| fragment(core, id)).take(MAX_PULLING).collect()
 }
 
 fn read_demands(core: &Core) -> Vec<(Fragment, Reading)> {

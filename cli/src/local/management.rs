@@ -123,27 +123,36 @@ async fn refuse(mut client: TcpStream) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Shutdown;
+    use std::os::fd::{AsFd, OwnedFd};
+
     use tokio::io::AsyncReadExt;
 
     use super::*;
     use crate::local::ports::{free_ports, loopback};
 
     /// Answers each request with `name` and the request, once the client has closed its side.
-    async fn broker(name: &'static str, address: SocketAddr) -> JoinHandle<()> {
+    async fn broker(name: &'static str, address: SocketAddr) -> (JoinHandle<()>, OwnedFd) {
         let listener = TcpListener::bind(address).await.unwrap();
-        tokio::spawn(async move {
+        let socket = listener.as_fd().try_clone_to_owned().unwrap();
+        let task = tokio::spawn(async move {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut request = String::new();
                 stream.read_to_string(&mut request).await.unwrap();
                 stream.write_all(format!("{name}: {request}").as_bytes()).await.unwrap();
             }
-        })
+        });
+        (task, socket)
     }
 
-    async fn stop(broker: JoinHandle<()>) {
-        broker.abort();
-        assert!(broker.await.unwrap_err().is_cancelled());
+    async fn stop((task, socket): (JoinHandle<()>, OwnedFd)) {
+        task.abort();
+        assert!(task.await.unwrap_err().is_cancelled());
+        // Closing is not enough: a child process of another test has a copy of the listener until its `exec`. Only Linux can
+        // shut down a listener.
+        let shut_down = std::net::TcpStream::from(socket).shutdown(Shutdown::Both);
+        assert!(shut_down.is_ok() || !cfg!(target_os = "linux"), "{shut_down:?}");
     }
 
     async fn ask(address: SocketAddr) -> String {

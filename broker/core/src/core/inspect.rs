@@ -192,9 +192,10 @@ impl Core {
         channels.flat_map(|channel| channel.consumers.values()).filter_map(|id| self.describe_consumer(*id)).collect()
     }
 
-    /// Oldest first.
+    /// The sessions of clients, oldest first.
     pub fn session_ids(&self) -> Vec<SessionId> {
-        self.state().session_table().ids()
+        let table = self.state().session_table();
+        table.ids().into_iter().filter(|id| table.get(*id).is_some_and(|stored| !stored.is_pull())).collect()
     }
 
     pub fn describe_session(&self, id: SessionId) -> Option<SessionDescription> {

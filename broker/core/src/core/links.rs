@@ -63,6 +63,11 @@ impl Core {
         self.primary().map(Primary::fragment_demands).unwrap_or_default()
     }
 
+    /// The fragments whose links must connect even without demand, because messages in transit wait for them.
+    pub fn interrupted_pulls(&self) -> Vec<QueueId> {
+        self.primary().map(Primary::interrupted_pulls).unwrap_or_default()
+    }
+
     /// An estimate of how many more messages the queue's length limits allow.
     pub fn fragment_room(&self, queue: QueueId) -> u64 {
         self.state().queue(queue).map_or(0, |queue| queue.room())

@@ -71,9 +71,13 @@ impl Core {
         self.primary().map_or(0, |primary| primary.links().lifts())
     }
 
-    /// The number of sessions, and of those that this primary is waiting for.
+    /// The number of clients' sessions, and of those that this primary is waiting for.
     pub fn sessions(&self) -> (usize, usize) {
-        (self.state().session_table().len(), self.primary().map_or(0, |primary| primary.links().absent()))
+        let table = self.state().session_table();
+        let absent = self.primary().map(Primary::links).filter(|links| links.absent() > 0).map_or(0, |links| {
+            links.absent().saturating_sub(table.pulls().filter(|(id, _)| links.has_deadline(*id)).count())
+        });
+        (table.clients(), absent)
     }
 
     /// Closes one channel, or deletes one exclusive queue, of a connection that is ending. Returns `false` when only

@@ -78,6 +78,8 @@ pub(crate) struct Primary {
     membership: Option<Membership>,
     /// The end of the log after each queue's last purge.
     last_purges: HashMap<QueueId, Index>,
+    /// The end of the log at the promotion.
+    inherited_up_to: Index,
 }
 
 impl Primary {
@@ -112,6 +114,7 @@ impl Primary {
             activity: Activity::default(),
             membership: None,
             last_purges: HashMap::new(),
+            inherited_up_to: state.last_index(),
             state,
             cx,
         }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use understudy_record::variant::ExtraVariant;
 use understudy_record::{Binding, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, Stamp, VhostId};
 
 use crate::bounds::{DELIVERY_MARKS_SINCE, EXPIRING_SINCE, SEEN_PER_RECORD};
@@ -98,7 +97,6 @@ impl State {
     pub(super) fn write_barrier(&mut self, out: &mut Outputs) -> Index {
         match out.records.last() {
             Some((index, _)) => *index,
-            None if ExtraVariant::ConfirmDropAtOnce.is_enabled() => self.last_index(),
             // Unlike a session's barrier, every cluster version has this record.
             None => self.write(Record::Discard { parts: Vec::new() }, out),
         }

@@ -19,6 +19,7 @@ pub(crate) mod export;
 pub(crate) mod incoming;
 pub(crate) mod parameters;
 pub(crate) mod parts;
+pub(crate) mod pull_key;
 pub(crate) mod scrub;
 pub(crate) mod sessions;
 pub(crate) mod topology;

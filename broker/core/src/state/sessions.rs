@@ -11,6 +11,7 @@ use understudy_record::{
 
 use crate::state::State;
 use crate::state::error::ApplyError;
+use crate::state::pull_key::PullKey;
 
 /// Tracked queues in one snapshot piece: 64 KiB.
 const TRACKED_PER_PIECE: usize = 4096;
@@ -19,6 +20,8 @@ const TRACKED_PER_PIECE: usize = 4096;
 pub(crate) struct SessionTable {
     by_id: HashMap<SessionId, StoredSession>,
     by_key: HashMap<SessionKey, SessionId>,
+    /// The sessions of links between fragments.
+    pulls: BTreeMap<SessionId, PullKey>,
     /// The inverse of [`StoredSession::queues`]. No set is empty.
     users: HashMap<QueueId, BTreeSet<SessionId>>,
     /// See [`SessionChange::Track`].
@@ -64,6 +67,11 @@ impl StoredSession {
         (self.received + skipped as u64 + 1..).zip(self.outcomes.range(skipped..))
     }
 
+    /// Whether it belongs to a link between fragments.
+    pub(crate) fn is_pull(&self) -> bool {
+        PullKey::of(&self.key).is_some()
+    }
+
     pub(crate) fn outcome_count(&self) -> u64 {
         self.received + self.outcomes.len() as u64
     }
@@ -72,6 +80,15 @@ impl StoredSession {
 impl SessionTable {
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
+    }
+
+    /// The number of sessions other than [`Self::pulls`].
+    pub(crate) fn clients(&self) -> usize {
+        self.by_id.len() - self.pulls.len()
+    }
+
+    pub(crate) fn pulls(&self) -> impl Iterator<Item = (SessionId, PullKey)> {
+        self.pulls.iter().map(|(id, key)| (*id, *key))
     }
 
     pub(crate) fn get(&self, id: SessionId) -> Option<&StoredSession> {
@@ -192,6 +209,7 @@ impl SessionTable {
         let (outcome_weight, outcomes) = (outcomes.iter().map(weight).sum(), VecDeque::from(outcomes));
         self.outcome_weight += outcome_weight;
         self.by_key.insert(key, id);
+        self.pulls.extend(PullKey::of(&key).map(|key| (id, key)));
         self.by_id.insert(
             id,
             StoredSession {
@@ -212,6 +230,7 @@ impl SessionTable {
     fn remove(&mut self, id: SessionId) {
         let Some(session) = self.by_id.remove(&id) else { return };
         self.by_key.remove(&session.key);
+        self.pulls.remove(&id);
         self.outcome_weight -= session.outcome_weight;
         for queue in session.queues {
             self.tracked.remove(&queue);

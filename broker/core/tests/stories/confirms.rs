@@ -100,8 +100,10 @@ fn a_mandatory_publish_that_nobody_takes_is_returned_before_its_confirm() {
             1/1 > confirm.select-ok
             1/1 > return 312 NO_ROUTE: 'back'
             1/1 > confirm 1
+            log 1 discard
             1/1 > return 312 NO_ROUTE: 'back too'
-            1/1 > confirm up to 3
+            1/1 > confirm 2
+            1/1 > confirm 3
             1/2 > return 312 NO_ROUTE: 'back without confirms'
         "#]]);
 }

@@ -99,13 +99,15 @@ fn a_queue_drops_what_has_the_key_of_a_message_in_it() {
         .say(1, 1, [get("a", ""), ack(2)])
         .say(1, 1, [keyed("a", "k", "nine")])
         .expect(expect![[r#"
+            log 6 discard
             1/1 > get-ok 1: 'one', 3 left
             1/1 > confirm 7
-            log 6 requeue 2 in #1
+            log 7 discard
+            log 8 requeue 2 in #1
             1/1 > confirm 8
-            log 7 dequeue 2 from #1
+            log 9 dequeue 2 from #1
             1/1 > get-ok 2: 'one' redelivered x1, 3 left
-            log 8 publish 'nine' to #1
+            log 10 publish 'nine' to #1
             1/1 > confirm 9
         "#]]);
     all_agree(&mut story);
@@ -303,15 +305,16 @@ fn a_duplicate_is_not_confirmed_before_its_original() {
         let mut story = uncommitted_story();
         story.say(1, 1, [knowing("a", &[]), declare("b", ""), remembering(9, &[]), bind("b", "x", ""), select()]);
         story.say(2, 1, [select()]).commit().skip();
-        story.say(1, 1, [to("k", "one")]).say(2, 1, [to("k", "two")]).skip();
-        let last = story.core.last_index().0;
-        story.commit_to(last, last - 1);
+        let original = story.say(1, 1, [to("k", "one")]).core.last_index().0;
+        let last = story.say(2, 1, [to("k", "two")]).skip().core.last_index().0;
+        story.commit_to(last, original - 1);
         assert!(!story.take_text().contains("confirm 1"), "nothing is confirmed");
         story.commit_to(last, last);
         let told = story.take_text();
         assert!(told.contains("1/1 > confirm 1") && told.contains("2/1 > confirm 1"), "{told}");
         story.say(2, 1, [to("k", "three")]);
-        assert!(story.take_text().contains("2/1 > confirm 2"), "the original is confirmed: at once");
+        assert!(!story.take_text().contains("confirm 2"), "a successor may have forgotten the key");
+        assert!(story.commit().take_text().contains("2/1 > confirm 2"));
     }
 }
 
@@ -323,6 +326,7 @@ fn after_a_failover_the_retry_is_dropped() {
     story.say(1, 1, [keyed("a", "k", "one"), keyed_to("x", "", "k", "one", "")]).skip();
     let mut next = story.restarted();
     next.say(1, 1, [select(), keyed("a", "k", "one"), keyed_to("x", "", "k", "one", "")]).expect(expect![[r#"
+        log 8 discard
         1/1 > confirm.select-ok
         1/1 > confirm up to 2
     "#]]);
@@ -377,6 +381,7 @@ fn in_a_transaction_duplicates_count_at_the_commit() {
         1/1 > tx.commit-ok
     "#]]);
     story.say(1, 1, [keyed("a", "k", "8"), TxCommit]).expect(expect![[r#"
+        log 11 discard
         1/1 > tx.commit-ok
     "#]]);
     all_agree(&mut story);
@@ -389,10 +394,10 @@ fn a_duplicate_in_a_transaction_waits_for_its_original() {
     story.say(2, 1, [keyed("a", "k", "one")]).say(1, 1, [keyed("a", "k", "two"), TxCommit]).skip();
     let last = story.core.last_index().0;
     story.commit_to(last, last - 1).expect(expect![[r#"
-        committed 2, confirmable 1
+        committed 3, confirmable 2
     "#]]);
     story.commit_to(last, last).expect(expect![[r#"
-        committed 2, confirmable 2
+        committed 3, confirmable 3
         1/1 > tx.commit-ok
     "#]]);
 }

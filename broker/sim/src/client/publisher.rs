@@ -14,7 +14,7 @@ use crate::ledger::{DELAYING, DUE, FANOUT, MARKS, MessageId, ONCE, ONCE_EXCHANGE
 use crate::report::Situation;
 use crate::world::World;
 
-/// A publisher with this many unconfirmed messages waits.
+/// A publisher with this many unconfirmed messages sends only unroutable ones.
 const WINDOW: usize = 40;
 
 /// Of what expires or is delayed, in ms: long enough for another primary to come meanwhile.
@@ -63,6 +63,10 @@ impl World {
                     session.uploading.extend(commands);
                 }
             }
+        } else if session.uploading.is_empty() && session.unconfirmed.len() < 2 * WINDOW {
+            // The primary may have been replaced, and needs no backup to drop this message.
+            let draft = self.unroutable();
+            self.send(key, draft);
         }
         if let Some(command) = self.session(key).and_then(|session| session.uploading.pop_front()) {
             self.say(key, vec![command]);
@@ -91,7 +95,7 @@ impl World {
             return Some(Draft { properties: expiring(lives), ..Draft::to(TIMED, message) });
         }
         if self.rng.random_bool(0.05) {
-            return Some(Draft::to("nowhere", self.ledger.publish(&[])));
+            return Some(self.unroutable());
         }
         if self.rng.random_bool(0.1) {
             let message = self.ledger.publish_once();
@@ -103,6 +107,10 @@ impl World {
             n => WORK[n % 2],
         };
         Some(Draft::to(queue, self.ledger.publish(&[queue])))
+    }
+
+    fn unroutable(&mut self) -> Draft {
+        Draft::to("nowhere", self.ledger.publish(&[]))
     }
 
     /// Of a message that is sent until it is confirmed.

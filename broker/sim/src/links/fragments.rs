@@ -1,7 +1,8 @@
 //! Two queues of a spread virtual host stand in for the fragments of one queue, with a link in each direction.
 //!
-//! A client publishes to both, and consumes from one of them or from neither. Every confirmed message must arrive. At the end it
-//! leaves messages without a consumer, and the links must not move them.
+//! A client publishes to both, and consumes from one of them or from neither. Every confirmed message must arrive, and only
+//! once on a connection unless a link's session has ended. At the end the client leaves messages without a consumer, and the links
+//! must not move them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -64,6 +65,8 @@ pub(super) struct Fragments {
     next_id: u32,
     confirmed: BTreeSet<u32>,
     received: BTreeSet<u32>,
+    /// The messages up to this one may have been in transit when a session ended.
+    may_repeat: u32,
 }
 
 struct Client {
@@ -75,6 +78,8 @@ struct Client {
     sequence: u64,
     unconfirmed: BTreeMap<u64, u32>,
     unacknowledged: VecDeque<DeliveryTag>,
+    /// On this connection, which requeues nothing.
+    received: BTreeSet<u32>,
 }
 
 impl Fragments {
@@ -90,7 +95,12 @@ impl Fragments {
             next_id: 0,
             confirmed: BTreeSet::new(),
             received: BTreeSet::new(),
+            may_repeat: 0,
         }
+    }
+
+    pub(super) fn note_session_ended(&mut self) {
+        self.may_repeat = self.next_id;
     }
 
     pub(super) fn finish(&mut self) {
@@ -188,7 +198,7 @@ impl Fragments {
         };
         client.pipe.transfer(world, &mut client.protocol)?;
         while let Some(event) = client.protocol.poll_event() {
-            client.handle(event, &mut self.confirmed, &mut self.received)?;
+            client.handle(event, &mut self.confirmed, &mut self.received, self.may_repeat)?;
         }
         if let Some(tag) = client.unacknowledged.pop_front_if(|_| world.rng.random_bool(0.5)) {
             client.protocol.send_ack(CHANNEL, tag, false);
@@ -214,7 +224,16 @@ impl Client {
     fn new(pipe: Pipe, now: Duration) -> Self {
         let (protocol, unconfirmed, unacknowledged) =
             (ClientConnection::new(now, spread_config()), BTreeMap::new(), VecDeque::new());
-        Self { pipe, protocol, unanswered: None, consumes: None, sequence: 0, unconfirmed, unacknowledged }
+        Self {
+            pipe,
+            protocol,
+            unanswered: None,
+            consumes: None,
+            sequence: 0,
+            unconfirmed,
+            unacknowledged,
+            received: BTreeSet::new(),
+        }
     }
 
     fn handle(
@@ -222,6 +241,7 @@ impl Client {
         event: ClientEvent,
         confirmed: &mut BTreeSet<u32>,
         received: &mut BTreeSet<u32>,
+        may_repeat: u32,
     ) -> Result<(), String> {
         match event {
             ClientEvent::Connected { .. } => self.protocol.open_channel(CHANNEL),
@@ -237,7 +257,11 @@ impl Client {
             ClientEvent::Method(..) => self.unanswered = self.unanswered.map(|count| count.saturating_sub(1)),
             ClientEvent::Delivery(_, delivery) => {
                 let id = std::str::from_utf8(&delivery.body.to_contiguous()).ok().and_then(|text| text.parse().ok());
-                received.insert(id.ok_or("a fragment's link has changed a body")?);
+                let id = id.ok_or("a fragment's link has changed a body")?;
+                if !self.received.insert(id) && id > may_repeat {
+                    return Err(format!("a pull has duplicated message {id}, although no session has ended"));
+                }
+                received.insert(id);
                 self.unacknowledged.push_back(delivery.delivery_tag);
             }
             ClientEvent::ChannelClosed { text, .. } => {

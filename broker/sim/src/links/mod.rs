@@ -14,11 +14,12 @@ use rand::Rng;
 use understudy_core::Core;
 use understudy_link::{Binding, Declaration, Destination, End, Kind, Link, LinkSpec, Removal, Source, Tap};
 use understudy_protocol::{ClientConfig, ClientConnection, FieldTable};
-use understudy_record::ShortStr;
+use understudy_record::{Index, Record, SessionChange, ShortStr};
 
 use self::application::{Application, name};
 use self::fragments::Fragments;
 use self::pipe::{Pipe, config};
+use crate::network::Place;
 use crate::report::Situation;
 use crate::world::{Happening, World};
 
@@ -193,6 +194,17 @@ impl World {
         self.links = Some(links);
         self.schedule.after(pause, Happening::Links);
         outcome
+    }
+
+    /// The only sessions in this scenario are those between the fragments.
+    pub(crate) fn note_link_record(&mut self, place: Place, index: Index, record: &Record) {
+        match (&mut self.links, record) {
+            (Some(links), Record::Session(SessionChange::End { .. })) => links.fragments.note_session_ended(),
+            (Some(_), Record::Session(SessionChange::Stamp(stamp))) if !stamp.outcomes.is_empty() => {
+                self.plan_torn_receipt(place, index);
+            }
+            _ => {}
+        }
     }
 
     pub(crate) fn are_links_at_rest(&self) -> bool {

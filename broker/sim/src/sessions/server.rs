@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use understudy_core::{AmqpError, Command, ConnectionId, ConnectionInfo};
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost, read_part, wire};
 use understudy_protocol::discovery::redirected_set;
+use understudy_protocol::pull::offer_receipts;
 use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_record::{Body, PartRef};
 
@@ -53,7 +54,11 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn new(id: ConnectionId) -> Self {
         let whole_body_bytes = WHOLE_BODY_BYTES.into();
-        let config = ServerConfig { whole_body_bytes, part_bytes: (WHOLE_BODY_BYTES / 2).into(), ..Default::default() };
+        let mut config =
+            ServerConfig { whole_body_bytes, part_bytes: (WHOLE_BODY_BYTES / 2).into(), ..Default::default() };
+        if id >= ConnectionId::FIRST_PULL {
+            config.server_properties = offer_receipts(config.server_properties);
+        }
         let mut protocol = ServerConnection::new(Duration::ZERO, config);
         protocol.announce_parts();
         let (sender, outgoing) = mpsc::unbounded_channel();

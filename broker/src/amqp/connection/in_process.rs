@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::io::DuplexStream;
 use understudy_core::{Account, ConnectionId, ConnectionInfo, Core, LINK_USER};
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
+use understudy_protocol::pull::offer_receipts;
 use understudy_record::ShortStr;
 
 use super::Connection;
@@ -24,7 +25,10 @@ impl LocalBroker for Amqp {
     }
 
     fn connect_pull(self: Arc<Self>) -> DuplexStream {
-        let mut connection = Connection::new(self, Peer::in_process());
+        let mut config = self.server_for(&Peer::in_process());
+        config.server_properties = offer_receipts(config.server_properties);
+        let mut connection = Connection::with_config(self, Peer::in_process(), config);
+        connection.traffic.ignore_session();
         connection.id.0 += ConnectionId::FIRST_PULL.0;
         connection.start_as(LINK_USER.to_owned(), Account::Elsewhere, Proof::Lasting, Mechanism::Plain)
     }

@@ -5,6 +5,7 @@ mod backups;
 mod catalog;
 mod fragments;
 mod moves;
+mod pulls;
 mod recovery;
 
 use std::cell::RefCell;

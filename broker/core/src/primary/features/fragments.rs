@@ -84,6 +84,11 @@ impl Fragments {
         !withholds
     }
 
+    /// Whether this primary has delivered from the fragment to a link.
+    pub(crate) fn has_given(&self, id: QueueId) -> bool {
+        self.by_queue.get(&id).is_some_and(|fragment| fragment.given > 0)
+    }
+
     pub(crate) fn is_withholding(&self, id: QueueId) -> bool {
         self.rechecks.get(id).is_some()
     }

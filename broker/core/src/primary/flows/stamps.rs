@@ -1,4 +1,5 @@
-//! Logs what a session's commands have done, so that none is repeated after a resume. These do nothing for other connections.
+//! Logs what a session's commands have done, so that none is repeated after a resume. These do nothing for other connections,
+//! or for the links between fragments.
 
 use std::time::Duration;
 
@@ -80,7 +81,7 @@ impl Primary {
 
     /// `ahead` is 1 for the current command, and 0 for the last one that was completed.
     fn arm_stamp_at(&mut self, origin: Origin, ahead: u64, kinds: impl FnOnce() -> Vec<OutcomeKind>) -> bool {
-        if self.state.session_table().len() == 0 {
+        if self.state.session_table().len() == 0 || origin.connection.is_pull() {
             return false;
         }
         let Some(link) = self.sessions.link_mut(origin.connection) else { return false };

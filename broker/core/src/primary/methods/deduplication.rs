@@ -14,8 +14,8 @@
 //! alternate exchange gets the message, and a mandatory one is returned. A queue drops duplicates silently.
 //!
 //! A duplicate is confirmed, but never before its original, which the publisher may have sent to a primary that failed
-//! before confirming it. The original is already in the log, so the confirm waits for the log as of the duplicate's
-//! arrival.
+//! before confirming it. The original is already in the log, so the confirm waits for a record that follows the
+//! duplicate's arrival.
 //!
 //! The keys are replicated ([`crate::routing::dedup_keys`]). A queue derives its keys from the messages. An exchange's
 //! keys are logged in a [`Seen`](understudy_record::Record::Seen) record before the message's, and neither takes effect

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use understudy_protocol::{Properties, ReplyCode};
-use understudy_record::variant::{Variant, is_broken};
+use understudy_record::variant::{ExtraVariant, Variant, is_broken};
 use understudy_record::{Index, Message, OutcomeKind, QueueId, ShortStr};
 
 use crate::arguments;
@@ -127,7 +127,8 @@ impl Primary {
             self.state.write_armed_stamp(out);
             // The confirm waits while a failover could undo the reason for dropping: the topology, or a duplicate's original.
             // Rule 5: a successor may also have a queue for the message already.
-            let index = if !reaches_client && self.sessions.channel(origin).is_confirming() {
+            let needs_barrier = !reaches_client && self.sessions.channel(origin).is_confirming();
+            let index = if needs_barrier && !ExtraVariant::ConfirmDropAtOnce.is_enabled() {
                 self.state.write_barrier(out)
             } else if is_duplicate || remembered {
                 self.state.last_index()

@@ -28,6 +28,7 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(), Failure> {
         let (origin, parts) = (caller.origin, self.uploads.take(caller.origin));
+        let delivery = self.sessions.link_mut(origin.connection).and_then(|link| link.next_receipt.take());
         let id = self.resolve_queue(caller, ShortStr::EMPTY);
         let id = id.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
         let Publish { exchange, routing_key, mandatory: is_redelivered, properties, body, .. } = publish;
@@ -44,6 +45,10 @@ impl Primary {
             self.state.write_discard(message.parts.as_ref(), out);
             self.sessions.nack_now(origin, out);
             return Ok(());
+        }
+        // The receipt takes force with the message's record, so every log has both or neither.
+        if let Some((link, delivery)) = self.sessions.link_mut(origin.connection).zip(delivery) {
+            self.state.arm_stamp(link.receipt_stamp(delivery));
         }
         let index = self.write_publish(RoutedMessage { message, targets: vec![id], seen: Vec::new() }, out);
         for _ in 0..if is_redelivered { requeues(&sent) } else { 0 } {

@@ -72,7 +72,8 @@ impl Primary {
                 gate = self.state.last_index();
             }
         }
-        let drops = published.iter().any(|held| held.routed.targets.is_empty() && !held.mandatory);
+        let mut unrouted = published.iter().filter(|held| held.routed.targets.is_empty() && !held.mandatory);
+        let drops = unrouted.any(|held| self.direct_replies.recipient(&held.routed.message).is_none());
         let (mut routed, mut returns) = (Vec::new(), Vec::new());
         for (position, held) in (0..).zip(published) {
             match held.routed.targets.is_empty() {

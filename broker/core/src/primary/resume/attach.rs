@@ -24,9 +24,12 @@ const SECRET_BYTES: usize = 32;
 impl Primary {
     pub(super) fn attach(&mut self, id: ConnectionId, attach: &Attach, out: &mut Outputs) -> Result<(), Failure> {
         let Some(connection) = self.sessions.get(id) else { return Ok(()) };
-        self.check_attach(connection, attach)?;
-        let key = key_of(&connection.info, connection.vhost, &attach.secret);
-        let Attach { generation, timeout_ms, received, .. } = *attach;
+        let (key, attach) = match id.is_pull() {
+            true => self.attach_of_pull(connection.vhost, attach)?,
+            false => (key_of(&connection.info, connection.vhost, &attach.secret), attach.clone()),
+        };
+        self.check_attach(connection, &attach)?;
+        let Attach { generation, timeout_ms, received, .. } = attach;
         let (session, change) = match self.find_session(&connection.info, &key) {
             Some((_, stored)) if generation <= stored.generation && !is_broken(Variant::NoGeneration) => {
                 return Err(not_allowed("the session has been attached by a later attempt"));
@@ -39,10 +42,8 @@ impl Primary {
                 && !id.is_resuming()
                 && self.state.session_table().find(&key).is_none() =>
             {
-                let others = || self.sessions.iter().filter(|(other, _)| *other != id).map(|(_, other)| other);
-                check_connection_limits(&connection.info, connection.vhost, others, &self.state)?;
-                if self.state.session_table().len() >= MAX_SESSIONS {
-                    return Err(not_allowed(format!("the limit of {MAX_SESSIONS} sessions is reached")));
+                if !id.is_pull() {
+                    self.check_session_limits(id, connection)?;
                 }
                 (SessionId(self.state.last_index().next()), SessionChange::Open { key, timeout_ms, generation })
             }
@@ -67,7 +68,8 @@ impl Primary {
             return Ok(());
         };
         let announced = if is_broken(Variant::NoOutcomes) { stored.outcome_count() } else { received };
-        let (sequence, gate) = (stored.sequence, attached_at);
+        // A link uses its destination's answer as the generation of its session at the source.
+        let (sequence, gate) = (if id.is_pull() { attached_at.0 } else { stored.sequence }, attached_at);
         connection.link = Some(Box::new(Link {
             session,
             sequence: None,
@@ -81,6 +83,8 @@ impl Primary {
             has_commands: false,
             has_unstamped_publish: false,
             channel_allowance,
+            next_receipt: None,
+            has_receipts: false,
         }));
         self.announce_outcomes(id);
         self.links.notify_after(self.state.last_index(), id, SessionEffect::Attached { session, sequence });
@@ -94,6 +98,15 @@ impl Primary {
 
     fn find_session(&self, info: &ConnectionInfo, key: &SessionKey) -> Option<(SessionId, &StoredSession)> {
         self.state.session_table().find(key).filter(|(_, session)| !self.is_revoked(info, session))
+    }
+
+    fn check_session_limits(&self, id: ConnectionId, connection: &Connection) -> Result<(), Failure> {
+        let others = || self.sessions.iter().filter(|(other, _)| *other != id).map(|(_, other)| other);
+        check_connection_limits(&connection.info, connection.vhost, others, &self.state)?;
+        match self.state.session_table().clients() < MAX_SESSIONS {
+            true => Ok(()),
+            false => Err(not_allowed(format!("the limit of {MAX_SESSIONS} sessions is reached"))),
+        }
     }
 
     fn check_attach(&self, connection: &Connection, attach: &Attach) -> Result<(), Failure> {

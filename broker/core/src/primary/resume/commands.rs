@@ -56,6 +56,13 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(), Failure> {
         let Caller { origin, .. } = caller;
+        let command = match command {
+            Command::Session(command) if origin.connection.is_pull() => {
+                let Some(command) = self.intercept_pull(caller, command, out) else { return Ok(()) };
+                Command::Session(command)
+            }
+            command => command,
+        };
         match (sequence, command) {
             (_, Command::Session(SessionCommand::Attach(attach))) => self.attach(origin.connection, &attach, out),
             (None, _) => Err(not_allowed("the connection has no session: send session.attach first")),

@@ -126,7 +126,8 @@ impl Primary {
     }
 
     fn exclusive_queues(&self, session: SessionId) -> Vec<QueueId> {
-        let queues = self.state.session_table().get(session).into_iter().flat_map(|stored| &stored.queues);
+        let stored = self.state.session_table().get(session).filter(|stored| !stored.is_pull());
+        let queues = stored.into_iter().flat_map(|stored| &stored.queues);
         queues.copied().filter(|id| self.state.queue(*id).is_some_and(|queue| queue.spec.exclusive)).collect()
     }
 

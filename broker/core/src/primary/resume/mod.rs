@@ -5,5 +5,6 @@ pub(crate) mod attach;
 pub(crate) mod commands;
 pub(crate) mod holds;
 pub(crate) mod lifetime;
+pub(crate) mod pulls;
 pub(crate) mod restore;
 pub(crate) mod revocation;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use understudy_protocol::ChannelId;
-use understudy_record::{Index, QueueId, SessionId};
+use understudy_protocol::{ChannelId, DeliveryId, pull};
+use understudy_record::{Index, Outcome, QueueId, SessionId, Stamp};
 
 use crate::bounds::RESUME_GRACE;
 use crate::collections::timers::Timers;
@@ -39,6 +39,23 @@ pub(crate) struct Link {
     pub(crate) has_unstamped_publish: bool,
     /// The channels that it may restore whatever the user's limit is: the most that it has had.
     pub(crate) channel_allowance: usize,
+    /// On a pull connection: which of the source's deliveries the next message is.
+    pub(crate) next_receipt: Option<DeliveryId>,
+    /// This connection has logged a receipt.
+    pub(crate) has_receipts: bool,
+}
+
+impl Link {
+    /// The stamp that logs a pulled message's receipt. Only a later attach is sent that outcome.
+    pub(crate) fn receipt_stamp(&mut self, delivery: DeliveryId) -> Stamp {
+        (self.announced, self.has_receipts, self.has_outcomes) = (self.announced + 1, true, true);
+        self.pull_stamp(vec![pull::receipt(delivery)])
+    }
+
+    /// The commands of a pull connection are never repeated, so its stamps carry no sequence number.
+    pub(crate) fn pull_stamp(&self, outcomes: Vec<Outcome>) -> Stamp {
+        Stamp { session: self.session, sequence: 0, commands: 1, received: self.received, outcomes }
+    }
 }
 
 #[derive(Debug, Default)]

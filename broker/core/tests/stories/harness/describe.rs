@@ -116,6 +116,7 @@ pub(crate) fn describe_record(record: &Record) -> String {
             text
         }
         Record::Part { body } => format!("part '{}'", String::from_utf8_lossy(&body.to_contiguous())),
+        Record::Discard { parts } if parts.is_empty() => "discard".to_owned(),
         Record::Discard { parts } => format!("discard {}", list(parts)),
         Record::Dequeue { queue, messages } => format!("dequeue {} from #{queue}", list(messages)),
         Record::Requeue { queue, messages } => format!("requeue {} in #{queue}", list(messages)),

@@ -1,0 +1,90 @@
+//! The two sessions of a link between fragments, which move each message once.
+//!
+//! At the source, the session keeps the messages in transit from other consumers while the link is away. At the destination, it
+//! logs a *receipt* with each pulled message. A link that starts reads the receipts and claims those deliveries at the source,
+//! which removes them. The link needs no memory, so either primary may fail. These sessions have no other stamps or outcomes.
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+use understudy_protocol::pull::PullSession;
+use understudy_record::variant::ExtraVariant;
+use understudy_record::{Index, QueueId, SessionKey, VhostId};
+
+use crate::command::{Attach, Restore, SessionCommand};
+use crate::effect::Outputs;
+use crate::error::{Failure, not_allowed};
+use crate::primary::Primary;
+use crate::primary::session::origin::Caller;
+use crate::state::pull_key::PullKey;
+
+/// Fewer obsolete receipts than this are dropped with the next one, instead of by a record of their own.
+const RECEIPTS_PER_RECORD: u64 = 64;
+
+impl Primary {
+    /// The fragments whose link has lost its connection or its primary. Messages wait at the source until a link starts again.
+    pub(crate) fn interrupted_pulls(&self) -> Vec<QueueId> {
+        let absent = self.state.session_table().pulls().filter(|(session, _)| self.links.has_deadline(*session));
+        absent.filter(|(_, key)| key.is_destination).map(|(_, key)| key.queue).collect()
+    }
+
+    /// Returns the key of the session that a link names, and its request in the terms of an ordinary session.
+    pub(super) fn attach_of_pull(&self, vhost: VhostId, attach: &Attach) -> Result<(SessionKey, Attach), Failure> {
+        let name = PullSession::decode(&attach.secret).ok_or_else(|| not_allowed("the session's name is malformed"))?;
+        let queue = self.state.queue_named(vhost, &name.queue);
+        let queue = queue.ok_or_else(|| not_allowed(format!("this set has no fragment of queue '{}'", name.queue)))?.id;
+        let key = PullKey { is_destination: name.is_destination, queue }.with_peer(&Sha256::digest(&name.peer).into());
+        let stored = self.state.session_table().find(&key).map(|(_, stored)| stored);
+        // The destination is the link's own primary, where the latest attempt always comes last.
+        let generation = match name.is_destination {
+            true => stored.map_or(1, |stored| stored.generation.saturating_add(1)),
+            false => attach.generation,
+        };
+        let (secret, received) = (Bytes::copy_from_slice(&key.0), stored.map_or(0, |stored| stored.received));
+        Ok((key, Attach { secret, generation, timeout_ms: attach.timeout_ms, received, resume: false }))
+    }
+
+    /// Handles the commands that have another meaning on a pull connection. Returns any other, or one that is left to do.
+    pub(super) fn intercept_pull(
+        &mut self,
+        Caller { origin, .. }: Caller,
+        mut command: SessionCommand,
+        out: &mut Outputs,
+    ) -> Option<SessionCommand> {
+        let Some(link) = self.sessions.link_mut(origin.connection) else { return Some(command) };
+        let stored = self.state.session_table().get(link.session)?;
+        let key = PullKey::of(&stored.key)?;
+        match &mut command {
+            SessionCommand::Restore(Restore::Claims { claims, .. }) if key.is_destination => {
+                link.next_receipt = claims.first().map(|claim| claim.delivery);
+                if let Some(early) = link.next_receipt.take_if(|_| ExtraVariant::ReceiptBeforeMessage.is_enabled()) {
+                    self.state.arm_stamp(link.receipt_stamp(early));
+                    self.state.write_armed_stamp(out);
+                }
+                None
+            }
+            SessionCommand::Restore(Restore::Claims { claims, .. }) => {
+                // A new session has delivered nothing, and a log that was rolled back reuses the indexes after its end.
+                let last = match stored.queues.contains(&key.queue) {
+                    false => Index(0),
+                    true if self.fragments.has_given(key.queue) => self.state.last_index(),
+                    true => self.inherited_up_to,
+                };
+                for claim in claims {
+                    claim.delivery.queue = if claim.delivery.index <= last { key.queue } else { QueueId(Index(0)) };
+                }
+                Some(command)
+            }
+            SessionCommand::Received { number } => {
+                link.received = link.received.saturating_add(*number).min(link.announced);
+                // Receipts from before the attach must not outlive the first delivery, which may come from a new session.
+                let is_due = link.received >= stored.received + RECEIPTS_PER_RECORD || !link.has_receipts;
+                if is_due && link.received > stored.received {
+                    self.state.arm_stamp(link.pull_stamp(Vec::new()));
+                    self.state.write_armed_stamp(out);
+                }
+                None
+            }
+            _ => Some(command),
+        }
+    }
+}
