@@ -88,6 +88,18 @@ pub(crate) fn disputes(hints: &Hints, peers: &Peers) -> Vec<(String, String)> {
     held.filter_map(dispute).collect()
 }
 
+/// The problem of a virtual host whose owner is not in the group, as after restores from before that set was removed. It is not
+/// placed again automatically, because that set may have its messages.
+pub(crate) fn stranded(catalog: &Catalog) -> Option<String> {
+    catalog.hints.iter().find_map(|(name, hint)| match &hint.target {
+        Target::Set(owner) if catalog.state.state_of(owner).is_none() => Some(format!(
+            "nobody serves vhost '{name}', whose set '{owner}' is not in the group; add that set again, or serve it without \
+             that set's data with `understudy group resolve {name} --keep SET`"
+        )),
+        _ => None,
+    })
+}
+
 fn serves(peer: &Peer, vhost: &str) -> bool {
     peer.report.vhosts.iter().any(|held| held.name == vhost && matches!(held.role, Role::Owned | Role::Sending(_)))
 }

@@ -89,7 +89,9 @@ impl Local {
             PlacementChange::CancelMove => AdminCommand::CancelMove { vhost },
             PlacementChange::Spread => AdminCommand::SpreadVhost { vhost },
             PlacementChange::Keep { generation } => {
-                if !self.vhost(&vhost.to_text()).is_some_and(Held::has_whole_copy) {
+                let is_stranded =
+                    |held: &Held| matches!(&held.role, Role::Elsewhere(it) if state.state_of(it).is_none());
+                if !self.vhost(&vhost.to_text()).is_some_and(|held| held.has_whole_copy() || is_stranded(held)) {
                     return Err(format!("set '{own}' has no complete copy of vhost '{vhost}'"));
                 }
                 GroupRepair::Place { vhost, generation, to: Assignment::Here }.into()

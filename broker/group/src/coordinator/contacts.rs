@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Coordinator;
 use crate::apply::unused_copy;
-use crate::placement::disputes;
+use crate::placement::{disputes, stranded};
 use crate::{
     Configuration, Directions, Held, History, Peer, Peers, Reply, Report, Request, SetState, Standing, next_move,
 };
@@ -160,7 +160,8 @@ impl Coordinator {
             let mut copies = peer.report.vhosts.iter().filter_map(|held| unused_copy(held, set));
             Some((set.clone(), copies.find(|problem| !peer.report.problems.contains(problem))?))
         };
-        let mut remarks: Vec<_> = peers.iter().filter_map(unreported).collect();
+        let stranded = self.catalog.as_deref().and_then(stranded).map(|text| (self.state.own_set().to_owned(), text));
+        let mut remarks: Vec<_> = stranded.into_iter().chain(peers.iter().filter_map(unreported)).collect();
         remarks.extend(self.recovery_problems());
         remarks.extend(self.catalog.iter().flat_map(|catalog| disputes(&catalog.hints, &peers)));
         for (set, remark) in remarks {

@@ -95,6 +95,8 @@ impl Recovery {
                 self.situations.note(Situation::CopyDiscarded);
                 let call = Call::Place(vhost.to_owned(), PlacementChange::Discard);
                 self.tasks.spawn(0, async move |broker| _ = broker.call(number, call).await);
+            } else if let Some(vhost) = after(problem, "nobody serves vhost '") {
+                self.keep(vhost.to_owned(), number);
             } else if problem.contains("has a catalog that the first set lacks") {
                 self.lose(number, Loss::Wipe);
             } else if after(problem, "it keeps vhost '") == Some(TEMPORARY) {
@@ -111,18 +113,22 @@ impl Recovery {
             let Some(number) = set_named(source.as_bytes()) else { continue };
             if problem.contains(&format!("--keep {source}")) {
                 self.situations.note(Situation::SealResolved);
-                self.tasks.spawn(0, async move |broker| {
-                    let Ok(snapshot) = broker.read().await else { return };
-                    if let Ok(Ok(Some(change))) = broker.with(|it| it.keep(&snapshot.local, &vhost, &source)) {
-                        _ = broker.call(number, Call::Place(vhost, change)).await;
-                    }
-                });
+                self.keep(vhost, number);
             } else if problem.contains("cancel the move") || status.set(&moving.to).is_none() {
                 self.tasks.spawn(0, async move |broker| {
                     _ = broker.call(number, Call::Place(vhost, PlacementChange::CancelMove)).await
                 });
             }
         }
+    }
+
+    fn keep(&mut self, vhost: String, set: usize) {
+        self.tasks.spawn(0, async move |broker| {
+            let Ok(snapshot) = broker.read().await else { return };
+            if let Ok(Ok(Some(change))) = broker.with(|it| it.keep(&snapshot.local, &vhost, SETS[set])) {
+                _ = broker.call(set, Call::Place(vhost, change)).await;
+            }
+        });
     }
 
     fn change_user(&mut self) {
