@@ -12,6 +12,7 @@ use understudy_proto::hibernation_server::HibernationServer;
 use understudy_proto::observation_server::ObservationServer;
 use understudy_proto::relays_server::RelaysServer;
 use understudy_proto::replica_server::ReplicaServer;
+use understudy_proto::spread_commands_server::SpreadCommandsServer;
 
 use crate::control::{ControlService, DisasterRecoveryService, HibernationService};
 use crate::group::{CatalogService, TransferService};
@@ -62,6 +63,7 @@ pub(crate) fn serve_group(listener: TcpListener, host: &Arc<links::Host>, manage
         .add_service(
             CatalogServer::new(CatalogService(host.group.clone())).max_decoding_message_size(MAX_MESSAGE_BYTES),
         )
+        .add_service(SpreadCommandsServer::new(CatalogService(host.group.clone())))
         .add_service(FragmentService::server(host.clone()))
         .add_service(BacklogService::server(host.clone()))
         .add_service(TransferService::server(host.group.clone()))

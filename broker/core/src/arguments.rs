@@ -57,6 +57,8 @@ pub(crate) const AT_LEAST_ONCE: &str = "at-least-once";
 pub(crate) const DEAD_LETTER_STRATEGIES: [&str; 2] = ["at-most-once", AT_LEAST_ONCE];
 pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 pub(crate) const EXPIRES: &str = "x-expires";
+/// Marks the fragments of an exclusive queue, and identifies its connection or session. The broker adds it.
+pub(crate) const OWNER: &str = "x-understudy-owner";
 pub(crate) const MESSAGE_TTL: &str = "x-message-ttl";
 pub(crate) const MAX_PRIORITY: &str = "x-max-priority";
 pub(crate) const DELIVERY_LIMIT: &str = "x-delivery-limit";

@@ -1,4 +1,5 @@
-//! Makes a set match a catalog. A catalog never deletes messages by omission: only [`Target::Deleting`] does that.
+//! Makes a set match a catalog. A catalog never deletes messages by omission: only [`Target::Deleting`] and the
+//! removals in its state do that.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -72,6 +73,7 @@ pub fn apply(catalog: &Catalog, state: &GroupState, own: &Configuration, vhosts:
         }
     }
     changes.commands.extend(wanted.topology_within_limits());
+    changes.commands.extend(state.removals().map(|object| object.removal()));
     changes.commands.extend(admissions);
     changes
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use understudy_core::{AdminCommand, GroupRepair, Limit, LimitOf};
+use understudy_core::{AdminCommand, GroupRepair, Limit, LimitOf, SpreadObject};
 use understudy_record::{LogId, ParameterSpec, QueueType, ShortStr};
 
 /// The owner of a parameter whose links run. Each set replaces it with the ID of its own log.
@@ -108,6 +108,20 @@ impl Configuration {
         declarations
             .iter()
             .all(|it| Declared::of(it).is_some_and(|it| known.contains(&it) && counts(&it.vhost.to_text())))
+    }
+
+    /// The declarations of exchanges, queues and bindings.
+    pub(crate) fn topology(&self) -> &[AdminCommand] {
+        &self.topology
+    }
+
+    /// The objects of `own` that this lacks or defines differently, in the virtual hosts that `counts` accepts.
+    pub(crate) fn surplus(&self, own: &Self, counts: impl Fn(&str) -> bool) -> Vec<SpreadObject> {
+        let wanted: BTreeMap<_, _> = self.topology.iter().filter_map(|it| Some((Declared::of(it)?, it))).collect();
+        let is_surplus = |command: &&AdminCommand| {
+            Declared::of(command).is_some_and(|it| counts(&it.vhost.to_text()) && wanted.get(&it) != Some(command))
+        };
+        own.topology.iter().filter(is_surplus).filter_map(SpreadObject::declared_by).collect()
     }
 
     /// The items of this configuration, and those that only `additions` has.

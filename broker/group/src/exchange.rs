@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::uses::Uses;
 use crate::{Catalog, Configuration, GroupState, History, Report, Stamp};
 
 #[derive(Clone, Debug)]
@@ -56,6 +57,8 @@ pub struct Standing {
     /// Of the latest that it has applied in full.
     pub(crate) completed: Option<Stamp>,
     pub(crate) state: Option<GroupState>,
+    /// `None` from a set that knows neither temporary queues nor removals.
+    pub(crate) uses: Option<Uses>,
 }
 
 impl Directions {

@@ -1,6 +1,6 @@
 //! A group of resource sets as values, and the decisions that coordinate it. The crate makes no calls and has no clock:
 //! decisions are administrative commands, which the broker or the simulator carries out. `docs/replication.md` has the rules (11
-//! to 14).
+//! to 15).
 //!
 //! - Every set stores a [`GroupState`] in its log, and reads it with its virtual hosts as a [`Local`].
 //! - The first set's [`Coordinator`] derives a [`Catalog`] from its log, and sends it to the others in a [`Request`].
@@ -27,6 +27,7 @@ mod review;
 mod spec;
 mod state;
 mod status;
+mod uses;
 mod variant;
 
 pub use apply::{Changes, apply, enter};

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use understudy_core::{AdminCommand, Core, GroupRepair};
 use understudy_record::{Epoch, LogId};
 
+use crate::uses::Uses;
 use crate::{GroupState, GroupVariant, Held, MoveProgress, Report};
 
 /// Identifies a stretch of a set's log in which no committed record was lost. A restore, a promotion, a forced election and the
@@ -32,6 +33,7 @@ pub struct Local {
     pub vhosts: Vec<Held>,
     /// The virtual host that it is sending.
     pub moving: Option<(String, MoveProgress)>,
+    pub(crate) uses: Uses,
 }
 
 impl Tenure {
@@ -98,6 +100,7 @@ impl Local {
             cluster_version: core.cluster_version(),
             vhosts: core.holdings().into_iter().map(Held::from).collect(),
             moving: core.move_status().map(Report::progress),
+            uses: Uses::read(core),
             tenure,
         })
     }

@@ -1,6 +1,6 @@
 //! A set's side of coordination: it applies the first set's catalogs, and reports its state.
 
-use understudy_core::AdminCommand;
+use understudy_core::{AdminCommand, SpreadObject};
 
 use crate::apply::corrections;
 use crate::{
@@ -60,10 +60,10 @@ impl Receipt {
         Self { directions, stage: Stage::Received, outcome: None }
     }
 
-    /// Whether this set or the first has lost data since this set applied a catalog. The configuration for [`Self::step`] must
-    /// then have the topology of the virtual hosts that are spread in the catalog.
+    /// Whether the configuration for [`Self::step`] must have the topology of the virtual hosts that are spread in the catalog:
+    /// this set drains, or it or the first set has lost data since it applied a catalog.
     pub fn compares_topology(catalog: &Catalog, local: &Local) -> bool {
-        local.is_stale() || local.state.as_ref().is_some_and(|state| state.stamp().term() != catalog.stamp.term())
+        follows_loss(catalog, local) || drains(local)
     }
 
     /// `local` and `own` must show the effects of all earlier commands.
@@ -126,7 +126,7 @@ impl Receipt {
         }
         // A queue that only this set has would get the messages of this set's clients, and no others (rule 14).
         if self.stage == Stage::Received
-            && Self::compares_topology(catalog, local)
+            && follows_loss(catalog, local)
             && self.directions.as_ref().is_some_and(|directions| !directions.has_topology)
             && !catalog.configuration.missing_topology(own, |vhost| catalog.hints.is_spread(vhost)).is_empty()
         {
@@ -141,6 +141,12 @@ impl Receipt {
         let mut changes = apply(catalog, &state, own, &local.vhosts, local.tenure.log());
         if changes.commands.len() == 1 {
             changes.commands.clear();
+        }
+        // No removal waits for a drained set, so it may have missed some (rule 15).
+        if drains(local) && !follows_loss(catalog, local) {
+            let is_empty = |vhost: &str| local.vhost(vhost).is_some_and(|held| held.messages == 0);
+            let surplus = catalog.configuration.surplus(own, |vhost| catalog.hints.is_spread(vhost) && is_empty(vhost));
+            changes.commands.splice(..0, surplus.iter().map(SpreadObject::removal));
         }
         changes.commands.push(state.completed(&local.tenure).store());
         let (stamp, hints) = (Some(catalog.stamp), catalog.hints.clone());
@@ -188,7 +194,7 @@ impl Applied {
     /// `local` must be committed, and must have been read after this result.
     pub fn report(&self, local: Local, primary: String, directions: &Directions) -> (Report, Standing) {
         let (is_stale, nothing) = (local.is_stale(), Self::default());
-        let Local { tenure, state, mut vhosts, moving, .. } = local;
+        let Local { tenure, state, mut vhosts, moving, uses, .. } = local;
         let applied = if self.epoch == tenure.epoch() { self } else { &nothing };
         if !directions.wants_copy {
             vhosts.retain(|held| held.is_reported(&applied.hints));
@@ -210,9 +216,20 @@ impl Applied {
             stamp: state.as_ref().map(GroupState::stamp).unwrap_or_default(),
             completed: state.as_ref().and_then(GroupState::completed_stamp),
             state: state.filter(|_| directions.wants_state),
+            uses: Some(uses),
         };
         (report, standing)
     }
+}
+
+fn follows_loss(catalog: &Catalog, local: &Local) -> bool {
+    local.is_stale() || local.state.as_ref().is_some_and(|state| state.stamp().term() != catalog.stamp.term())
+}
+
+/// A set may not know yet that its drain has finished.
+fn drains(local: &Local) -> bool {
+    let own = local.state.as_ref().and_then(|state| state.state_of(local.tenure.set()));
+    matches!(own, Some(SetState::Draining | SetState::Drained))
 }
 
 fn check_member(state: &GroupState, catalog: &Catalog) -> Result<(), String> {

@@ -27,6 +27,8 @@ pub enum GroupVariant {
     AnswerRepeatAtOnce,
     /// Rule 14: a set admits the clients of a spread virtual host before it has the topology.
     AdmitBeforeTopology,
+    /// Rule 15: a temporary queue is deleted without a current report from every set.
+    CollectWithSome,
 }
 
 impl GroupVariant {
@@ -42,6 +44,7 @@ impl GroupVariant {
         Self::AnswerWithoutUnreachable,
         Self::AnswerRepeatAtOnce,
         Self::AdmitBeforeTopology,
+        Self::CollectWithSome,
     ];
 
     /// Enables this variant on this thread.

@@ -109,6 +109,11 @@ impl Upload {
             || self.bytes.load(Ordering::Acquire) > 0 && self.total.load(Ordering::Acquire) >= UPLOAD_BYTES
     }
 
+    /// Whether the core has carried out all commands that were sent. This is exact only in an inspection.
+    pub fn is_idle(&self) -> bool {
+        !self.deferred.load(Ordering::Acquire) && self.queued.load(Ordering::Acquire) == 0
+    }
+
     /// Call it before sending the commands to the core.
     pub fn add_queued(&self, commands: usize) {
         self.queued.fetch_add(commands, Ordering::AcqRel);

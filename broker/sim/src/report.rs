@@ -130,10 +130,11 @@ pub(crate) enum Situation {
     CopyDiscarded,
     SealResolved,
     SpreadDeclared,
+    ExclusiveEnded,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 72] = [
+const SITUATIONS: [(Situation, Scenario, &str); 73] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -206,6 +207,7 @@ const SITUATIONS: [(Situation, Scenario, &str); 72] = [
     (Situation::CopyDiscarded, Scenario::Group, "unused copies discarded"),
     (Situation::SealResolved, Scenario::Group, "seals resolved by an administrator"),
     (Situation::SpreadDeclared, Scenario::Group, "declarations in a spread virtual host"),
+    (Situation::ExclusiveEnded, Scenario::Group, "exclusive queues ended in a spread virtual host"),
 ];
 
 /// How often the situations of the additional scenarios occurred.

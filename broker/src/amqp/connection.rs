@@ -10,6 +10,7 @@ mod opening;
 mod outgoing;
 mod renewal;
 mod resuming;
+mod spread_request;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -147,6 +148,9 @@ impl Connection {
             let Decision { sendable, may_read, may_encode, expects_client_to_read, probes, wake, .. } =
                 self.control_flow(is_upload_full);
             next_probe = probes.then(|| next_probe.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
+            if self.flow_control.is_empty() {
+                self.declaring.start();
+            }
             let (streams, declares) = (self.streaming.is_some(), self.declaring.is_waiting());
             let wanted = self.protocol.wanted_bytes(buffer.bytes());
             let has_output = unflushed || !self.protocol.output().is_empty();
@@ -295,10 +299,7 @@ impl Connection {
                     Box::pin(self.authenticate(&mechanism, response)).await
                 }
                 Event::Open { virtual_host } => Box::pin(self.open(&virtual_host)).await,
-                Event::ChannelOpen(channel) => {
-                    self.declaring.forget_channel(channel);
-                    self.push(channel, Command::ChannelOpen);
-                }
+                Event::ChannelOpen(channel) => self.push(channel, Command::ChannelOpen),
                 Event::ChannelClose(channel) => self.push(channel, Command::ChannelClose),
                 Event::PublishBegin(channel, head) => self.push(channel, wire::publish_begin(head)),
                 Event::PublishPart(channel, body) => {

@@ -160,6 +160,11 @@ impl FlowControl {
         self.gets.sendable(&self.commands).min(before_publish.unwrap_or(usize::MAX))
     }
 
+    /// Whether every command has been taken.
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
     pub(super) fn push(&mut self, channel: ChannelId, command: Command) {
         if is_publish(&command) {
             self.is_publisher = true;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tonic::Status;
-use understudy_group::{Coordinator, Peers};
+use understudy_group::{Coordinator, GroupState, Local, Peers};
 use understudy_proto as wire;
 
 use super::Group;
@@ -45,6 +45,31 @@ impl Group {
     pub(crate) async fn settle(&self) {
         if self.state().await.ok().flatten().is_some_and(|state| state.is_first()) {
             _ = tokio::time::timeout(SETTLE_TIMEOUT, self.board.settle()).await;
+        }
+    }
+
+    /// Takes the catalog lock once `check` passes for the first set's committed state, or else returns its error after the
+    /// timeout. The check is repeated after every exchange and round.
+    pub(super) async fn lock_when<T>(
+        &self,
+        check: impl Fn(&mut Coordinator, &Local, &GroupState) -> Result<T, String>,
+    ) -> Result<(tokio::sync::MutexGuard<'_, ()>, T), Status> {
+        let (mut exchanges, deadline) = (self.board.sets.subscribe(), tokio::time::Instant::now() + SETTLE_TIMEOUT);
+        loop {
+            let lock = self.lock_catalog().await;
+            self.node.await_earlier_changes().await?;
+            let local = self.local().await?;
+            let state =
+                local.state.as_ref().ok_or_else(|| Status::unavailable("this cluster is no longer in a group"))?;
+            let status = match self.board.with(|it| check(it, &local, state).map_err(Status::unavailable)).flatten() {
+                Ok(value) => return Ok((lock, value)),
+                Err(status) => status,
+            };
+            drop(lock);
+            let is_late = tokio::time::Instant::now() >= deadline;
+            if is_late || tokio::time::timeout_at(deadline, exchanges.changed()).await.is_err() {
+                return Err(status);
+            }
         }
     }
 }

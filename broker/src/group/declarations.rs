@@ -1,6 +1,8 @@
 //! Declarations in spread virtual hosts, which are answered only when every set has them (rule 14).
 
 use tonic::Status;
+use understudy_core::AdminCommand;
+use understudy_group::Coordinator;
 use understudy_proto::{AdminChange, AdminOutcome};
 
 use super::Group;
@@ -39,13 +41,13 @@ impl Group {
             return Ok(outcomes);
         } else {
             let vhosts = || changes.iter().filter_map(declared_in);
+            if commands.iter().any(AdminCommand::declares_temporary)
+                && let Some(refusal) = self.board.await_check(Coordinator::check_releases).await?
+            {
+                return Err(Status::unavailable(refusal));
+            }
             // A set that is failing over is back within the timeout.
-            self.board.await_check(|it| it.begin_declarations(it.state(), vhosts())).await?;
-            let _lock = self.lock_catalog().await;
-            self.node.await_earlier_changes().await?;
-            let state =
-                self.state().await?.ok_or_else(|| Status::unavailable("this cluster is no longer in a group"))?;
-            let mark = self.board.with(|it| it.begin_declarations(&state, vhosts()))?.map_err(Status::unavailable)?;
+            let (_lock, mark) = self.lock_when(|it, _, state| it.begin_declarations(state, vhosts())).await?;
             if let Some(refusal) = self.node.run(vec![mark]).await?.pop() {
                 return Err(Status::unavailable(refusal));
             }

@@ -1,13 +1,14 @@
 //! Exports the definitions of the whole group. The topology comes from its owners; every set has the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use tonic::Status;
-use understudy_core::{Core, Definitions};
+use understudy_core::{Core, Definitions, QueueLifetime};
 use understudy_group::{GroupState, Hints, SetState, Target};
 use understudy_proto as wire;
 use understudy_proto::catalog_client::CatalogClient;
+use understudy_record::QueueSpec;
 
 use super::wire::{joined, retain_topology};
 use super::{Group, held};
@@ -32,7 +33,8 @@ impl Group {
         outcome.map_err(|status| Status::unavailable(status.message()))
     }
 
-    /// The topology of the virtual hosts that this set owns, and in the first set also of the spread ones.
+    /// The topology of the virtual hosts that this set owns, and in the first set also of the spread ones. The
+    /// fragments of exclusive queues are omitted.
     pub(super) async fn own_topology(&self, is_first: bool) -> Result<wire::SetTopology, Status> {
         let (vhosts, mut all) = self.node.inspect(|core| (held(core), core.definitions(true))).await?;
         let claims = vhosts.into_iter().filter_map(|held| Some((held.claim("")?, held.name)));
@@ -40,7 +42,12 @@ impl Group {
         let vhosts: Vec<_> =
             claims.map(|(hint, vhost)| wire::VhostClaim { vhost, generation: hint.generation }).collect();
         retain_topology(&mut all, &vhosts.iter().map(|claim| claim.vhost.as_bytes()).collect());
-        let Definitions { exchanges, queues, bindings, .. } = all;
+        let Definitions { exchanges, mut queues, mut bindings, .. } = all;
+        let is_exclusive =
+            |spec: &QueueSpec| QueueLifetime::of(false, &spec.arguments).is_some_and(|it| it.is_exclusive);
+        let exclusive: BTreeSet<_> =
+            queues.extract_if(.., |(_, spec)| is_exclusive(spec)).map(|(vhost, spec)| (vhost, spec.name)).collect();
+        bindings.retain(|it| !(it.to_queue && exclusive.contains(&(it.vhost.clone(), it.destination.clone()))));
         let topology = Some(joined(Definitions { exchanges, queues, bindings, ..Definitions::default() }));
         Ok(wire::SetTopology { vhosts, topology })
     }

@@ -1,10 +1,11 @@
 //! This cluster as a resource set of a group. [`understudy_group`] makes the group's decisions, and the core those of a move
-//! (rules 11 to 14). This module carries them out, and routes requests.
+//! (rules 11 to 15). This module carries them out, and routes requests.
 //!
 //! - Every set serves the group port (`service`), finds the other sets' primaries (`channels`), and applies the catalog
 //!   (`member`). While it is stale, `view` keeps it suspended.
 //! - The first set's primary runs the coordinator's rounds (`coordinator`) and its exchanges with each set (`exchange`). It
 //!   answers the group's HTTP routes (`requests`), and makes declarations in spread virtual hosts (`declarations`).
+//! - `spread` carries out clients' other commands in spread virtual hosts: temporary queues, removals and purges.
 //! - `transfer` sends and receives the steps of a virtual host's move.
 //! - `routing` and `definitions` make the sets look like one cluster to the CLI and the operator.
 
@@ -20,6 +21,7 @@ mod policies;
 mod requests;
 mod routing;
 mod service;
+mod spread;
 mod transfer;
 mod view;
 mod wire;

@@ -1,4 +1,4 @@
-//! The `Catalog` service.
+//! The services `Catalog` and `SpreadCommands`.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use understudy_group::{Directions, GroupState, PlacementChange};
 use understudy_proto as wire;
 use understudy_proto::catalog_server::Catalog;
 use understudy_proto::placement_change::Action;
+use understudy_proto::spread_commands_server::SpreadCommands;
 
 use super::Group;
 use super::wire::{read_catalog, read_optional, to_json};
@@ -77,6 +78,16 @@ impl Catalog for CatalogService {
     async fn read_topology(&self, request: Request<wire::SetAddress>) -> Result<Response<wire::SetTopology>, Status> {
         let state = self.admit(Some(request.get_ref())).await?;
         Ok(Response::new(self.0.own_topology(state.is_some_and(|state| state.is_first())).await?))
+    }
+}
+
+#[tonic::async_trait]
+impl SpreadCommands for CatalogService {
+    async fn run(&self, request: Request<wire::SpreadRequest>) -> Result<Response<wire::SpreadReply>, Status> {
+        let wire::SpreadRequest { to, action } = request.into_inner();
+        self.admit(to.as_ref()).await?;
+        let action = action.ok_or_else(|| Status::unimplemented("this broker version does not know the action"))?;
+        self.0.run_spread(action).await.map(Response::new).map_err(|status| Status::aborted(status.message()))
     }
 }
 

@@ -3,7 +3,7 @@
 //! A queue has one link per other set, but only while local clients consume from it or that set is draining. Two
 //! inspections per interval read the demand and the free room of those queues. Unused queues cost nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -30,6 +30,8 @@ const LINGER: Duration = Duration::from_secs(10);
 
 /// How long a link stays down after its fragment has refused a message. Each attempt raises the delivery counts.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(3);
+
+const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 pub(super) struct Fragments {
     host: Arc<Host>,
@@ -101,6 +103,7 @@ impl Fragments {
             let (current, needs_all) = (*index.borrow_and_update(), !draining.is_empty());
             if read_for.replace((current, needs_all)) != Some((current, needs_all)) && current.is_some() {
                 (is_receiving, all) = self.host.core.inspect(move |core| read_topology(core, needs_all)).await?;
+                self.drop_links_of_deleted().await?;
             }
             if !is_receiving && self.entries().is_empty() {
                 index.changed().await.ok()?;
@@ -130,6 +133,20 @@ impl Fragments {
             self.apply(&pulls, |set| is_receiving && (active.contains(set) || draining.contains(set)));
             tokio::time::sleep(INTERVAL).await;
         }
+    }
+
+    /// Such a link would retry until its time is over, and could reach a new queue of the same name.
+    async fn drop_links_of_deleted(&self) -> Option<()> {
+        let mut queues: BTreeSet<_> = self.entries().keys().map(|(queue, _)| *queue).collect();
+        if !queues.is_empty() {
+            let read = move |core: &Core| {
+                queues.retain(|queue| core.fragment_name(*queue).is_none());
+                queues
+            };
+            let deleted = self.host.core.inspect(read).await?;
+            self.entries().retain(|(queue, _), _| !deleted.contains(queue));
+        }
+        Some(())
     }
 
     async fn limit_to_room(&self, pulls: &mut [Pull<'_>]) -> Option<()> {
@@ -169,8 +186,11 @@ impl Fragments {
     }
 
     fn start_link(&self, Pull { into: Fragment { vhost, name, .. }, from, .. }: &Pull<'_>) -> Entry {
-        let upstream = Some((ShortStr::clone(from), name.clone()));
-        let id = LinkId { vhost: vhost.clone(), kind: LinkKind::Fragment, name: name.clone(), upstream };
+        // The name of a reply queue is the secret that addresses it.
+        let is_for_replies = name.as_bytes().starts_with(REPLY_TO.as_bytes());
+        let shown = if is_for_replies { ShortStr::from_static(REPLY_TO) } else { name.clone() };
+        let upstream = Some((ShortStr::clone(from), shown.clone()));
+        let id = LinkId { vhost: vhost.clone(), kind: LinkKind::Fragment, name: shown, upstream };
         let ends = [Address::Fragment(Some(from.to_text().into_owned())), Address::Fragment(None)];
         let task =
             Task::new(self.host.clone(), id.clone(), LinkSpec::between_fragments(name.clone(), name.clone()), ends);
@@ -208,11 +228,7 @@ fn receives(core: &Core, vhost: &ShortStr) -> bool {
 }
 
 fn fragment(core: &Core, id: QueueId) -> Option<Fragment> {
-    core.queue_figures(id).filter(|it| receives(core, &it.vhost)).map(|it| Fragment {
-        id,
-        vhost: it.vhost,
-        name: it.name,
-    })
+    core.fragment_name(id).filter(|(vhost, _)| receives(core, vhost)).map(|(vhost, name)| Fragment { id, vhost, name })
 }
 
 /// Returns whether any virtual host may receive messages and, with `lists_queues`, the queues of those virtual hosts.
@@ -241,8 +257,6 @@ fn take_turns<T>(items: &mut Vec<T>, elapsed: Duration) {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]

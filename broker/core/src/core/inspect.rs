@@ -136,12 +136,18 @@ impl Core {
 
     pub fn describe_queue(&self, id: QueueId) -> Option<QueueDescription> {
         let queue = self.visible_queue(id)?;
+        let mut spec = queue.spec.clone();
+        if queue.rules.has_owner && self.state().vhost(queue.vhost).is_spread() {
+            let mut table = crate::arguments::decode(&spec.arguments)?;
+            table.remove(crate::arguments::OWNER);
+            (spec.exclusive, spec.arguments) = (true, crate::arguments::encode(&table));
+        }
         Some(QueueDescription {
             figures: self.queue_figures(id)?,
-            spec: queue.spec.clone(),
+            spec,
             is_quorum: queue.rules.is_quorum,
             policies: queue.policies.settings().describe(),
-            owner: self.primary().and_then(|primary| primary.sessions().owner(id)),
+            owner: self.primary().and_then(|primary| primary.sessions().owner(id).or(primary.owner_of_fragment(queue))),
         })
     }
 

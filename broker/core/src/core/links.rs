@@ -1,4 +1,4 @@
-//! The parts of the state that shovels, federation, proxies and fragmented queues depend on. These methods change nothing.
+//! The parts of the state that shovels, federation, proxies and fragmented queues depend on. These methods write no record.
 
 use understudy_protocol::ChannelId;
 use understudy_record::{Index, ParameterSpec, QueueId, ShortStr};
@@ -11,6 +11,7 @@ use crate::policy::keys::{FEDERATION, PROXY_UPSTREAM};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
 use crate::primary::session::origin::Origin;
+use crate::spread::{FragmentCounts, FragmentUse, SpreadObject, SpreadStep};
 
 impl Core {
     /// Changes whenever the set of links or proxies may have changed. `None` if there is no runtime parameter, group or
@@ -78,6 +79,49 @@ impl Core {
         last_queue: Option<&ShortStr>,
     ) -> Option<AdminCommand> {
         self.primary()?.spread_change(Origin { connection, channel }, command, last_queue)
+    }
+
+    /// What the group must do before a client's command that [concerns it](Command::concerns_group) goes to the core. `None` if
+    /// there is nothing, or the command is invalid or not permitted.
+    ///
+    /// The connection's earlier commands must have been carried out, and this one must be its next. Its queue counts as used from
+    /// now on. Pass the same `random` until the command is submitted.
+    pub fn spread_step(
+        &self,
+        (connection, channel): (ConnectionId, ChannelId),
+        command: &Command,
+        random: u128,
+    ) -> Option<SpreadStep> {
+        self.primary()?.spread_step(Origin { connection, channel }, command, random)
+    }
+
+    /// Records the result of the connection's last [`Self::spread_step`]: the number of messages that were removed, or the text
+    /// with which the command is to fail.
+    pub fn finish_spread_step(&self, connection: ConnectionId, outcome: Result<u64, String>) {
+        if let Some(connection) = self.primary().and_then(|it| it.sessions().get(connection)) {
+            connection.spread.finish(outcome);
+        }
+    }
+
+    /// Of the temporary queues that this set uses or has abandoned. Visits all queues of spread virtual hosts.
+    pub fn fragment_uses(&self) -> Vec<(SpreadObject, FragmentUse)> {
+        self.primary().map(Primary::fragment_uses).unwrap_or_default()
+    }
+
+    /// `None` if this set has no fragment of the queue.
+    pub fn fragment_counts(&self, queue: &SpreadObject) -> Option<FragmentCounts> {
+        let (primary, queue) = (self.primary()?, self.primary()?.fragment_of(queue)?);
+        Some(FragmentCounts {
+            ready: queue.ready() as u64,
+            consumers: primary.consumers().count(queue.id) as u64,
+            is_unconsumed: queue.spec.auto_delete && !queue.had_consumer,
+        })
+    }
+
+    /// The virtual host and the name of a queue, even of one for direct replies.
+    pub fn fragment_name(&self, queue: QueueId) -> Option<(ShortStr, ShortStr)> {
+        let queue = self.state().queue(queue).filter(|queue| !queue.is_internal())?;
+        Some((self.state().vhost(queue.vhost).name().clone(), queue.spec.name.clone()))
     }
 
     /// Whether a policy of the virtual host has a federation key.

@@ -36,7 +36,7 @@ impl Queue {
     /// Whether its hold delays a request, or the enforcement of its length limit or TTL.
     pub(crate) fn is_hold_harmful(&self) -> bool {
         let has_limits = self.rules.limits.is_some() || self.rules.message_ttl.is_some();
-        self.restraints.is_awaited.get() || has_limits && !self.spec.exclusive
+        self.restraints.is_awaited.get() || has_limits && !self.is_exclusive()
     }
 
     pub(crate) fn hold(&mut self) {

@@ -47,6 +47,16 @@ impl Queue {
         is_reply_queue(&self.spec.name)
     }
 
+    /// Whether it is an exclusive queue, or a fragment of one.
+    pub(crate) fn is_exclusive(&self) -> bool {
+        self.spec.exclusive || self.rules.has_owner
+    }
+
+    /// Whether the group deletes it automatically, if it is a fragment.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.spec.auto_delete || self.rules.has_owner || self.rules.declares_expiry
+    }
+
     /// Direct replies never expire, whatever their deadlines say.
     pub(crate) fn expires_messages(&self) -> bool {
         !self.is_for_replies()

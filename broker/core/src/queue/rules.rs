@@ -6,8 +6,8 @@ use understudy_record::{QueueSpec, Replicate, ShortStr};
 
 use crate::arguments::{
     self, AT_LEAST_ONCE, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY, DEAD_LETTER_STRATEGY,
-    DELIVERY_LIMIT, EXPIRES, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW, Overflow, REPLICATE,
-    SINGLE_ACTIVE_CONSUMER,
+    DELIVERY_LIMIT, EXPIRES, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW, OWNER, Overflow,
+    REPLICATE, SINGLE_ACTIVE_CONSUMER,
 };
 use crate::command::is_reply_queue;
 use crate::policy::keys;
@@ -33,6 +33,10 @@ pub(crate) struct QueueRules {
     pub(crate) consumer_timeout: Option<u64>,
     /// How long the queue may stay unused before it is deleted, in milliseconds.
     pub(crate) expires: Option<u64>,
+    /// Has the argument `x-expires`. A policy's `expires` deletes no fragmented queue.
+    pub(crate) declares_expiry: bool,
+    /// In a spread virtual host, it is a fragment of an exclusive queue.
+    pub(crate) has_owner: bool,
     /// Declared as a quorum queue.
     pub(crate) is_quorum: bool,
     /// An argument or a policy asks for full replication, which overrides the cluster's default for transient messages.
@@ -96,6 +100,8 @@ impl QueueRules {
             message_ttl: least(MESSAGE_TTL, keys::MESSAGE_TTL),
             max_priority: number(MAX_PRIORITY).map_or(0, |most| u8::try_from(most).unwrap_or(u8::MAX)),
             expires: least(EXPIRES, keys::EXPIRES),
+            declares_expiry: table.contains(EXPIRES),
+            has_owner: table.contains(OWNER),
         }
     }
 

@@ -1,7 +1,9 @@
 //! One set's part of a fragmented queue: declarations, refusals, demand, and the connections of the links.
 
 use expect_test::expect;
-use understudy_core::{AdminCommand, Assignment, ChannelId, Command, ConnectionId, SETTINGS_SINCE};
+use understudy_core::{
+    AdminCommand, Assignment, ChannelId, Command, ConnectionId, FragmentUse, SETTINGS_SINCE, SpreadObject, SpreadStep,
+};
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue};
 
 use crate::harness::*;
@@ -41,6 +43,20 @@ fn replies(story: &mut Story) -> String {
 
 fn change(story: &Story, command: &Command, last_queue: Option<&str>) -> Option<AdminCommand> {
     story.core.spread_change((ConnectionId(1), ChannelId(1)), command, last_queue.map(short).as_ref())
+}
+
+fn step(story: &Story, connection: u64, command: &Command) -> Option<SpreadStep> {
+    story.core.spread_step((ConnectionId(connection), ChannelId(1)), command, 7)
+}
+
+/// On connection 1.
+fn declare_through_group(story: &mut Story, command: Command) {
+    let Some(SpreadStep::AddTemporary(change)) = step(story.say(1, 1, []), 1, &command) else { panic!("no change") };
+    assert!(replies(story.administer([change]).say(1, 1, [command])).contains("declare-ok"));
+}
+
+fn uses(story: &Story) -> Vec<FragmentUse> {
+    story.core.fragment_uses().into_iter().map(|(_, kind)| kind).collect()
 }
 
 fn credit(story: &Story) -> Option<u64> {
@@ -109,48 +125,82 @@ fn features_that_need_one_place_are_refused() {
     let mut story = spread(&[]);
     let with = |name, value| declare_with("new", "", arguments(&[(name, value)]));
     let commands = [
-        declare("", ""),
-        declare("new", "exclusive"),
-        declare("new", "auto-delete"),
-        with("x-expires", FieldValue::I32(1000)),
         with("x-single-active-consumer", FieldValue::Bool(true)),
         with("x-message-deduplication", FieldValue::Bool(true)),
         with("x-understudy-replicate", text_value("none")),
-        exchange("x", "direct", "auto-delete"),
         exchange_with("x", "x-message-deduplication", "", arguments(&[("x-cache-size", FieldValue::I32(9))])),
         consume("q", "c", "exclusive"),
-        consume("amq.rabbitmq.reply-to", "c", "no-ack"),
-        purge("q"),
-        delete("q", ""),
-        unbind("q", "amq.direct", ""),
-        delete_exchange("x", ""),
-        unbind_exchange("amq.topic", "amq.direct", ""),
+        delete("q", "if-empty"),
+        with("x-understudy-owner", text_value("1.0")),
     ];
     commands.into_iter().for_each(|command| _ = story.say(1, 1, [command]));
-    story.administer([add_queue("new", &[("x-expires", FieldValue::I32(1000))])]);
     story.say(MANAGEMENT, 1, [purge("q"), unbind("q", "amq.direct", ""), delete("q", "")]);
     expect![[r#"
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support server-named queues; give the queue a name (50,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support exclusive queues; use a vhost that is not spread (50,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support auto-delete queues; declare the queue without auto-delete (50,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support x-expires; declare the queue without it (50,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support x-single-active-consumer; use a vhost that is not spread (50,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support deduplication; use a vhost that is not spread (50,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support the replication mode 'none'; set x-understudy-replicate to 'all' or 'configuration' (50,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support auto-delete exchanges; declare the exchange without auto-delete (40,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support deduplication; use a vhost that is not spread (40,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support exclusive consumers; use a vhost that is not spread (60,20)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support direct reply-to; use a vhost that is not spread (60,20)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support queue.purge; use the management API, which does it in every set (50,30)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support queue.delete; use the management API, which does it in every set (50,40)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support queue.unbind; use the management API, which does it in every set (50,50)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support exchange.delete; use the management API, which does it in every set (40,20)
-        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support exchange.unbind; use the management API, which does it in every set (40,40)
-        refused: PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support x-expires; declare the queue without it
+        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support queue.delete with if-empty; delete the queue without it (50,40)
+        1/1 > channel.close 406 PRECONDITION_FAILED - vhost '/' is spread over several sets and does not support x-understudy-owner; declare the queue without it (50,10)
         management/1 > queue.purge-ok, 0 messages
         management/1 > queue.unbind-ok
         management/1 > queue.delete-ok, 0 messages
     "#]].assert_eq(&replies(&mut story));
+}
+
+#[test]
+fn a_removal_needs_the_permission_and_the_group() {
+    let mut story = spread(&[]);
+    story.administer([add_user("u"), permit("u", "/", ["^own", "^own", "^own"])]).enter(2, "u", "/");
+    for command in [purge("q"), delete("q", "")] {
+        assert_eq!(step(story.say(2, 1, []), 2, &command), None);
+        assert!(replies(story.say(2, 1, [command.clone()])).contains("403"));
+        assert!(replies(story.say(1, 1, [command])).contains("the group's first set has not made this change"));
+    }
+    let Some(SpreadStep::Remove { object, .. }) = step(story.say(1, 1, []), 1, &delete("q", "")) else { panic!() };
+    assert_eq!(SpreadObject::from_key(&object.key()).as_ref(), Some(&object));
+    assert_eq!(object.key(), "queue.Lw.cQ");
+    story.administer([object.removal(), object.removal()]).core.finish_spread_step(ConnectionId(1), Ok(7));
+    // The command does not delete a queue that has been declared again meanwhile.
+    story.administer([add_queue("q", &[])]).skip().say(1, 1, [delete("q", "")]);
+    assert_eq!(replies(&mut story), "1/1 > queue.delete-ok, 7 messages\n");
+    assert!(story.core.find_queue(&short("/"), &short("q")).is_some());
+}
+
+#[test]
+fn an_exclusive_fragment_is_locked_except_for_links_and_is_used_while_its_owner_is_connected() {
+    let mut story = spread(&[]);
+    declare_through_group(&mut story, declare("own", "exclusive"));
+    assert_eq!(uses(&story), [FragmentUse::Busy]);
+    for command in
+        [declare("own", "exclusive"), consume("own", "c", ""), bind("own", "amq.direct", ""), delete("own", "")]
+    {
+        assert_eq!(step(story.say(2, 1, []), 2, &command), None);
+        assert!(replies(story.say(2, 1, [command])).contains("405"));
+    }
+    assert!(replies(story.say(SOURCE, 1, [consume("own", "link", "")])).contains("consume-ok"));
+    assert_eq!(uses(story.close_connection(1)), []);
+    let review = step(story.say(2, 1, []), 2, &declare("own", "exclusive"));
+    assert!(matches!(review, Some(SpreadStep::Claim { is_review: true, .. })), "{review:?}");
+}
+
+#[test]
+fn only_clients_use_an_auto_delete_or_expiring_fragment() {
+    let mut story = spread(&[]);
+    declare_through_group(
+        &mut story,
+        declare_with("t", "auto-delete", arguments(&[("x-expires", FieldValue::I32(1000))])),
+    );
+    assert_eq!(uses(&story), [FragmentUse::Recent]);
+    assert_eq!(step(&story, 1, &get("t", "")), None);
+    story.say(1, 1, [get("t", "")]).wait(900).say(SOURCE, 1, [declare("t", "passive"), consume("t", "link", "")]);
+    assert_eq!(uses(story.say(SOURCE, 1, [cancel("link"), consume("t", "link", "")]).wait(100)), []);
+    // A command counts from the moment that it begins to wait for its claim.
+    assert!(matches!(step(&story, 1, &consume("t", "c", "")), Some(SpreadStep::Claim { is_review: false, .. })));
+    assert_eq!(uses(&story), [FragmentUse::Busy]);
+    assert_eq!(uses(story.say(1, 1, [consume("t", "c", "")]).wait(2000)), [FragmentUse::Busy]);
+    assert_eq!(uses(story.say(1, 1, [cancel("c")])), [FragmentUse::Abandoned]);
 }
 
 #[test]

@@ -138,7 +138,9 @@ impl Coordinator {
             None => contact.review = None,
         }
         let peer = contact.peer.get_or_insert_default();
-        let is_news = description.is_some() || contact.answered == 0 || allows_decisions(peer, &report);
+        let has_other_uses = contact.standing.as_ref().map(|it| &it.uses) != standing.as_ref().map(|it| &it.uses);
+        let is_news =
+            has_other_uses || description.is_some() || contact.answered == 0 || allows_decisions(peer, &report);
         (peer.report, peer.error) = (Arc::new(report), None);
         contact.is_ahead |= is_ahead && contact.answered == 0;
         contact.has_seen_catalog |= request.catalog.is_some();

@@ -8,11 +8,12 @@
 //! - **Exchanges**, one at a time for each set, including the first: [`Coordinator::request`], then
 //!   [`Coordinator::handle_reply`] or [`Coordinator::handle_failure`] (`contacts`).
 //!
-//! `requests` checks administrators' changes against what the coordinator knows.
+//! `requests` checks administrators' changes against what the coordinator knows. `removals` deletes from spread virtual hosts.
 
 mod contacts;
 mod imports;
 mod recovery;
+mod removals;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use understudy_core::AdminCommand;
 
 use self::contacts::Contact;
 pub use self::contacts::News;
+use self::removals::Temporary;
 use crate::{Catalog, Configuration, GroupState, Hints, History, Local, Stamp, advance, place};
 
 pub struct Coordinator {
@@ -45,6 +47,8 @@ pub struct Coordinator {
     stage: Stage,
     /// The sets that this round has reviewed. They learn of it once the round has published the result.
     reviewed: Vec<(String, History)>,
+    /// The catalog's temporary queues, by key.
+    temporary: BTreeMap<String, Temporary>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +79,7 @@ impl Coordinator {
             unix_seconds: 0,
             stage: Stage::Done,
             reviewed: Vec::new(),
+            temporary: BTreeMap::new(),
         };
         coordinator.read_state(local);
         Some(coordinator)
@@ -125,7 +130,11 @@ impl Coordinator {
                 },
                 Stage::Place => {
                     self.stage = Stage::Stamp;
-                    place(&self.state, &local.vhosts, &self.peers())
+                    // Both may overwrite the state, so placement waits for the next round.
+                    match self.remove_here(configuration) {
+                        removals if removals.is_empty() => place(&self.state, &local.vhosts, &self.peers()),
+                        removals => removals,
+                    }
                 }
                 Stage::Stamp => self.stamp(local, configuration),
                 Stage::Publish(stamp) => {
@@ -157,6 +166,7 @@ impl Coordinator {
             self.start = self.state.stamp().next(local.tenure.epoch(), local.index);
             (self.catalog, self.demand) = (None, self.demand + 1);
             self.contacts.values_mut().for_each(Contact::forget_recovery);
+            self.temporary.clear();
             self.trusts_spec = false;
         }
         self.trusts_spec |= self.state.has_fresh_spec(&local.tenure);
@@ -182,6 +192,7 @@ impl Coordinator {
         if self.state.stamp() == stamp {
             let (state, hints) = (self.state.clone(), Hints::of(self.state.own_set(), &local.vhosts));
             self.catalog = Some(Arc::new(Catalog { stamp, state, hints, configuration: configuration.clone() }));
+            self.track_temporary(stamp, configuration);
             (self.stage, self.demand) = (Stage::Advance, self.demand + 1);
         }
     }
@@ -205,6 +216,8 @@ impl Coordinator {
         if self.state.has_unsettled() && self.sets_without(catalog.stamp).next().is_none() {
             return vec![self.state.settled().store()];
         }
-        self.import_topology(&catalog).unwrap_or_else(|| self.import(&catalog, local.tenure.log()))
+        self.import_topology(&catalog)
+            .or_else(|| self.collect(local))
+            .unwrap_or_else(|| self.import(&catalog, local.tenure.log()))
     }
 }

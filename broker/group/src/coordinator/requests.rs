@@ -43,7 +43,7 @@ impl Coordinator {
     /// answered once [`Self::sets_without`] lists no set for the next catalog.
     ///
     /// # Errors
-    /// If a set is unreachable. Repeated declarations would wait for it too, once one had begun.
+    /// If a set is unreachable: repeated declarations would wait for it too, once one had begun. Also during a removal (rule 15).
     pub fn begin_declarations<'a>(
         &self,
         state: &GroupState,
@@ -52,6 +52,7 @@ impl Coordinator {
         let error = |set| self.contacts.get(set)?.peer.as_ref()?.error.as_ref();
         match self.confirming_sets().find_map(error).filter(|_| !GroupVariant::AnswerWithoutUnreachable.is_enabled()) {
             Some(error) => Err(format!("a declaration in a spread vhost needs every set: {error}")),
+            None if state.has_removals() => Err("not every set has completed a deletion in a spread vhost".to_owned()),
             None => Ok(state.with_unsettled(vhosts).store()),
         }
     }
@@ -111,7 +112,7 @@ impl Coordinator {
         Ok((!is_only_owner).then_some(PlacementChange::Keep { generation: (newest | MOVES).saturating_add(2) }))
     }
 
-    fn confirming_sets(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn confirming_sets(&self) -> impl Iterator<Item = &str> {
         let sets = self.state.sets().filter(|(set, state)| self.state.is_admitted(set) && *state != SetState::Drained);
         sets.map(|(set, _)| set)
     }

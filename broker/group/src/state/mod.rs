@@ -5,7 +5,7 @@ mod recovery;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use understudy_core::AdminCommand;
+use understudy_core::{AdminCommand, SpreadObject};
 use understudy_record::LogId;
 
 use crate::{GroupSpec, GroupVariant, Hints, History, SetState};
@@ -66,6 +66,9 @@ pub struct GroupState {
     /// The spread virtual hosts with a declaration that some set may lack (rule 14).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unsettled: BTreeSet<String>,
+    /// The keys of the objects that are being removed from spread virtual hosts (rule 15). They stay until every set has done so.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    removals: BTreeSet<String>,
 }
 
 impl GroupState {
@@ -87,6 +90,7 @@ impl GroupState {
             provisional_in: None,
             recovered_from: None,
             unsettled: BTreeSet::new(),
+            removals: BTreeSet::new(),
             spec,
         }
     }
@@ -162,7 +166,27 @@ impl GroupState {
     }
 
     pub(crate) fn settled(&self) -> Self {
-        Self { unsettled: BTreeSet::new(), ..self.clone() }
+        Self { unsettled: BTreeSet::new(), removals: BTreeSet::new(), ..self.clone() }
+    }
+
+    /// Whether some set may still have an object that the group is removing.
+    pub fn is_removing(&self, object: &SpreadObject) -> bool {
+        self.removals.contains(&object.key())
+    }
+
+    pub(crate) fn has_removals(&self) -> bool {
+        !self.removals.is_empty()
+    }
+
+    pub(crate) fn removals(&self) -> impl Iterator<Item = SpreadObject> {
+        self.removals.iter().filter_map(|key| SpreadObject::from_key(key))
+    }
+
+    pub(crate) fn with_removals(&self, objects: &[SpreadObject]) -> Self {
+        let vhosts: Vec<_> = objects.iter().map(|object| object.vhost().to_text()).collect();
+        let mut next = self.with_unsettled(vhosts.iter().map(|vhost| &**vhost));
+        next.removals.extend(objects.iter().map(SpreadObject::key));
+        next
     }
 
     /// Whether the set may have applied a catalog.

@@ -149,6 +149,8 @@ impl GroupState {
 
     /// The first set's state at the end of a recovery. `from` is the newest catalog that it has seen.
     pub(crate) fn recovered(self, stamp: Stamp, from: Stamp, tenure: &Tenure) -> Self {
-        Self { provisional_in: None, recovered_from: Some(from), ..self.stamped(stamp, tenure) }
+        // The objects of a restored removal may have been declared again since.
+        let removals = std::collections::BTreeSet::new();
+        Self { provisional_in: None, recovered_from: Some(from), removals, ..self.stamped(stamp, tenure) }
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::oneshot::Sender;
 use understudy_core::{AdminCommand, BindingDefinition, Core};
 use understudy_group::{Configuration, Local, Role, Tenure};
 use understudy_node::{AdminOutcomes, AdminReply};
+use understudy_record::QueueSpec;
 
 use super::broker::{Answer, Broker, Call, Operation, Outcome, Snapshot};
 
@@ -150,7 +151,9 @@ fn configuration(core: &Core, local: &Local) -> Configuration {
     let bindings = all.bindings.into_iter().filter(|it: &BindingDefinition| spread.contains(it.vhost.as_bytes()));
     let commands = (vhosts.map(|vhost| AdminCommand::AddVhost(vhost.spec)))
         .chain(all.users.into_iter().map(|user| AdminCommand::PutUser(user.spec)))
-        .chain(queues.map(|(vhost, queue)| super::declare_queue(&vhost.to_text(), &queue.name.to_text())))
+        .chain(queues.map(|(vhost, QueueSpec { name, durable, auto_delete, arguments, .. })| {
+            AdminCommand::DeclareQueue { vhost, name, durable, auto_delete, arguments }
+        }))
         .chain(bindings.map(AdminCommand::Bind));
     Configuration::new(commands, all.has_open_guest)
 }

@@ -247,25 +247,25 @@ fn add_shovel(group: &Group, vhost: &str, value: &Value) {
 }
 
 /// `/` is spread.
-fn spread_group(replicas: &[usize]) -> Group {
+pub(super) fn spread_group(replicas: &[usize]) -> Group {
     let group = Group::start(replicas);
     group.sets[0].expect(204, "POST", &format!("{GROUP}/vhosts/%2F/spread"), &Value::Null);
     group
 }
 
 #[track_caller]
-fn drain(group: &Group, set: usize) {
+pub(super) fn drain(group: &Group, set: usize) {
     let (status, body) = group.sets[0].request("POST", &format!("{GROUP}/sets/shop-{set}/drain"), &Value::Null);
     assert!(status < 300, "{status}: {body}");
     group.await_status("the set is drained", |status| status.sets[set].state == SetState::Drained);
 }
 
-fn addresses(set: &Set) -> Vec<SocketAddr> {
+pub(super) fn addresses(set: &Set) -> Vec<SocketAddr> {
     set.brokers().iter().map(Broker::amqp).collect()
 }
 
 #[track_caller]
-fn next(client: &mut Client) -> Delivery {
+pub(super) fn next(client: &mut Client) -> Delivery {
     client.next_delivery(Instant::now() + PATIENCE).expect("a delivery")
 }
 

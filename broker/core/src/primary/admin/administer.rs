@@ -23,12 +23,21 @@ use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
 use crate::primary::session::admission::renew_access;
 use crate::primary::session::connection::Connection;
+use crate::spread::SpreadObject;
 use crate::unenforced::without_effect;
 
 impl Primary {
     pub(crate) fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<(), Refusal> {
         if let Some(repair) = GroupRepair::of(&command) {
             return self.repair(repair, out);
+        }
+        if let Some(object) = SpreadObject::removed_by(&command) {
+            self.remove_spread_object(object, out);
+            return Ok(());
+        }
+        if let Some(queue) = SpreadObject::purged_by(&command) {
+            self.purge_fragment(&queue, out);
+            return Ok(());
         }
         let planner = Planner { state: &self.state, cluster_version: self.cx.cluster_version };
         match command {

@@ -161,7 +161,7 @@ impl Primary {
         let missing = || MoveRefusal::NotFound(format!("{} does not exist", error::queue(vhost, name)));
         let source = source.filter(|it| running.scan.as_ref().is_none_or(|scan| scan.queue == it.id));
         let source = source.ok_or_else(missing)?;
-        if source.spec.exclusive {
+        if source.is_exclusive() {
             return invalid(format!("{} is exclusive", error::queue(vhost, name)));
         }
         match (selection, target) {
@@ -190,7 +190,7 @@ impl Primary {
         };
         if queue.id == source.id {
             Err(SkipReason::SameQueue)
-        } else if queue.spec.exclusive {
+        } else if queue.is_exclusive() {
             Err(SkipReason::Exclusive(queue.spec.name.clone()))
         } else if source.is_replicated() && !queue.is_replicated() {
             Err(SkipReason::Unreplicated(queue.spec.name.clone()))

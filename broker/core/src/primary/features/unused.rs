@@ -6,6 +6,8 @@
 //!
 //! Neither kind is deleted while it has pending or retained dead letters. The deletion follows the last of them, unless the
 //! queue is used in the meantime.
+//!
+//! A fragment's timer deletes nothing. It only *lapses*, and the group decides from the reports of all sets (rule 15).
 
 use std::time::Duration;
 
@@ -30,12 +32,16 @@ pub(crate) struct Unused {
     postponed: HashSet<QueueId>,
     /// Auto-delete queues whose last consumer left on this primary.
     left: HashSet<QueueId>,
+    /// Fragments whose timer has run out.
+    lapsed: HashSet<QueueId>,
+    /// Fragments that the first set knows to be used here, until they lapse.
+    claimed: HashSet<QueueId>,
 }
 
 impl Unused {
     /// Restarts the queue's timer.
     pub(crate) fn note_use(&mut self, queue: &Queue, consumers: &Consumers, cx: &Context) {
-        let is_abandoned = queue.had_consumer && !self.left.contains(&queue.id) && !consumers.has_any(queue.id);
+        let is_abandoned = queue.had_consumer && !self.left.contains(&queue.id) && consumers.count(queue.id) == 0;
         let grace = match queue.spec.name.as_bytes().starts_with(SERVER_NAMED.as_bytes()) {
             true => cx.auto_delete_grace.server_named,
             false => cx.auto_delete_grace.named,
@@ -64,6 +70,32 @@ impl Unused {
         self.left.insert(id);
     }
 
+    /// A fragment has a consumer again.
+    pub(crate) fn note_returned(&mut self, id: QueueId) {
+        self.left.remove(&id);
+    }
+
+    pub(crate) fn note_lapsed(&mut self, id: QueueId) {
+        self.lapsed.insert(id);
+        self.claimed.remove(&id);
+    }
+
+    pub(crate) fn note_claimed(&mut self, id: QueueId) {
+        self.claimed.insert(id);
+    }
+
+    pub(crate) fn has_left(&self, id: QueueId) -> bool {
+        self.left.contains(&id)
+    }
+
+    pub(crate) fn has_lapsed(&self, id: QueueId) -> bool {
+        self.lapsed.contains(&id)
+    }
+
+    pub(crate) fn is_claimed(&self, id: QueueId) -> bool {
+        self.claimed.contains(&id)
+    }
+
     /// The deletion waits for dead letters. It is also retried, since a purge removes expired messages without a letter.
     pub(crate) fn postpone(&mut self, id: QueueId, cx: &Context) {
         self.deadlines.set(id, Some(cx.time.steady.saturating_add(DEAD_LETTER_RETRY_INTERVAL)));
@@ -83,16 +115,18 @@ impl Unused {
     }
 
     pub(crate) fn queue_ids(&self) -> impl Iterator<Item = &QueueId> {
-        self.deadlines.keys().chain(&self.postponed).chain(&self.left)
+        self.deadlines.keys().chain(&self.postponed).chain(&self.left).chain(&self.lapsed).chain(&self.claimed)
     }
 
     pub(crate) fn forget_queue(&mut self, id: QueueId) {
         self.schedule(id, None);
+        self.claimed.remove(&id);
         self.left.remove(&id);
     }
 
     fn schedule(&mut self, id: QueueId, deadline: Option<Duration>) {
         self.postponed.remove(&id);
+        self.lapsed.remove(&id);
         self.deadlines.set(id, deadline);
     }
 }

@@ -52,7 +52,7 @@ impl Warnings {
 
     /// Exclusive queues are left out: clients create them for every connection.
     pub(crate) fn check_new_queue(&mut self, queue: &Queue, object: &str, cx: &Context) {
-        if queue.spec.exclusive {
+        if queue.is_exclusive() {
             return;
         }
         let arguments = arguments_without_effect(&queue.spec.arguments, ENFORCED_ON_QUEUES);

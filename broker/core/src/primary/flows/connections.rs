@@ -117,17 +117,20 @@ impl Primary {
         }
     }
 
-    /// Returns the consumer's queue.
+    /// Returns the consumer's queue, unless the consumer is another fragment's link, which is no use of it.
     pub(in crate::primary) fn remove_consumer(&mut self, consumer: ConsumerId) -> Option<QueueId> {
+        let is_pull = self.consumers.is_pull(consumer);
         let (id, stops_delivering) = self.consumers.remove(consumer)?;
         if stops_delivering {
             self.marks.withdraw(self.state.queue(id)?);
         }
         if !self.consumers.has_any(id) {
             self.state.note_evictable(id);
+        }
+        if !is_pull && self.consumers.count(id) == 0 {
             self.note_use(id);
         }
-        Some(id)
+        (!is_pull).then_some(id)
     }
 
     fn origins(&self, connection: ConnectionId) -> Vec<Origin> {

@@ -1,6 +1,6 @@
 //! Deletes queues and exchanges, on request or automatically, and removes what the components keep for them.
 
-use understudy_record::{Destination, Index, QueueId, Record, ShortStr, VhostId};
+use understudy_record::{Destination, Index, QueueId, Record, ShortStr, VhostId, VhostRole};
 
 use crate::effect::{EffectKind, Outputs};
 use crate::primary::Primary;
@@ -107,11 +107,17 @@ impl Primary {
         if self.state.is_sealed() || self.is_unserved(id) {
             return false;
         }
-        if self.consumers.has_any(id) || !self.state.queue(id).is_some_and(|it| it.spec.auto_delete && !it.is_held()) {
+        let queue = self.state.queue(id).filter(|it| it.spec.auto_delete && !it.is_held());
+        let Some(vhost) = queue.filter(|_| self.consumers.count(id) == 0).map(|it| self.state.vhost(it.vhost)) else {
+            return false;
+        };
+        // So do those of a draining set, which connect to another one.
+        if matches!(vhost.role(), Some(VhostRole::Draining { .. })) {
             return false;
         }
+        let is_fragment = vhost.is_spread();
         self.unused.note_left(id);
-        self.delete_after_letters(id, out)
+        !is_fragment && self.delete_after_letters(id, out)
     }
 
     /// Restarts the timer that deletes the queue when it is unused.
@@ -125,6 +131,7 @@ impl Primary {
             let Some(id) = self.unused.pop_due(&self.cx) else { return false };
             // One set cannot tell whether a fragmented queue is unused.
             if self.state.queue(id).is_some_and(|queue| self.state.vhost(queue.vhost).is_spread()) {
+                self.unused.note_lapsed(id);
                 continue;
             }
             // The timer of a queue with consumers restarts when the last one leaves, and that of a held queue when the hold ends.

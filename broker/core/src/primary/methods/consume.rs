@@ -40,11 +40,14 @@ impl Primary {
         let session = self.sessions.link_mut(origin.connection).map(|link| link.session);
         if is_pseudo_queue(&request.queue) {
             self.check_reply_consumer(origin, &request)?;
-            let Some(session) = session else {
-                self.consume_direct_replies(origin, &request, out);
-                return Ok(());
+            request = match session {
+                _ if self.state.vhost(caller.vhost).is_spread() => self.use_reply_fragment(origin, request),
+                Some(session) => self.store_direct_replies(caller, session, request, out)?,
+                None => {
+                    self.consume_direct_replies(origin, &request, out);
+                    return Ok(());
+                }
             };
-            request = self.store_direct_replies(caller, session, request, out)?;
         }
         let prefetch = self.sessions.channel(origin).prefetch.per_consumer();
         let (consumer, declared) = self.subscribe(caller, request, prefetch, None, out)?;
@@ -88,9 +91,9 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(ConsumerId, Index), Failure> {
         let ConsumeRequest { queue, tag, no_ack, exclusive, arguments, .. } = request;
-        self.check_spread_consumer(vhost, exclusive)?;
         let name = self.sessions.channel(origin).resolve(queue)?;
         let (queue, vhost_name) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
+        self.check_spread_consumer(queue, exclusive)?;
         let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
         arguments::check_consumer(&table, &error::queue(vhost_name, &name))?;
         // A link gets only the messages that no client here can take.
@@ -110,11 +113,16 @@ impl Primary {
         self.sessions.channel(origin).consumers.insert(tag, consumer);
         if self.state.vhost(vhost).is_spread() {
             self.fragments.note_consumer(id);
+            if !origin.connection.is_pull() {
+                self.unused.note_returned(id);
+            }
         }
         if has_displaced {
             self.marks.withdraw(queue);
         }
-        self.state.write_consumed(id, &self.cx, out);
+        if !origin.connection.is_pull() {
+            self.state.write_consumed(id, &self.cx, out);
+        }
         Ok((consumer, id.0))
     }
 

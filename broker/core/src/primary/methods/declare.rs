@@ -8,7 +8,7 @@ use understudy_record::{
     ExchangeKind, ExchangeSpec, Index, OutcomeKind, QueueId, QueueSpec, QueueType, Record, ShortStr, VhostId,
 };
 
-use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE, QUEUE_TYPE};
+use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE, OWNER, QUEUE_TYPE};
 use crate::command::{RESERVED_PREFIX, bridged_name, is_reply_queue};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
@@ -112,7 +112,9 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(Index, EffectKind), Failure> {
         let Caller { origin, vhost } = caller;
-        let is_stored = is_reply_queue(&request.name) && self.state.queue_named(vhost, &request.name).is_some();
+        let is_pull = origin.connection.is_pull();
+        let is_stored =
+            !is_pull && is_reply_queue(&request.name) && self.state.queue_named(vhost, &request.name).is_some();
         if is_stored || self.direct_replies.is_reply_name(&request.name) {
             // RabbitMQ reports these counts for a name that direct replies may be published to.
             return Ok((
@@ -125,7 +127,7 @@ impl Primary {
             (self.unlocked_queue(vhost, &request.name, Some(origin))?.id, self.state.last_index())
         } else {
             if request.name.is_empty() {
-                request.name = self.cx.random_name(SERVER_NAMED);
+                request.name = self.requested_queue(origin).unwrap_or_else(|| self.cx.random_name(SERVER_NAMED));
                 self.check_name(origin, Need::Configure, Kind::Queue, &request.name)?;
             } else {
                 refuse_reserved_name("queue", &request.name)?;
@@ -135,7 +137,9 @@ impl Primary {
             let id = self.ensure_queue(vhost, Some(origin), request, out)?;
             (id, id.0.max(self.last_purges.get(&id).copied().unwrap_or_default()))
         };
-        self.note_use(id);
+        if !is_pull {
+            self.note_use(id);
+        }
         let queue = self.state.queue(id).expect("the queue has just been found or created");
         let (message_count, consumer_count) = (amqp_count(queue.ready()), amqp_count(self.consumers.count(id)));
         self.sessions.channel(origin).last_queue = queue.spec.name.clone();
@@ -171,7 +175,11 @@ impl Primary {
         let wanted = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
         self.check_spread_queue(vhost, &wanted, &table)?;
         let Some(queue) = known else { return self.create_queue(vhost, by, wanted, &table, &object, out) };
-        if exclusive != queue.spec.exclusive || self.sessions.is_locked(queue.id, by) {
+        let (wants_owner, has_owner) = match here.is_spread() {
+            true => (exclusive || by.is_none() && table.contains(OWNER), queue.is_exclusive()),
+            false => (exclusive, queue.spec.exclusive),
+        };
+        if wants_owner != has_owner || self.is_locked(queue, by) {
             return Err(error::locked(here.name(), &wanted.name));
         }
         assert_same_queue(&wanted, &table, &queue.spec, &object)?;
@@ -232,6 +240,9 @@ impl Primary {
             self.sessions.set_owner(id, owner.connection);
             self.track(id, out);
         }
+        if self.state.vhost(vhost).is_spread() {
+            self.note_use(id);
+        }
         self.activity.queues_created += 1;
         self.take_over_bridge(vhost, id, out);
         Ok(id)
@@ -246,6 +257,9 @@ impl Primary {
         object: &str,
     ) -> Result<(), Failure> {
         let here = self.state.vhost(vhost);
+        if here.is_spread() && is_reply_queue(name) {
+            return Ok(());
+        }
         if let Some(limit) = here.limits.max_queues.filter(|limit| here.visible_queues() as u64 >= *limit) {
             return Err(error::too_many_queues(here.name(), name, limit));
         }

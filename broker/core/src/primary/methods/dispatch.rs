@@ -37,8 +37,13 @@ impl Primary {
             }
             Command::Session(SessionCommand::Taken { up_to }) => self.dequeue_taken(origin, up_to),
             command => {
-                let Some(allowed) = connection.check_command(&self.state, origin.channel, &command) else { return };
-                if let Err(failure) = allowed.and_then(|()| self.carry_out(caller, command, out)) {
+                let allowed = connection.check_command(&self.state, origin.channel, &command);
+                let concerns_group = command.concerns_group();
+                let outcome = allowed.map(|allowed| allowed.and_then(|()| self.carry_out(caller, command, out)));
+                if concerns_group {
+                    self.end_spread_request(caller, matches!(outcome, Some(Ok(()))));
+                }
+                if let Some(Err(failure)) = outcome {
                     self.fail(origin, failure.of(method), out);
                 }
             }
@@ -71,8 +76,11 @@ impl Primary {
     /// Methods with an ordinary reply return it with its gate. The others send their own.
     fn carry_out(&mut self, caller: Caller, command: Command, out: &mut Outputs) -> Result<(), Failure> {
         let Caller { origin, vhost } = caller;
-        if !matches!(command, Command::BasicPublish(_) | Command::BasicAck { .. }) {
+        if command.concerns_group() {
             self.check_spread(caller, &command)?;
+            if self.answer_spread_removal(caller, &command, out) {
+                return Ok(());
+            }
         }
         let (gate, no_wait, reply) = match command {
             Command::ChannelOpen | Command::ChannelClose => return Ok(()),
@@ -117,6 +125,7 @@ impl Primary {
                 (self.unbind_queue(caller, queue, request, out)?, false, EffectKind::QueueUnbindOk)
             }
             Command::QueuePurge { queue, no_wait } => {
+                self.sessions.channel(origin).purged_ahead += self.removed_by_group(origin).unwrap_or(0) as usize;
                 let message_count = self.purge(caller, queue, out)?;
                 (self.state.last_index(), no_wait, EffectKind::QueuePurgeOk { message_count })
             }

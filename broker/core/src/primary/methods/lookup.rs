@@ -25,7 +25,7 @@ impl Primary {
     ) -> Result<&Queue, Failure> {
         let vhost_name = self.state.vhost(vhost).name();
         let queue = self.state.queue_named(vhost, name).ok_or_else(|| error::no_queue(vhost_name, name))?;
-        if self.sessions.is_locked(queue.id, by) { Err(error::locked(vhost_name, name)) } else { Ok(queue) }
+        if self.is_locked(queue, by) { Err(error::locked(vhost_name, name)) } else { Ok(queue) }
     }
 }
 

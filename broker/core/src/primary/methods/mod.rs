@@ -17,4 +17,6 @@ pub(crate) mod reply_to;
 pub(crate) mod selective;
 pub(crate) mod settle;
 pub(crate) mod spread;
+pub(crate) mod spread_removals;
+pub(crate) mod temporary;
 pub(crate) mod transaction;

@@ -9,6 +9,7 @@ use crate::primary::Primary;
 use crate::primary::methods::lookup::amqp_count;
 use crate::primary::session::origin::{Caller, Origin};
 use crate::queue::Queue;
+use crate::spread::SpreadObject;
 
 impl Primary {
     /// Returns the number of messages, including those of earlier slices. The reply waits for the whole log, even if nothing
@@ -36,6 +37,21 @@ impl Primary {
         }
         self.last_purges.insert(id, self.state.last_index());
         Ok(amqp_count(purged))
+    }
+
+    /// Purges a fragment, or one slice of a long one, for a client of another set.
+    pub(in crate::primary) fn purge_fragment(&mut self, queue: &SpreadObject, out: &mut Outputs) {
+        let Some(id) = self.fragment_of(queue).map(|queue| queue.id) else { return };
+        self.write_settled_of(id, out);
+        let Some(queue) = self.state.queue(id).filter(|queue| queue.ready() > 0) else { return };
+        if let Some((up_to, except)) = first_slice(queue) {
+            self.state.write_purge(id, up_to, except, out);
+        } else {
+            for messages in queue.ready_indexes().chunks(MAX_MESSAGES_PER_RECORD) {
+                self.state.write_dequeue(id, messages.to_vec(), out);
+            }
+        }
+        self.last_purges.insert(id, self.state.last_index());
     }
 
     /// Purges the oldest ready messages of a long queue. Returns `false` if the rest is for [`Self::purge`].

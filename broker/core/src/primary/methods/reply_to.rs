@@ -1,5 +1,6 @@
 //! `basic.consume` on the pseudo-queue of direct reply-to. A session's replies have to survive a failover, so they go through an
-//! exclusive queue, which has the name that they are published to and ends with its consumer.
+//! exclusive queue, which has the name that they are published to and ends with its consumer. In a spread virtual host all
+//! replies do, and that queue has a fragment in every set.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,6 +16,7 @@ use crate::effect::{EffectKind, Outputs};
 use crate::error::{Failure, precondition_failed};
 use crate::primary::Primary;
 use crate::primary::methods::consume::{ConsumeRequest, consumer_tag};
+use crate::primary::methods::temporary::generated_name;
 use crate::primary::session::origin::{Caller, Origin};
 
 impl Primary {
@@ -57,15 +59,28 @@ impl Primary {
                 auto_delete: true,
                 replicate: Replicate::All,
                 deduplicates: false,
-                arguments: arguments::encode(
-                    &FieldTable::new().with("x-max-length-bytes", MAX_WAITING_ANSWERS_BYTES.cast_signed()),
-                ),
+                arguments: arguments::encode(&reply_queue_arguments()),
             };
             let id = QueueId(self.state.write(Record::QueueDeclare(spec).within(vhost), out));
             self.sessions.set_owner(id, origin.connection);
         }
         self.direct_replies.add_stored(origin, tag.clone(), name.clone());
         Ok(ConsumeRequest { queue: name, tag, exclusive: false, arguments: Bytes::new(), ..request })
+    }
+
+    /// The name of a new reply queue in a spread virtual host.
+    pub(super) fn reply_fragment_name(&self, origin: Origin, tag: &ShortStr, random: u128) -> ShortStr {
+        let session = self.sessions.get(origin.connection).and_then(|it| Some(it.link.as_ref()?.session));
+        let prefix = session.map(|session| self.reply_queue_stem(session, origin, &reply_tag(tag, random)) + ".");
+        generated_name(prefix.as_deref().unwrap_or(REPLY_PREFIX), random)
+    }
+
+    /// Returns the request to consume from the reply queue that the group has declared for it.
+    pub(super) fn use_reply_fragment(&mut self, origin: Origin, request: ConsumeRequest) -> ConsumeRequest {
+        let tag = reply_tag(&request.tag, self.spread_request(origin).map_or(0, |it| it.random));
+        let queue = self.requested_queue(origin).unwrap_or_default();
+        self.direct_replies.add_stored(origin, tag.clone(), queue.clone());
+        ConsumeRequest { queue, tag, exclusive: false, arguments: Bytes::new(), ..request }
     }
 
     /// The name of the queue for this consumer's replies, if it exists.
@@ -90,4 +105,13 @@ impl Primary {
             Sha256::new().chain_update(key).chain_update(origin.channel.0.to_be_bytes()).chain_update(tag.as_bytes());
         format!("{REPLY_PREFIX}{}", URL_SAFE_NO_PAD.encode(&hash.finalize()[..16]))
     }
+}
+
+pub(super) fn reply_queue_arguments() -> FieldTable {
+    FieldTable::new().with("x-max-length-bytes", MAX_WAITING_ANSWERS_BYTES.cast_signed())
+}
+
+/// The name of a session's reply queue depends on the tag, so a generated tag must be known before the command is carried out.
+fn reply_tag(requested: &ShortStr, random: u128) -> ShortStr {
+    if requested.is_empty() { generated_name("amq.ctag-", random) } else { requested.detached() }
 }

@@ -1,30 +1,35 @@
 //! The rules of a spread virtual host, whose topology has to be the same in every set.
 //!
-//! A client never changes that topology here. Its connection task asks [`Primary::spread_change`] what a declaration would add,
-//! has the group add it to all sets, and only then submits the command. Features that need one place for a whole queue are refused.
+//! A client never changes that topology here. Its connection task asks [`Primary::spread_step`] what a command needs, has the group
+//! do that in all sets, and only then submits the command. Features that need one place for a whole queue are refused.
 
 use understudy_protocol::FieldTable;
 use understudy_record::{Binding, ExchangeKind, ExchangeSpec, QueueSpec, Replicate, ShortStr, VhostId};
 
 use crate::admin_command::AdminCommand;
-use crate::arguments::{self, ALTERNATE_EXCHANGE, EXPIRES, REPLICATE, SINGLE_ACTIVE_CONSUMER};
+use crate::arguments::{self, ALTERNATE_EXCHANGE, OWNER, REPLICATE, SINGLE_ACTIVE_CONSUMER};
 use crate::command::{Command, is_pseudo_queue, is_reply_queue};
 use crate::definitions::BindingDefinition;
 use crate::error::{self, Failure, precondition_failed};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
+use crate::primary::features::unused::SERVER_NAMED;
 use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
 use crate::primary::methods::declare::refuse_reserved_name;
 use crate::primary::methods::deduplication::deduplicates;
 use crate::primary::methods::exchange_types::check_exchange_type;
 use crate::primary::methods::lookup::refuse_default_exchange;
+use crate::primary::methods::reply_to::reply_queue_arguments;
 use crate::primary::methods::selective::replication;
+use crate::primary::methods::temporary::generated_name;
 use crate::primary::session::admission;
 use crate::primary::session::origin::{Caller, Origin};
+use crate::primary::session::spread_request::SpreadRequest;
+use crate::queue::Queue;
 use crate::routing::delay::routing_kind;
+use crate::spread::SpreadStep;
 
 const ELSEWHERE: &str = "use a vhost that is not spread";
-const BY_API: &str = "use the management API, which does it in every set";
 
 impl Primary {
     /// The change that all sets need before a client's command can succeed. `None` if there is none, or the command will fail.
@@ -40,35 +45,72 @@ impl Primary {
         self.state.vhost(caller.vhost).is_spread().then(|| self.missing(caller, command, last_queue).ok())??
     }
 
-    /// Refuses the commands that a spread virtual host does not allow.
-    pub(super) fn check_spread(&self, caller: Caller, command: &Command) -> Result<(), Failure> {
-        if !self.state.vhost(caller.vhost).is_spread() {
-            return Ok(());
-        }
-        let (what, remedy) = match command {
-            Command::BasicConsume { queue, .. } if is_pseudo_queue(queue) => ("direct reply-to", ELSEWHERE),
-            _ if caller.origin.connection.is_internal() => return Ok(()),
-            Command::QueuePurge { .. } => ("queue.purge", BY_API),
-            Command::QueueDelete { .. } => ("queue.delete", BY_API),
-            Command::QueueUnbind { .. } => ("queue.unbind", BY_API),
-            Command::ExchangeDelete { .. } => ("exchange.delete", BY_API),
-            Command::ExchangeUnbind { .. } => ("exchange.unbind", BY_API),
-            _ if self.missing(caller, command, None)?.is_none() => return Ok(()),
-            _ => {
-                return Err(precondition_failed(format!(
-                    "vhost '{}' is spread, and the group's first set has not made this change; check that all sets are \
-                     available, and try again",
-                    self.state.vhost(caller.vhost).name()
-                )));
+    /// Records the connection's request, and returns what the group must do for it. `None` if there is nothing, or the command
+    /// will fail. The connection's earlier commands must have been carried out.
+    pub(crate) fn spread_step(&self, origin: Origin, command: &Command, random: u128) -> Option<SpreadStep> {
+        let connection = self.sessions.get(origin.connection).filter(|it| !it.failed)?;
+        let (caller, here) = (Caller { origin, vhost: connection.vhost }, self.state.vhost(connection.vhost));
+        let channel = connection.working_channel(origin.channel).filter(|_| here.is_spread())?;
+        let queue = match command {
+            Command::QueueDeclare { name, .. } if name.is_empty() => Some(generated_name(SERVER_NAMED, random)),
+            Command::BasicConsume { queue, consumer_tag, .. } if is_pseudo_queue(queue) => {
+                Some(self.reply_fragment_name(origin, consumer_tag, random))
             }
+            Command::QueueDeclare { name: queue, .. }
+            | Command::BasicConsume { queue, .. }
+            | Command::BasicGet { queue, .. } => Some(channel.resolve(queue.clone()).ok()?.detached()),
+            _ => None,
         };
-        Err(self.unsupported(caller.vhost, what, remedy))
+        let consumes = matches!(command, Command::BasicConsume { .. });
+        connection.spread.begin(SpreadRequest { random, queue, consumes, outcome: None });
+        if let Some(change) = self.missing(caller, command, None).ok()? {
+            let is_generated = matches!(command, Command::QueueDeclare { name, .. } if name.is_empty());
+            return Some(match is_generated || change.declares_temporary() {
+                true => SpreadStep::AddTemporary(change),
+                false => SpreadStep::Add(change),
+            });
+        }
+        let step = self.removal(caller, command).ok()?.or_else(|| self.claim_step(caller, command));
+        if step.is_none() {
+            connection.spread.finish(Ok(0));
+        }
+        step
     }
 
-    /// Applies to the consumers of a resumed session too.
-    pub(super) fn check_spread_consumer(&self, vhost: VhostId, exclusive: bool) -> Result<(), Failure> {
-        match exclusive && self.state.vhost(vhost).is_spread() {
-            true => Err(self.unsupported(vhost, "exclusive consumers", ELSEWHERE)),
+    /// Refuses a client's command in a spread virtual host unless the group has done its part.
+    pub(super) fn check_spread(&self, caller: Caller, command: &Command) -> Result<(), Failure> {
+        let here = self.state.vhost(caller.vhost);
+        if !here.is_spread() || caller.origin.connection.is_internal() {
+            return Ok(());
+        }
+        let is_done = match self.spread_request(caller.origin).and_then(|request| request.outcome) {
+            Some(Err(why)) => return Err(precondition_failed(why)),
+            Some(Ok(_)) => true,
+            None => self.removal(caller, command)?.is_none(),
+        };
+        if is_done && self.missing(caller, command, None)?.is_none() {
+            return Ok(());
+        }
+        Err(precondition_failed(format!(
+            "vhost '{}' is spread, and the group's first set has not made this change; check that all sets are available, \
+             and try again",
+            here.name()
+        )))
+    }
+
+    /// The request of the command that is being prepared or carried out.
+    pub(super) fn spread_request(&self, origin: Origin) -> Option<SpreadRequest> {
+        self.sessions.get(origin.connection)?.spread.current()
+    }
+
+    pub(super) fn requested_queue(&self, origin: Origin) -> Option<ShortStr> {
+        self.spread_request(origin)?.queue
+    }
+
+    /// All consumers of an exclusive queue are in one set. Applies to the consumers of a resumed session too.
+    pub(super) fn check_spread_consumer(&self, queue: &Queue, exclusive: bool) -> Result<(), Failure> {
+        match exclusive && !queue.is_exclusive() && self.state.vhost(queue.vhost).is_spread() {
+            true => Err(self.unsupported(queue.vhost, "exclusive consumers", ELSEWHERE)),
             false => Ok(()),
         }
     }
@@ -103,10 +145,7 @@ impl Primary {
     ) -> Result<(), Failure> {
         let (what, remedy) = match spec {
             _ if !self.state.vhost(vhost).is_spread() => return Ok(()),
-            QueueSpec { exclusive: true, .. } => ("exclusive queues", ELSEWHERE),
-            QueueSpec { auto_delete: true, .. } => ("auto-delete queues", "declare the queue without auto-delete"),
             QueueSpec { deduplicates: true, .. } => ("deduplication", ELSEWHERE),
-            _ if table.contains(EXPIRES) => (EXPIRES, "declare the queue without it"),
             _ if table.get(SINGLE_ACTIVE_CONSUMER).and_then(|it| it.as_bool()) == Some(true) => {
                 (SINGLE_ACTIVE_CONSUMER, ELSEWHERE)
             }
@@ -117,15 +156,10 @@ impl Primary {
 
     /// Applies to administrators too.
     pub(super) fn check_spread_exchange(&self, vhost: VhostId, spec: &ExchangeSpec) -> Result<(), Failure> {
-        let (what, remedy) = match spec {
-            _ if !self.state.vhost(vhost).is_spread() => return Ok(()),
-            ExchangeSpec { auto_delete: true, .. } => {
-                ("auto-delete exchanges", "declare the exchange without auto-delete")
-            }
-            ExchangeSpec { deduplicates: true, .. } => ("deduplication", ELSEWHERE),
-            _ => return Ok(()),
-        };
-        Err(self.unsupported(vhost, what, remedy))
+        match spec.deduplicates && self.state.vhost(vhost).is_spread() {
+            true => Err(self.unsupported(vhost, "deduplication", ELSEWHERE)),
+            false => Ok(()),
+        }
     }
 
     /// Whether a spread virtual host has the binding. The group compares arguments by value, so their types may differ.
@@ -144,8 +178,29 @@ impl Primary {
     ) -> Result<Option<AdminCommand>, Failure> {
         let (here, mut resolved) = (self.state.vhost(vhost), None);
         let change = match command {
-            Command::QueueDeclare { passive: false, name, .. } if !here.names.contains_key(name) => {
-                self.new_queue(vhost, origin, command)?
+            Command::QueueDeclare { name, .. } if is_pseudo_queue(name) || is_reply_queue(name) => None,
+            Command::QueueDeclare { passive: false, name, .. } => {
+                let mut named = command.clone();
+                if let Command::QueueDeclare { name, .. } = &mut named
+                    && name.is_empty()
+                {
+                    *name = self.requested_queue(origin).unwrap_or(ShortStr::from_static(SERVER_NAMED));
+                } else if !here.names.contains_key(name) {
+                    refuse_reserved_name("queue", name)?;
+                }
+                self.new_queue(vhost, origin, resolved.insert(named))?
+            }
+            Command::BasicConsume { queue, no_ack: true, .. }
+                if is_pseudo_queue(queue) && self.direct_replies.tag(origin).is_none() =>
+            {
+                let name = self.requested_queue(origin).unwrap_or_default();
+                (!here.names.contains_key(&name)).then(|| AdminCommand::DeclareQueue {
+                    vhost: here.name().clone(),
+                    name,
+                    durable: false,
+                    auto_delete: true,
+                    arguments: self.with_owner(reply_queue_arguments(), origin),
+                })
             }
             Command::ExchangeDeclare { passive: false, name, .. } if !here.exchanges.contains_key(name) => {
                 self.new_exchange(vhost, command)?
@@ -163,7 +218,7 @@ impl Primary {
                     arguments: arguments.clone(),
                 };
                 resolved = Some(Command::QueueBind { queue, exchange, routing_key, no_wait: false, arguments });
-                self.new_binding(vhost, self.queue_binding(vhost, None, named, &request)?, named, true)
+                self.new_binding(vhost, self.queue_binding(vhost, Some(origin), named, &request)?, named, true)
             }
             Command::ExchangeBind { destination, source, routing_key, arguments, .. } => {
                 let request = BindRequest {
@@ -189,16 +244,15 @@ impl Primary {
         let Command::QueueDeclare { name, durable, exclusive, auto_delete, arguments, .. } = command.clone() else {
             return Ok(None);
         };
-        if name.is_empty() {
-            return Err(self.unsupported(vhost, "server-named queues", "give the queue a name"));
+        if self.state.queue_named(vhost, &name).is_some() {
+            return Ok(None);
         }
-        if is_reply_queue(&name) {
-            return Err(self.unsupported(vhost, "direct reply-to", ELSEWHERE));
-        }
-        refuse_reserved_name("queue", &name)?;
         self.refuse_spread_proxy(vhost, Target::Classic, &name)?;
         let (here, table) =
             (self.state.vhost(vhost), arguments::decode(&arguments).ok_or_else(error::malformed_table)?);
+        if table.contains(OWNER) {
+            return Err(self.unsupported(vhost, OWNER, "declare the queue without it"));
+        }
         let object = error::queue(here.name(), &name);
         let replicate =
             replication(&self.cx, &table, self.state.policies_for(vhost, Target::of_queue(&table), &name), &object)?;
@@ -208,6 +262,7 @@ impl Primary {
         self.check_spread_queue(vhost, &spec, &table)?;
         self.check_new_queue(vhost, Some(by), &spec.name, &table, &object)?;
         let QueueSpec { name, arguments, .. } = spec;
+        let (durable, arguments) = if exclusive { (false, self.with_owner(table, by)) } else { (durable, arguments) };
         Ok(Some(AdminCommand::DeclareQueue { vhost: here.name().clone(), name, durable, auto_delete, arguments }))
     }
 
@@ -249,7 +304,7 @@ impl Primary {
         upstream.map_or(Ok(()), |_| Err(self.unsupported(vhost, "proxies", "remove proxy-upstream from the policy")))
     }
 
-    fn unsupported(&self, vhost: VhostId, what: &str, remedy: &str) -> Failure {
+    pub(super) fn unsupported(&self, vhost: VhostId, what: &str, remedy: &str) -> Failure {
         let vhost = self.state.vhost(vhost).name();
         precondition_failed(format!(
             "vhost '{vhost}' is spread over several sets and does not support {what}; {remedy}"

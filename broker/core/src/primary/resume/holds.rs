@@ -64,7 +64,7 @@ impl Primary {
         let Some(stored) = self.state.session_table().get(session) else { return };
         let queues: Vec<QueueId> = stored.queues.iter().copied().filter(|_| !is_broken(Variant::NoHold)).collect();
         let is_shared =
-            |id: &QueueId| self.state.queue(*id).is_some_and(|it| !it.spec.exclusive || it.rejects_publishes());
+            |id: &QueueId| self.state.queue(*id).is_some_and(|it| !it.is_exclusive() || it.rejects_publishes());
         let holds_shared = queues.iter().any(is_shared);
         self.note_absent(session);
         if self.links.hold(session, &queues, holds_shared) {

@@ -17,6 +17,7 @@ use crate::primary::session::links::Link;
 use crate::primary::session::origin::ConsumerId;
 use crate::primary::session::prefetch::Prefetch;
 use crate::primary::session::reply::{Answer, Get, Reply};
+use crate::primary::session::spread_request::SpreadRequests;
 use crate::routing::batch::RoutedMessage;
 use crate::state::State;
 
@@ -34,6 +35,7 @@ pub(crate) struct Connection {
     pub(crate) is_detached: bool,
     /// The client has sent `connection.close`. A session has reported all no-ack deliveries that it has received before that.
     pub(crate) is_closed_by_client: bool,
+    pub(crate) spread: SpreadRequests,
     pub(super) access: Access,
     /// Boxed, because a map allocates room for eleven values and most connections have one channel.
     pub(super) channels: BTreeMap<ChannelId, Box<Channel>>,
@@ -97,6 +99,7 @@ impl Connection {
             link: None,
             is_detached: false,
             is_closed_by_client: false,
+            spread: SpreadRequests::default(),
             channels: BTreeMap::new(),
             waiting_bytes: 0,
             exclusive_queues: BTreeSet::new(),
@@ -105,6 +108,11 @@ impl Connection {
 
     pub(crate) fn channels(&self) -> &BTreeMap<ChannelId, Box<Channel>> {
         &self.channels
+    }
+
+    /// `None` also for a channel whose commands are ignored.
+    pub(crate) fn working_channel(&self, channel: ChannelId) -> Option<&Channel> {
+        self.channels.get(&channel).map(Box::as_ref).filter(|channel| !channel.closing)
     }
 
     pub(crate) fn waiting_bytes(&self) -> usize {

@@ -13,5 +13,6 @@ pub(crate) mod prefetch;
 pub(crate) mod reply;
 pub(crate) mod requeue;
 pub(crate) mod sessions;
+pub(crate) mod spread_request;
 pub(crate) mod transactions;
 pub(crate) mod uploads;

@@ -53,6 +53,10 @@ impl Facts {
         self.note_departure(set);
     }
 
+    pub(super) fn is_forgotten(&self, vhost: &str) -> bool {
+        self.forgotten.contains(vhost)
+    }
+
     pub(super) fn note_departure(&mut self, set: usize) {
         self.answered.retain(|_, (_, holders)| {
             holders.remove(&set);

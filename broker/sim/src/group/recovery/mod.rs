@@ -2,10 +2,12 @@
 //! the catalog changes. Primaries die at any step, and sets are cut off.
 //!
 //! Each set is a real core on one log (`set`). `actors` makes the requests, `moves` carries the moves, and `facts` has the checks.
+//! `owners` has the clients with exclusive queues.
 
 mod actors;
 mod facts;
 mod moves;
+mod owners;
 mod set;
 
 use std::cell::RefCell;
@@ -18,6 +20,7 @@ use understudy_group::{GroupStatus, Held, Local, SetState};
 
 use self::facts::{Facts, Subject, has_queue};
 use self::moves::Move;
+use self::owners::{Owner, has_exclusive_queue};
 use self::set::{Loss, Set};
 use super::SETS;
 use super::tasks::Tasks;
@@ -56,6 +59,7 @@ struct Recovery {
     losses: Vec<u32>,
     answers: Rc<RefCell<Vec<Answered>>>,
     facts: Facts,
+    owners: Vec<Owner>,
     situations: Situations,
     story: Option<Vec<String>>,
     /// Each set as the story last described it.
@@ -76,6 +80,7 @@ pub(super) fn run(seed: u64, situations: &mut Situations, story: &mut Option<Vec
         losses: vec![0; count],
         answers: Rc::default(),
         facts: Facts::default(),
+        owners: Vec::new(),
         situations: std::mem::take(situations),
         story: story.take(),
         told: vec![String::new(); count],
@@ -93,9 +98,11 @@ impl Recovery {
         for _ in 0..STORM_TICKS {
             self.inject_faults(loss_rate);
             self.act_as_client();
+            self.act_as_owner();
             self.act_as_administrator();
             self.step(true)?;
         }
+        while self.close_oldest_owner() {}
         for _ in 0..RESTS_WITHIN {
             self.step(false)?;
             if self.tasks.tick().is_multiple_of(20) && self.is_at_rest() {
@@ -128,6 +135,7 @@ impl Recovery {
         }
         let members = (0..self.sets.len()).filter(|set| self.admits_clients(*set));
         let members: Vec<_> = members.filter_map(|set| Some((set, self.sets[set].core()?))).collect();
+        self.check_owners(&members)?;
         self.facts.check(&members, &Vec::from_iter(self.sets.iter().filter_map(Set::core)))
     }
 
@@ -204,7 +212,8 @@ impl Recovery {
         Some(GroupStatus::new(state, &vhosts, &self.tasks.broker(0)?.with(|coordinator| coordinator.peers()).ok()?))
     }
 
-    /// The wanted sets are active, have the latest catalog and no problem, and serve every virtual host.
+    /// The wanted sets are active, have the latest catalog and no problem, serve every virtual host, and have
+    /// no exclusive queue.
     fn is_at_rest(&self) -> bool {
         let is_applied = |it: &mut understudy_group::Coordinator| {
             it.catalog().is_some_and(|catalog| {
@@ -216,6 +225,7 @@ impl Recovery {
         self.tasks.broker(0).is_some_and(|broker| broker.with(is_applied) == Ok(true))
             && self.wanted.iter().all(|set| self.admits_clients(*set))
             && ORDINARY.into_iter().chain([SPREAD]).all(is_served)
+            && !self.wanted.iter().filter_map(|set| self.sets[*set].core()).any(has_exclusive_queue)
             && self.status().is_some_and(|status| {
                 status.sets.len() == self.wanted.len()
                     && status.sets.iter().all(|set| set.state == SetState::Active && set.problem.is_none())
