@@ -7,6 +7,7 @@ mod fragments;
 mod moves;
 mod pulls;
 mod recovery;
+mod temporary;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
