@@ -45,6 +45,7 @@ class Understudy:
     name = "ours"
     title = "Understudy"
     replicas = REPLICAS
+    sets = 1
 
     def __init__(
         self,
@@ -64,8 +65,8 @@ class Understudy:
 
     def __enter__(self) -> "Understudy":
         self.directory = tempfile.TemporaryDirectory(prefix="understudy-suite-")
-        first = self.first_port or free_ports(range(REPLICAS + 1))
-        self.launch(self.directory.name, first, first + REPLICAS)
+        first = self.first_port or free_ports(range(self.sets * REPLICAS + 1))
+        self.launch(self.directory.name, first, first + self.sets * REPLICAS)
         try:
             self.brokers = self.await_ready()
         except BaseException:
@@ -126,6 +127,10 @@ class Understudy:
                 self.pids[event["name"]] = event["pid"]
             case "primary":
                 self.primary, self.epoch = event["name"], event["epoch"]
+
+    def directory_of(self, name: str) -> str:
+        """The directory with this broker's data, log and Lease."""
+        return self.brokers_directory
 
     def await_epoch_after(self, epoch: int) -> None:
         """Waits until the supervisor has reported the primary of a later epoch."""
@@ -194,7 +199,7 @@ class Understudy:
     def freeze(self, name: str) -> None:
         """Sends SIGSTOP while holding the lock of the Lease file: a broker that froze with it would block every election."""
         pid = self.pids[name]
-        with Path(self.brokers_directory, "lease", "lease.lock").open("rb") as lock:
+        with Path(self.directory_of(name), "lease", "lease.lock").open("rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             os.kill(pid, signal.SIGSTOP)
             deadline = time.monotonic() + ADMINISTRATION_SECONDS
@@ -220,7 +225,7 @@ class Understudy:
         """Errors and panics in the brokers' logs."""
         found = []
         for broker in self.brokers:
-            with open(os.path.join(self.brokers_directory, broker["name"] + ".log"), errors="replace") as log:
+            with open(os.path.join(self.directory_of(broker["name"]), broker["name"] + ".log"), errors="replace") as log:
                 found += [f"{broker['name']}: {line.rstrip()}" for line in log if " ERROR " in line or "panicked at" in line]
         if self.gateway:
             with open(self.log, errors="replace") as log:
@@ -271,7 +276,10 @@ class Understudy:
         self.administer("permission", "set", user, write, read, "--topic", exchange)
 
     def administer(self, *words: str) -> str:
-        command = [self.binary, *words, "--dir", self.brokers_directory]
+        return self.administer_at(self.brokers_directory, *words)
+
+    def administer_at(self, directory: str, *words: str) -> str:
+        command = [self.binary, *words, "--dir", directory]
         with self.steady:
             done = subprocess.run(command, capture_output=True, text=True, timeout=ADMINISTRATION_SECONDS)
         if done.returncode != 0:

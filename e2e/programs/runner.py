@@ -23,6 +23,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 CACHE = os.environ["PROGRAMS_CACHE"]
 sys.path.append(os.path.join(HERE, ".."))
 import brokers  # noqa: E402, since it lies beside this directory.
+import local_group  # noqa: E402
 
 # Most of them wait for something to be due.
 AT_ONCE = 2
@@ -49,6 +50,8 @@ def java(name):
 
 # Those that take longest come first.
 PROGRAMS = {
+    "celery-spread": python("celery_group.py", "spread"),
+    "celery-moves": python("celery_group.py", "moves"),
     "celery-quorum": python("celery_program.py", "quorum"),
     "celery": python("celery_program.py", "classic"),
     "celery-5.5": python("celery_retries.py"),
@@ -62,6 +65,8 @@ PROGRAMS = {
 OWN_PACKAGES = {"celery-5.5": [os.path.join(CACHE, "celery-5.5")]}
 # Those that know one host, as a DSN of Symfony's has it; whoever it is, and killed or not.
 ONE_ADDRESS = {"symfony", "messenger"}
+# Programs that run on a group behind the gateway, with its number of sets.
+GROUPS = {"celery-spread": 3, "celery-moves": 2}
 
 
 @dataclass
@@ -108,6 +113,8 @@ class Play:
     def converse(self, directory, log):
         addresses = self.broker.addresses()[: 1 if self.name in ONE_ADDRESS else None]
         given = {"addresses": addresses, "kills": self.kills, "directory": directory, "oracle": self.broker.name == "oracle"}
+        if isinstance(self.broker, local_group.Group):
+            given |= {"addresses": [self.broker.gateway_address], "management": self.broker.reports["ready"]["management"]}
         environment = {
             **os.environ,
             "UNDERSTUDY_PROGRAM": json.dumps(given),
@@ -160,6 +167,8 @@ class Play:
         if report.get("done"):
             self.done = True
         elif report.get("kill") or report.get("switchover"):
+            if report.get("set"):
+                self.broker.focus_on(report["set"])
             if self.kills and report.get("switchover"):
                 self.broker.switch_over()
             elif self.kills:
@@ -185,7 +194,7 @@ class Play:
             self.scene("the program").checks.append(("comes to its end", False, self.wrong))
         elif not any(scene.checks for scene in self.scenes.values()):
             self.scene("the program").checks.append(("runs at least one check", False, "it reported no checks"))
-        elif self.kills and not self.killed:
+        elif self.kills and not self.killed and self.name != "celery-moves":
             self.scene("the program").checks.append(("has the primary killed", False, "it never asked for it"))
 
     def failed(self):
@@ -252,11 +261,14 @@ def main():
     def play(name):
         if STOPPING.is_set():
             sys.exit("ended by a signal")
+        scrub = f"--broker-arg=--scrub-interval-ms={SCRUB_MS}"
         if arguments.oracle:
             broker = brokers.RabbitMq()
+        elif name in GROUPS:
+            broker = local_group.Group(GROUPS[name], [scrub], gateway=True)
         else:
             order = random.Random(f"{arguments.seed} {name}")
-            broker = brokers.Understudy(lambda _, three: order.choice(three), [f"--broker-arg=--scrub-interval-ms={SCRUB_MS}"])
+            broker = brokers.Understudy(lambda _, three: order.choice(three), [scrub])
         done = Play(name, broker, not (arguments.oracle or arguments.no_kill)).run()
         done.finish()
         killed = f", killed {', '.join(done.killed)}" if done.killed else ""

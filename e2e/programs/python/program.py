@@ -1,7 +1,7 @@
 """What a program tells its runner, and what it learns from it: one JSON object a line.
 
 Out: {"scene", "check", "ok", "detail"} for each thing looked at; {"scene", "again"} for effects that came more than once;
-{"scene", "skip"} with the reason; {"kill": true} where the primary shall die; {"switchover": true}; {"done": true} at the very end.
+{"scene", "skip"} with the reason; {"kill": true} where the primary shall die, in a group with "set"; {"switchover": true}; {"done": true} at the very end.
 In, as the answer to `kill` or `switchover`: a line, once the signal was sent or the primary has moved. This file knows no AMQP.
 """
 
@@ -19,6 +19,8 @@ ADDRESSES = GIVEN["addresses"]
 KILLS = GIVEN["kills"]
 # True on RabbitMQ.
 ORACLE = GIVEN["oracle"]
+# The address of a group's management API, or None outside a group.
+MANAGEMENT = GIVEN.get("management")
 # For files of the program's own.
 DIRECTORY = GIVEN["directory"]
 # How long anything may take that is waited for.
@@ -53,8 +55,8 @@ def skip(scene, reason):
     _tell(scene=scene, skip=reason)
 
 
-def kill_primary():
-    _tell(kill=True)
+def kill_primary(of_set=None):
+    _tell(kill=True, set=of_set)
     if not sys.stdin.readline():
         sys.exit("the runner is gone")
 
