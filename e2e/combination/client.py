@@ -57,9 +57,9 @@ class Consumer:
 class Client:
     """One connection."""
 
-    def __init__(self, name: str, port: int, notebook: Notebook, timeout: float) -> None:
+    def __init__(self, name: str, port: int, notebook: Notebook, timeout: float, vhost: str = "/") -> None:
         self.name, self.notebook, self._timeout = name, notebook, timeout
-        self.connection = wire.Connection(port, time.monotonic() + timeout)
+        self.connection = wire.Connection(port, time.monotonic() + timeout, vhost=vhost)
         self.channels: list[Channel] = []
         # The queues that it has consumed or got from.
         self.used_queues: set[Queue] = set()
@@ -96,12 +96,15 @@ class Client:
     def await_answers(self) -> None:
         self._read_until(lambda: not self._is_closing and not any(it.awaits_answer() for it in self.channels))
 
-    def await_end(self) -> None:
+    def await_end(self, needs_reason: bool = False) -> None:
         """Reads until the broker ends the connection, which it must do with 320 if it gives a reason."""
         try:
             self._read_until(lambda: False)
-        except (amqp.Closed, amqp.Dropped) as end:
-            if isinstance(end, amqp.Closed) and end.code != 320:
+        except amqp.Closed as end:
+            if end.code != 320:
+                raise
+        except amqp.Dropped:
+            if needs_reason:
                 raise
         self.abort()
 
@@ -133,6 +136,8 @@ class Channel:
         self.consumers: dict[str, Consumer] = {}
         # Deliveries that the application has not settled, by tag.
         self.held: dict[int, Delivery] = {}
+        # The name in the latest queue.declare-ok.
+        self.declared = ""
         self.uncommitted_publishes: list[Message] = []
         self._uncommitted_settlements: list[tuple[Delivery, str]] = []
         self._unconfirmed: dict[int, Message] = {}
@@ -268,6 +273,8 @@ class Channel:
                 return self._notebook.record(f"consumer {method.consumer_tag}", {"method": method.name})
             case "basic.cancel-ok":
                 del self.consumers[method.consumer_tag]
+            case "queue.declare-ok":
+                self.declared = method.queue
             case "tx.commit-ok":
                 for message in self.uncommitted_publishes:
                     self._notebook.accounts.note_confirmed(message.name)

@@ -77,6 +77,12 @@ ALLOWANCES = (
         "",
         as_redelivered_by_priority_queues,
     ),
+    Allowance(
+        "a failure may flag the messages of a fragment that another set pulls from (docs/fragmented-queues.md)",
+        Cause.LINK_FAILURE,
+        "spread",
+        as_redelivered,
+    ),
 )
 
 

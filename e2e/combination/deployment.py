@@ -7,12 +7,13 @@ import json
 import os
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Any
 
 import brokers
 from failure import Failure, wait_for
+from local_group import Group
 from relay import Relay
 
 from client import wire
@@ -24,23 +25,20 @@ def port_of(address: str) -> int:
     return int(address.rsplit(":", 1)[1])
 
 
-class Cluster(brokers.Understudy):
-    """An `understudy dev` on ports of its own choice, whose directory outlives it."""
+class Cluster(Group):
+    """An `understudy dev` on ports of its own choice, whose directory outlives it.
+
+    In a group, the focus is the set that owns the applications' virtual host.
+    """
 
     def __init__(self, home: Path, replicas: int, gateway: bool, arguments: list[str], timeout: float) -> None:
-        super().__init__(lambda _, all_brokers: all_brokers[0], ["--management-port", "0", *arguments], gateway)
+        super().__init__(1, arguments, gateway)
         self.home, self.replicas, self.timeout = home, replicas, timeout
         self.brokers = []
         self.is_copy = "--restore" in arguments or "--replica-of" in arguments
-        # The latest event of each kind that the supervisor has printed.
-        self.reports: dict[str, dict[str, Any]] = {}
         self._reader: http.client.HTTPConnection | None = None
         home.mkdir(exist_ok=True)
         self.launch(str(home), 0, 0)
-
-    def hear(self, event: dict[str, Any]) -> None:
-        super().hear(event)
-        self.reports[event["event"]] = event
 
     def await_report(self, what: str, has_come: Callable[[], bool]) -> None:
         def obstacle() -> str | None:
@@ -54,13 +52,57 @@ class Cluster(brokers.Understudy):
 
     def await_serving(self) -> "Cluster":
         self.brokers = self.await_ready()
+        if self.sets > 1:
+            self.focus_on(self.placement()["set"])
         return self
+
+    def placement(self) -> Any:
+        """The group's entry for the applications' virtual host."""
+        return next(it for it in self.read("understudy/group")["vhosts"] if it["name"] == "/")
+
+    def other_sets(self) -> list[str]:
+        return [name for name in self.set_names() if name != self.focus]
+
+    @contextlib.contextmanager
+    def focused_on(self, name: str) -> Iterator[None]:
+        owner = self.focus
+        self.focus_on(name)
+        try:
+            yield
+        finally:
+            self.focus_on(owner)
+
+    def status(self) -> Any:
+        return self.read("understudy/cluster" + (f"?set={self.focus}" if self.sets > 1 else ""))
+
+    def await_sets_in_sync(self) -> None:
+        for name in self.set_names():
+            with self.focused_on(name):
+                self.await_in_sync()
+
+    def await_version(self, version: int) -> None:
+        def obstacle() -> str | None:
+            return None if self.status()["cluster_version"] >= version else f"{self.focus} is below version {version}"
+
+        for name in self.set_names():
+            with self.focused_on(name):
+                wait_for(obstacle, self.timeout, 0.02)
+
+    def await_catalog(self) -> None:
+        """A change to the catalog is answered without a set that the first set cannot reach (docs/groups.md)."""
+
+        def obstacle() -> str | None:
+            sets = self.read("understudy/group")["sets"]
+            return None if all(it["reachable"] for it in sets) else f"the first set cannot reach all sets: {sets}"
+
+        if self.sets > 1:
+            wait_for(obstacle, self.timeout, 0.02)
 
     def await_in_sync(self) -> None:
         """Asks the primary, which also knows whether each member of the in-sync set is connected."""
 
         def obstacle() -> str | None:
-            status = self.read("understudy/cluster")
+            status = self.status()
             ready = [it for it in status["replicas"] if it["in_sync"] and it["role"] in ("primary", "backup")]
             if status["epoch"] < self.epoch or len(ready) < self.replicas:
                 return f"the brokers are not in sync: {status['replicas']}"
@@ -71,10 +113,10 @@ class Cluster(brokers.Understudy):
 
     def stores_in_sync(self) -> set[str]:
         """The Lease's in-sync set. Unlike a status, it tells a replica's new disk from its old one."""
-        return set(json.loads(Path(self.brokers_directory, "lease", "lease.json").read_text())["in_sync"])
+        return set(json.loads(Path(self.focus_directory(), "lease", "lease.json").read_text())["in_sync"])
 
     def backups(self) -> list[str]:
-        return [broker["name"] for broker in self.brokers if broker["name"] != self.primary]
+        return [name for name in self.members() if name != self.primary]
 
     def direct_port(self) -> int:
         return next(port_of(broker["amqp"]) for broker in self.brokers if broker["name"] == self.primary)
@@ -152,36 +194,46 @@ class Cluster(brokers.Understudy):
         wait_for(obstacle, self.timeout)
         return json.loads(answers[0])
 
-    def write(self, method: str, path: str, body: object = None) -> None:
+    def write(self, method: str, path: str, body: object = None, tolerated: Collection[int] = ()) -> None:
+        self.await_catalog()
         with contextlib.closing(self._connect()) as connection:
-            self._request(connection, method, path, None if body is None else json.dumps(body))
+            self._request(connection, method, path, None if body is None else json.dumps(body), tolerated)
 
     def put_policy(self, name: str, pattern: str, priority: int, definition: dict[str, object]) -> None:
         self.write("PUT", f"policies/%2F/{name}", {"pattern": pattern, "priority": priority, "definition": definition})
 
-    def queues(self) -> dict[str, dict[str, int]]:
+    def queues(self, vhost: str = "%2F") -> dict[str, dict[str, int]]:
         columns = "name,messages_ready,messages_unacknowledged,consumers"
-        return {row["name"]: row for row in self.read(f"queues/%2F?columns={columns}")}
+        return {row["name"]: row for row in self.read(f"queues/{vhost}?columns={columns}")}
 
     def _connect(self) -> http.client.HTTPConnection:
         port = port_of(self.reports["ready"]["management"])
         return http.client.HTTPConnection("127.0.0.1", port, timeout=self.timeout)
 
-    def _request(self, connection: http.client.HTTPConnection, method: str, path: str, body: str | None) -> bytes:
+    def _request(
+        self,
+        connection: http.client.HTTPConnection,
+        method: str,
+        path: str,
+        body: str | None,
+        tolerated: Collection[int] = (),
+    ) -> bytes:
         connection.request(method, f"/api/{path}", body, AUTHORIZATION)
         response = connection.getresponse()
         answer = response.read()
-        if response.status >= 300:
+        if response.status >= 300 and response.status not in tolerated:
             error = http.client.HTTPException if response.status == 503 else Failure
             raise error(f"{method} {path} was answered with {response.status}: {answer.decode()}")
         return answer
 
 
 class Deployment:
-    """The run without events has one broker and direct connections. The other has three brokers and the gateway."""
+    """The run without events has one broker and direct connections. The other has the gateway, and three brokers
+    in each set.
+    """
 
     def __init__(
-        self, home: Path, stack: contextlib.ExitStack, replicated: bool, program: Path, timeout: float
+        self, home: Path, stack: contextlib.ExitStack, replicated: bool, sets: int, program: Path, timeout: float
     ) -> None:
         self.home, self.timeout, self._stack, self._replicated = home, timeout, stack, replicated
         self._clusters: list[Cluster] = []
@@ -189,7 +241,7 @@ class Deployment:
         home.mkdir()
         self._program = home / "understudy-broker"
         self.install(program)
-        self.cluster = self.start_main("home").await_serving()
+        self.cluster = self.start_main("home", *(["--sets", str(sets)] if sets > 1 else [])).await_serving()
 
     def install(self, program: Path) -> None:
         """Brokers of the applications' cluster run this executable from their next start."""

@@ -20,6 +20,9 @@ from workload import Workload
 
 # The longest random delay between a step's commands and a signal, which is about the time of a commit.
 MAX_DELAY_SECONDS = 0.004
+# The longest random delay after the request for a move, which is about the time that a move takes.
+MAX_MOVE_DELAY_SECONDS = 0.03
+MOVE_PATH = "understudy/group/vhosts/%2F/move"
 
 
 @dataclass
@@ -52,19 +55,47 @@ class Scene:
         self.cluster.administer("switchover", "--to", successor)
         self.cluster.await_epoch_after(epoch)
 
+    def begin_move(self) -> str:
+        """Sends the commands just before the move or at a random moment in it. Returns the target."""
+        target, sends_first = self.random.choice(self.cluster.other_sets()), self.random.random() < 0.25
+        self.cluster.await_catalog()
+        if sends_first:
+            self.send()
+        self.cluster.write("POST", MOVE_PATH, {"to": target})
+        time.sleep(self.random.uniform(0, MAX_MOVE_DELAY_SECONDS))
+        if not sends_first:
+            self.send()
+        return target
+
+    def end_move(self, *owners: str) -> None:
+        """Waits until no move is in progress and one of these sets owns the virtual host."""
+
+        def obstacle() -> str | None:
+            placement = self.cluster.placement()
+            if placement["move"] or placement["set"] not in owners:
+                return f"the move has not ended in {' or '.join(owners)}: {placement}"
+            self.cluster.focus_on(placement["set"])
+            return None
+
+        wait_for(obstacle, self.cluster.timeout)
+        for route in self.workload.routes:
+            route.follow_move()
+
 
 Event = Callable[[Scene], None]
 # Called at the start of an act. The result is called at its end.
 Interruption = Callable[[Workload], Callable[[], None]]
 EVENTS: dict[str, tuple[Event, int]] = {}
+# Events that need a group.
+MOVES: dict[str, tuple[Event, int]] = {}
 INTERRUPTIONS: dict[str, Interruption] = {}
 # These events end direct connections, so they serve as interruptions in an act without the gateway.
 ENDING_DIRECT_CONNECTIONS = ("kill", "switchover", "restart", "cancelled-promotion")
 
 
-def event(name: str, weight: int) -> Callable[[Event], None]:
+def event(name: str, weight: int, registry: dict[str, tuple[Event, int]] = EVENTS) -> Callable[[Event], None]:
     """Events that take seconds have a low weight."""
-    return lambda function: EVENTS.update({name: (function, weight)})
+    return lambda function: registry.update({name: (function, weight)})
 
 
 def interruption(name: str) -> Callable[[Interruption], None]:
@@ -151,7 +182,7 @@ def resync(scene: Scene) -> None:
     cluster = scene.cluster
     name, stores = scene.random.choice(cluster.backups()), cluster.stores_in_sync()
     with cluster.frozen(name):
-        Path(cluster.brokers_directory, name).rename(cluster.home / f"lost-{cluster.pids[name]}")
+        Path(cluster.directory_of(name), name).rename(cluster.home / f"lost-{cluster.pids[name]}")
         cluster.restart(signal.SIGKILL, name)
     scene.send()
     wait_for(lambda: None if cluster.stores_in_sync() - stores else f"{name} has not resynced", cluster.timeout)
@@ -206,7 +237,7 @@ def cancelled_promotion(scene: Scene) -> None:
         relay.stall()
     scene.send()
     try:
-        standby.administer("promote", "--source-dir", scene.cluster.brokers_directory, "--timeout", "1")
+        standby.administer("promote", "--source-dir", scene.cluster.focus_directory(), "--timeout", "1")
     except brokers.BrokerError as error:
         if "was cancelled" not in str(error):
             raise
@@ -217,21 +248,59 @@ def cancelled_promotion(scene: Scene) -> None:
     standby.crash()
 
 
+@event("move", 8, MOVES)
+def move(scene: Scene) -> None:
+    scene.end_move(scene.begin_move())
+
+
+@event("cancelled-move", 2, MOVES)
+def cancelled_move(scene: Scene) -> None:
+    """The cancellation races with the seal, so either set may own the virtual host afterwards."""
+    target = scene.begin_move()
+    scene.cluster.write("DELETE", MOVE_PATH, tolerated=(404, 409))
+    scene.end_move(scene.cluster.focus, target)
+
+
+@event("move-and-kill-source", 1, MOVES)
+def move_and_kill_source(scene: Scene) -> None:
+    target = scene.begin_move()
+    scene.replace_primary(signal.SIGKILL)
+    scene.end_move(target)
+
+
+@event("move-and-kill-target", 1, MOVES)
+def move_and_kill_target(scene: Scene) -> None:
+    target = scene.begin_move()
+    with scene.cluster.focused_on(target):
+        scene.replace_primary(signal.SIGKILL)
+    scene.end_move(target)
+
+
 def upgrade(scene: Scene) -> None:
     """A rolling update to the build under test. The plan places it, because only basic operations may precede it."""
     cluster = scene.cluster
     scene.deployment.install(Path(os.environ["BIN_DIR"], "understudy-broker"))
-    for name in cluster.backups():
-        cluster.restart(signal.SIGTERM, name)
-        cluster.await_in_sync()
-    scene.send_and_dawdle()
-    scene.replace_primary(signal.SIGTERM)
+    for name in [*cluster.other_sets(), cluster.focus]:
+        is_owner = name == cluster.focus
+        with cluster.focused_on(name):
+            for backup in cluster.backups():
+                cluster.restart(signal.SIGTERM, backup)
+                cluster.await_in_sync()
+            if is_owner:
+                scene.send_and_dawdle()
+            scene.replace_primary(signal.SIGTERM)
 
 
 def prepare_interruption(name: str, workload: Workload, generator: Random) -> Callable[[], None]:
     if name in INTERRUPTIONS:
         return INTERRUPTIONS[name](workload)
-    return lambda: EVENTS[name][0](Scene(workload, generator, lambda: None))
+
+    def end_direct_connections() -> None:
+        (EVENTS | MOVES)[name][0](Scene(workload, generator, lambda: None))
+        for client in workload.clients:
+            client.await_end(needs_reason=name in MOVES)
+
+    return end_direct_connections
 
 
 def back_up(deployment: Deployment, name: str) -> str:

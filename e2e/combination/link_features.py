@@ -48,6 +48,9 @@ class LinkRoute:
         self._channel.call("basic.qos", prefetch_count=self.prefetch)
         self._channel.call("basic.consume", queue=self.sink)
 
+    def follow_move(self) -> None:
+        """The consumer is behind the gateway, so it continues."""
+
     def publish(self, generator: Random) -> str:
         fresh = [f"{len(self.confirmed) + number:04}" for number in range(generator.choice([1, 4, 20]))]
         repeats = self.confirmed[-generator.randint(1, 4) :] if self.deduplicates else []
@@ -142,6 +145,13 @@ class FederatedExchangeRoute(LinkRoute):
         super().reconnect()
         # A restored or promoted cluster does not continue a removal (docs/links.md).
         if not self.is_bound and self.deployment.cluster.is_copy:
+            self.set_link()
+            self.remove_link()
+
+    def follow_move(self) -> None:
+        # Nor does the target of a move.
+        if not self.is_bound:
+            self.deployment.heal_network()
             self.set_link()
             self.remove_link()
 

@@ -3,10 +3,15 @@
 This is not a model of the broker: the run without events says what is right.
 """
 
+from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from comparison import Observation
 from failure import Failure
+
+# Stands for the queue of a direct reply.
+REPLY_QUEUE = "a reply queue"
 
 
 @dataclass(eq=False)
@@ -72,7 +77,7 @@ class Delivery:
 
     def copy(self) -> tuple[str, str]:
         """Identifies one copy of a message."""
-        return self.message, self.queue.name if self.queue else "a reply queue"
+        return self.message, self.queue.name if self.queue else REPLY_QUEUE
 
 
 class Accounts:
@@ -126,3 +131,30 @@ class Accounts:
         if lost:
             raise Failure(f"confirmed messages are lost: {', '.join(lost)}")
         self._accounted |= self._confirmed
+
+
+class Copies:
+    """The oracle of a spread virtual host: each routed copy arrives exactly once, in any order and through any set."""
+
+    def __init__(self) -> None:
+        self._expected: set[tuple[str, str]] = set()
+        self._arrived: set[tuple[str, str]] = set()
+
+    def expect(self, message: str, queue: str) -> None:
+        self._expected.add((message, queue))
+
+    def waiting(self, queue: str) -> list[str]:
+        return sorted(message for message, name in self._expected - self._arrived if name == queue)
+
+    def discard(self, queue: str) -> None:
+        """The queue was purged or deleted, so its waiting messages must never arrive."""
+        self._expected -= {(message, queue) for message in self.waiting(queue)}
+
+    def check(self, deliveries: Iterable[Delivery]) -> None:
+        """Takes all deliveries so far."""
+        times = Counter(delivery.copy() for delivery in deliveries)
+        if repeated := sorted(copy for copy in times if times[copy] > 1):
+            raise Failure(f"these messages arrived more than once: {repeated}")
+        if unexpected := sorted(times.keys() - self._expected):
+            raise Failure(f"these messages arrived although they were discarded or not routed there: {unexpected}")
+        self._arrived = set(times)

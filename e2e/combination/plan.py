@@ -8,16 +8,21 @@ import consumer_features  # noqa: F401 (importing it registers its features)
 import link_features
 import queue_features  # noqa: F401
 import setting_features  # noqa: F401
-from events import ENDING_DIRECT_CONNECTIONS, EVENTS, INTERRUPTIONS
+import spread_features
+from events import ENDING_DIRECT_CONNECTIONS, EVENTS, INTERRUPTIONS, MOVES
 from workload import CORE, FEATURES
 
 UPGRADE = "upgrade"
 FEATURE_NAMES = sorted(FEATURES.keys() - {CORE})
-EVENT_NAMES = [*EVENTS, UPGRADE, *INTERRUPTIONS]
+EVENT_NAMES = [*EVENTS, *MOVES, UPGRADE, *INTERRUPTIONS]
 # The first steps use only basic operations, so that the previous release can serve them.
 WARM_UP_STEPS = 12
 ACT_STEPS = (60, 30)
 EVENTS_PER_SEED = 5
+# Multiples of this seed run on a group, and the odd ones have a spread virtual host. Any six seeds include both kinds.
+GROUP_EVERY = 3
+GROUP_SETS = 2
+MOVES_PER_SEED = 3
 
 
 @dataclass(frozen=True)
@@ -37,6 +42,8 @@ class Plan:
     acts: list[Act]
     # The steps that can have an event. Leaving out an event keeps its step here, so that the workload stays the same.
     events: dict[int, str | None]
+    # The number of sets in the run with events.
+    sets: int
 
     def generator(self, purpose: object) -> Random:
         return Random(f"{self.seed} {purpose}")
@@ -45,7 +52,12 @@ class Plan:
 def draw_plan(seed: int, left_out: Collection[str]) -> Plan:
     """Each seed has only some features, so that rare operations meet often in some seeds."""
 
+    is_group = seed % GROUP_EVERY == 0
+    is_spread = is_group and seed % 2 == 1
+
     def has(feature: str) -> bool:
+        if feature in spread_features.NAMES:
+            return is_spread
         return Random(f"{seed} has {feature}").random() < (0.25 if feature in link_features.NAMES else 0.65)
 
     def unless_left_out(name: str) -> str | None:
@@ -53,15 +65,24 @@ def draw_plan(seed: int, left_out: Collection[str]) -> Plan:
 
     generator = Random(f"{seed} plan")
     first, total = ACT_STEPS[0], sum(ACT_STEPS)
-    acts = [Act(range(first), unless_left_out(generator.choice(list(INTERRUPTIONS)))), Act(range(first, total), None)]
-    if generator.random() < 0.5:
-        # Direct connections come last, because a queue that they have used is flagged by later failovers.
+    ending, is_direct = generator.choice(list(INTERRUPTIONS)), generator.random() < 0.5
+    if is_direct:
         ending = generator.choice([*INTERRUPTIONS, *ENDING_DIRECT_CONNECTIONS])
-        acts = [Act(range(first), None), Act(range(first, total), unless_left_out(ending), is_direct=True)]
-    steps = generator.sample(range(WARM_UP_STEPS + 1, first if acts[1].is_direct else total), EVENTS_PER_SEED)
+    eventful = range(WARM_UP_STEPS + 1, first if is_direct else total)
+    steps = generator.sample(eventful, EVENTS_PER_SEED)
     kinds = generator.choices(list(EVENTS), [weight for _, weight in EVENTS.values()], k=len(steps))
-    events = dict(zip(steps, map(unless_left_out, kinds), strict=True))
     if generator.random() < 0.25:
-        events[WARM_UP_STEPS] = unless_left_out(UPGRADE)
+        steps, kinds = [*steps, WARM_UP_STEPS], [*kinds, UPGRADE]
+    if is_group:
+        steps += generator.sample([step for step in eventful if step not in steps], MOVES_PER_SEED)
+        kinds += ["move", *generator.choices(list(MOVES), [it for _, it in MOVES.values()], k=MOVES_PER_SEED - 1)]
+        # A standby covers only one set.
+        ending = "restore" if ending == "promotion" else ending
+        ending = "move" if is_direct and not is_spread else ending
+    acts = [Act(range(first), unless_left_out(ending)), Act(range(first, total), None)]
+    if is_direct:
+        # Direct connections come last, because a queue that they have used is flagged by later failovers.
+        acts = [Act(range(first), None), Act(range(first, total), unless_left_out(ending), is_direct=True)]
+    events = dict(zip(steps, map(unless_left_out, kinds), strict=True))
     features = [name for name in FEATURE_NAMES if has(name) and name not in left_out]
-    return Plan(seed, features, acts, events)
+    return Plan(seed, features, acts, events, GROUP_SETS if is_group else 1)

@@ -12,7 +12,7 @@ from typing import TextIO
 
 from comparison import Cause, Difference, Streams, as_redelivered, compare
 from deployment import Deployment
-from events import EVENTS, Scene, prepare_interruption, upgrade
+from events import EVENTS, MOVES, Scene, prepare_interruption, upgrade
 from failure import Failure
 from plan import UPGRADE, WARM_UP_STEPS, Act, Plan
 from workload import Workload
@@ -29,10 +29,12 @@ class Settings:
 
 
 class Run:
-    def __init__(self, plan: Plan, settings: Settings, reference: Transcript | None) -> None:
+    def __init__(self, plan: Plan, settings: Settings, reference: "Run | None") -> None:
         self.name = "without-events" if reference is None else "with-events"
         self.position = "the set-up"
         self.transcript: Transcript = []
+        # The cluster version at the start.
+        self.version = 0
         # The events that have happened and the allowances that were needed.
         self.events: Counter[str] = Counter()
         self.allowances: Counter[str] = Counter()
@@ -48,7 +50,9 @@ class Run:
         program = (self._settings.released if upgrades else Path(os.environ["BIN_DIR"])) / "understudy-broker"
         with contextlib.ExitStack() as stack:
             self._journal = stack.enter_context((directory / f"{self.name}.txt").open("w"))
-            deployment = Deployment(directory / self.name, stack, has_events, program, self._settings.timeout)
+            sets = self._plan.sets if has_events else 1
+            deployment = Deployment(directory / self.name, stack, has_events, sets, program, self._settings.timeout)
+            self.version = deployment.cluster.status()["cluster_version"]
             self._workload = Workload(deployment, self._plan.features, self._plan.seed)
             stack.callback(self._workload.disconnect)
             for queue in self._workload.queues:
@@ -59,6 +63,8 @@ class Run:
             self._begin("the end, when links deliver their remaining messages")
             for route in self._workload.routes:
                 self._check(route.finish())
+            for companion in self._workload.companions:
+                self._check(companion.finish())
             if complaints := deployment.complaints():
                 raise Failure("errors in the logs:\n" + "\n".join(complaints))
 
@@ -92,10 +98,13 @@ class Run:
 
         if name:
             self._prepare_event(name)
-            happen = upgrade if name == UPGRADE else EVENTS[name][0]
+            happen = upgrade if name == UPGRADE else (EVENTS | MOVES)[name][0]
             happen(Scene(workload, plan.generator(f"event {number}"), send))
         else:
             send()
+        if name == UPGRADE and plan.sets > 1 and self._reference:
+            # Moves and spread virtual hosts have today's guarantees only at today's cluster version.
+            workload.deployment.cluster.await_version(self._reference.version)
         workload.await_rest()
         # The barrier cannot see direct replies, or dead letters that are being read from disk.
         deadline = time.monotonic() + self._settings.timeout
@@ -105,7 +114,7 @@ class Run:
 
     def _prepare_event(self, name: str) -> None:
         self._note(f"event {name}")
-        self._workload.deployment.cluster.await_in_sync()
+        self._workload.deployment.cluster.await_sets_in_sync()
         self._causes.add(Cause.LINK_FAILURE)
         if self._workload.has_lost_a_client():
             self._causes.add(Cause.EVENT_AFTER_CLOSE)
@@ -124,7 +133,7 @@ class Run:
     def _compare(self, seen: Streams, used: Counter[str]) -> Difference | None:
         if self._reference is None:
             return None
-        runs = [self._reference[len(self.transcript)], seen]
+        runs = [self._reference.transcript[len(self.transcript)], seen]
         if self._settings.ignores_flags:
             runs = [{name: as_redelivered(stream) for name, stream in streams.items()} for streams in runs]
         return compare(runs[0], runs[1], self._causes, used)

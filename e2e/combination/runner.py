@@ -15,27 +15,39 @@ from collections import Counter
 from pathlib import Path
 
 import brokers
+from events import MOVES
 from failure import Failure
-from plan import EVENT_NAMES, FEATURE_NAMES, Plan, draw_plan
+from plan import EVENT_NAMES, FEATURE_NAMES, GROUP_EVERY, Plan, draw_plan
 from play import Run, Settings
 
 from client import WIRE_ERRORS
 
 FAILURES = (Failure, brokers.BrokerError, OSError, http.client.HTTPException, subprocess.TimeoutExpired, *WIRE_ERRORS)
+ALIASES = {"events": EVENT_NAMES, "moves": list(MOVES)}
 
 
 def names(text: str) -> list[str]:
     given = text.split(",")
-    if unknown := [name for name in given if name not in (*FEATURE_NAMES, *EVENT_NAMES, "events")]:
+    if unknown := [name for name in given if name not in (*FEATURE_NAMES, *EVENT_NAMES, *ALIASES)]:
         raise argparse.ArgumentTypeError(f"unknown: {', '.join(unknown)}; --help lists the features and events")
-    return [name for word in given for name in (EVENT_NAMES if word == "events" else [word])]
+    return [name for word in given for name in ALIASES.get(word, [word])]
 
 
 def parse_arguments() -> argparse.Namespace:
-    epilog = f"Features: {', '.join(FEATURE_NAMES)}. Events: {', '.join(EVENT_NAMES)}, or `events` for all."
+    epilog = (
+        f"Features: {', '.join(FEATURE_NAMES)}. "
+        f"Events: {', '.join(EVENT_NAMES)}, or `events` for all and `moves` for all kinds of move."
+    )
     parser = argparse.ArgumentParser(prog="run", description=__doc__, epilog=epilog)
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="first seed (default: random)")
-    parser.add_argument("--seeds", type=int, default=1, help="number of consecutive seeds (default: 1)")
+    parser.add_argument("--seeds", type=int, default=1, help="number of seeds (default: 1)")
+    parser.add_argument(
+        "--stride",
+        type=int,
+        default=1,
+        help=f"distance between seeds (default: 1); multiples of {GROUP_EVERY} run on a group, "
+        "and the odd ones among them have a spread virtual host",
+    )
     parser.add_argument(
         "--released",
         type=Path,
@@ -55,8 +67,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--keep-going", action="store_true", help="continue after a failed seed")
     parser.add_argument("--keep-logs", action="store_true", help="also keep the logs of seeds that pass")
     arguments = parser.parse_args()
-    if arguments.seeds < 1 or not arguments.timeout > 0:
-        parser.error("--seeds and --timeout must be positive")
+    if arguments.seeds < 1 or arguments.stride < 1 or not arguments.timeout > 0:
+        parser.error("--seeds, --stride and --timeout must be positive")
     if arguments.released and not (arguments.released / "understudy-broker").is_file():
         parser.error(f"--released: {arguments.released} has no understudy-broker")
     return arguments
@@ -78,7 +90,7 @@ def play_seed(plan: Plan, arguments: argparse.Namespace) -> Run | None:
     run = Run(plan, settings, None)
     try:
         run.play(directory)
-        run = Run(plan, settings, run.transcript)
+        run = Run(plan, settings, run)
         run.play(directory)
     except BaseException as error:
         print(f"seed {plan.seed} FAILED in the run {run.name}, at {run.position}")
@@ -105,7 +117,7 @@ def main() -> None:
     events: Counter[str] = Counter()
     allowances: Counter[str] = Counter()
     failed = []
-    for seed in range(arguments.seed, arguments.seed + arguments.seeds):
+    for seed in range(arguments.seed, arguments.seed + arguments.seeds * arguments.stride, arguments.stride):
         if run := play_seed(draw_plan(seed, arguments.without), arguments):
             events += run.events
             allowances += run.allowances

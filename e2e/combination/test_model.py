@@ -3,7 +3,7 @@
 import unittest
 
 from failure import Failure
-from model import Accounts, Delivery, Queue
+from model import Accounts, Copies, Delivery, Queue
 
 
 class AccountsTest(unittest.TestCase):
@@ -44,3 +44,29 @@ class AccountsTest(unittest.TestCase):
         self.confirm(Queue("q"))
         self.accounts.note_void(self.message.name, "returned")
         self.assertRaisesRegex(Failure, "was returned", self.deliver, Queue("q"))
+
+
+class CopiesTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.copies = Copies()
+        self.copies.expect("a", "q")
+        self.copies.expect("b", "q")
+
+    def arrive(self, messages: str, queue: str = "q") -> None:
+        self.copies.check(Delivery(name, Queue(queue), {"redelivered": True}) for name in messages)
+
+    def test_a_message_waits_until_it_arrives_in_any_order(self) -> None:
+        self.arrive("b")
+        self.assertEqual(self.copies.waiting("q"), ["a"])
+        self.arrive("ba")
+        self.assertEqual(self.copies.waiting("q"), [])
+
+    def test_a_flag_does_not_excuse_a_duplicate(self) -> None:
+        self.assertRaisesRegex(Failure, "more than once", self.arrive, "aba")
+
+    def test_a_message_must_not_arrive_elsewhere_or_after_a_purge(self) -> None:
+        self.assertRaisesRegex(Failure, "not routed", self.arrive, "a", "other")
+        self.arrive("a")
+        self.copies.discard("q")
+        self.arrive("a")
+        self.assertRaisesRegex(Failure, "discarded", self.arrive, "ab")

@@ -104,7 +104,27 @@ class Route(Protocol):
 
     def reconnect(self) -> None: ...
 
+    def follow_move(self) -> None: ...
+
     def rehearse(self, port: int) -> None: ...
+
+    def finish(self) -> Streams: ...
+
+
+class Companion(Protocol):
+    """Applications in another virtual host, which take their steps at the same time."""
+
+    def replenish(self) -> None: ...
+
+    def send_step(self, may_have_event: bool) -> str | None: ...
+
+    def await_rest(self) -> None: ...
+
+    def observations(self) -> Streams: ...
+
+    def leave(self) -> None: ...
+
+    def disconnect(self) -> None: ...
 
     def finish(self) -> Streams: ...
 
@@ -118,6 +138,7 @@ class Workload:
         self.exchanges: dict[str, str] = {}
         self.bindings: list[tuple[str, Queue, str]] = []
         self.routes: list[Route] = []
+        self.companions: list[Companion] = []
         # Further conditions of the barrier. Each returns what the broker still has to do, or None.
         self.obstacles: list[Callable[[], str | None]] = []
         self.depths: dict[str, int] = {}
@@ -158,6 +179,8 @@ class Workload:
             if not any(channel.is_open for channel in client.channels):
                 self.open_channel(client, generator)
         self.await_answers()
+        for companion in self.companions:
+            companion.replenish()
 
     def open_channel(self, client: Client, generator: random.Random) -> Channel:
         modes = ["confirm"] * 3 + ["plain"] + ["tx"] * ("transactions" in self.features)
@@ -181,6 +204,8 @@ class Workload:
                     done.append(description)
                     step.is_first = False
             step.channel.client.cork(False)
+        if not is_warm_up:
+            done += filter(None, [companion.send_step(may_have_event) for companion in self.companions])
         return f"{step.channel.name} ({step.channel.mode}): {'; '.join(done)}"
 
     def await_answers(self) -> None:
@@ -192,12 +217,15 @@ class Workload:
 
     def await_rest(self) -> None:
         """The barrier: waits until the broker agrees with the applications and can deliver nothing more."""
+        for companion in self.companions:
+            companion.await_rest()
         self.await_answers()
         wait_for(self._unrest, self.deployment.timeout)
 
     def observations(self) -> Streams:
         """What was seen since `begin_step`, and the queue depths at the last barrier."""
-        return {**self.notebook.streams, "depths": [{name: ready} for name, ready in self.depths.items()]}
+        others = {name: it for companion in self.companions for name, it in companion.observations().items()}
+        return {**self.notebook.streams, **others, "depths": [{name: ready} for name, ready in self.depths.items()]}
 
     def begin_step(self) -> None:
         self.notebook.step += 1
@@ -211,6 +239,8 @@ class Workload:
         # The original position of an unacknowledged message is not known without a requeue.
         unordered = {delivery.queue for channel in self.channels() for delivery in channel.unacknowledged()}
         self.notebook.consumed.clear()
+        for companion in self.companions:
+            companion.leave()
         if interrupt:
             cluster = self.deployment.cluster
             interrupt()
@@ -232,6 +262,8 @@ class Workload:
     def disconnect(self) -> None:
         for client in self.clients:
             client.abort()
+        for companion in self.companions:
+            companion.disconnect()
 
     def _set_up(self, seed: int) -> None:
         self.queues += [Queue(f"q{number}") for number in range(WORK_QUEUES)]
