@@ -78,7 +78,8 @@ ALLOWANCES = (
         as_redelivered_by_priority_queues,
     ),
     Allowance(
-        "a failure may flag the messages of a fragment that another set pulls from (docs/fragmented-queues.md)",
+        "in a spread virtual host, a failure may flag the messages of a fragment that another set has pulled from, and "
+        "an event that ends sessions may flag waiting ones (docs/fragmented-queues.md, docs/failover.md)",
         Cause.LINK_FAILURE,
         "spread",
         as_redelivered,
