@@ -3,6 +3,7 @@
 Workers record their start and each execution in files, so that counting does not depend on the broker under test.
 """
 
+import contextlib
 import time
 from pathlib import Path
 
@@ -13,6 +14,8 @@ from program import ADDRESSES, DIRECTORY
 
 TASK_SECONDS = 0.1
 EXECUTIONS = Path(DIRECTORY, "executions")
+# While this directory exists, tasks wait. Each worker that has a waiting task puts its name there.
+HOLD = Path(DIRECTORY, "hold")
 
 app = celery.Celery("defaults", broker=f"amqp://guest:guest@{ADDRESSES[0]}//", backend="rpc://")
 
@@ -28,7 +31,11 @@ def note_ready(sender: celery.worker.consumer.Consumer, **_: object) -> None:
 
 @app.task(bind=True, name="square")
 def square(self: celery.Task, number: int) -> int:
+    with contextlib.suppress(FileNotFoundError):
+        (HOLD / self.request.hostname).touch()
     time.sleep(TASK_SECONDS)
+    while (HOLD / self.request.hostname).exists():
+        time.sleep(TASK_SECONDS)
     with EXECUTIONS.open("a") as file:
         file.write(f"{number} {self.request.hostname} {time.monotonic()}\n")
     return number * number

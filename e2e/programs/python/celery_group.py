@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Any
 
 from celery.result import AsyncResult
-from celery_defaults import EXECUTIONS, app, ready_file, square
-from program import DIRECTORY, KILLS, MANAGEMENT, PATIENCE_SECONDS, check, done, kill_primary, same, wait_for
+from celery_defaults import EXECUTIONS, HOLD, app, ready_file, square
+from program import DIRECTORY, KILLS, MANAGEMENT, PATIENCE_SECONDS, done, kill_primary, same, wait_for
 
 WORKERS = [f"worker-{number}@programs" for number in range(3)]
 MOVES = 10
@@ -99,17 +99,33 @@ def move(number: int) -> str:
     return f"move {number}, to {target}"
 
 
+def occupy_workers() -> None:
+    """Holds tasks until every worker has one, so that in a spread virtual host some must cross sets."""
+    HOLD.mkdir()
+    wait_for(lambda: len(os.listdir(HOLD)) == len(WORKERS), lambda: f"tasks for other workers than {os.listdir(HOLD)}")
+
+
+def release_workers() -> None:
+    HOLD.rename(HOLD.with_name(f"released-{time.monotonic()}"))
+
+
 def disrupt(actions: list[Callable[[], str]]) -> list[Disruption]:
+    """Each action starts just after a backlog was released, however slow the caller is."""
+
     def await_progress() -> None:
         goal = len(executions()) + TASKS_PER_PHASE
         wait_for(lambda: len(executions()) >= goal, f"{TASKS_PER_PHASE} more tasks after {disruptions}")
 
     disruptions: list[Disruption] = []
-    await_progress()
     for action in actions:
-        began = time.monotonic()
-        disruptions.append(Disruption(action(), began, time.monotonic()))
         await_progress()
+        occupy_workers()
+        began = time.monotonic()
+        release_workers()
+        disruptions.append(Disruption(action(), began, time.monotonic()))
+    await_progress()
+    occupy_workers()
+    release_workers()
     return disruptions
 
 
@@ -124,9 +140,10 @@ class Caller:
     def send_until(self, is_done: Callable[[], bool]) -> None:
         while not is_done():
             number = len(self.sent)
-            square.delay(number).then(partial(self._note_result, number))
             self.sent.append(time.monotonic())
-            while (left := self.sent[-1] + SEND_INTERVAL_SECONDS - time.monotonic()) > 0:
+            square.delay(number).then(partial(self._note_result, number))
+            due = time.monotonic() + SEND_INTERVAL_SECONDS
+            while (left := due - time.monotonic()) > 0:
                 self._read(left)
 
     def read_remaining(self) -> None:
@@ -203,9 +220,10 @@ def check_tasks(caller: Caller, disruptions: list[Disruption]) -> None:
     shares = Counter(it.worker for it in ran if it.ended > last)
     same("tasks", "every worker still runs some at the end", sorted(shares), WORKERS, str(dict(shares)))
     for it in disruptions:
-        in_flight = sum(caller.sent[run.task] < it.began < run.ended for run in ran)
+        in_flight = Counter(run.worker for run in ran if caller.sent[run.task] < it.began < run.ended)
         meanwhile = sum(it.began < sent < it.ended for sent in caller.sent)
-        check("disruptions", f"tasks are in flight at {it.name}", in_flight, f"{in_flight}; {meanwhile} sent meanwhile")
+        detail = f"{in_flight.total()} in flight, {meanwhile} sent meanwhile"
+        same("disruptions", f"every worker has tasks at {it.name}", sorted(in_flight), WORKERS, detail)
 
 
 def main() -> None:
