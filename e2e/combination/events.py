@@ -56,14 +56,23 @@ class Scene:
         self.cluster.await_epoch_after(epoch)
 
     def begin_move(self) -> str:
-        """Sends the commands just before the move or at a random moment in it. Returns the target."""
-        target, sends_first = self.random.choice(self.cluster.other_sets()), self.random.random() < 0.25
+        """Sends the commands just before the move, at a random moment in it, or at its pause. Returns the target."""
+        target = self.random.choice(self.cluster.other_sets())
+        moment = self.random.choice(["before", "random", "random", "pause"])
+
+        def obstacle() -> str | None:
+            move = self.cluster.placement()["move"]
+            return f"the move does not reach its pause: {move}" if move and move["phase"] == "copying" else None
+
         self.cluster.await_catalog()
-        if sends_first:
+        if moment == "before":
             self.send()
         self.cluster.write("POST", MOVE_PATH, {"to": target})
-        time.sleep(self.random.uniform(0, MAX_MOVE_DELAY_SECONDS))
-        if not sends_first:
+        if moment == "pause":
+            wait_for(obstacle, self.cluster.timeout, 0.001)
+        else:
+            time.sleep(self.random.uniform(0, MAX_MOVE_DELAY_SECONDS))
+        if moment != "before":
             self.send()
         return target
 

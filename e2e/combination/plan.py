@@ -74,6 +74,7 @@ def draw_plan(seed: int, left_out: Collection[str]) -> Plan:
     if generator.random() < 0.25:
         steps, kinds = [*steps, WARM_UP_STEPS], [*kinds, UPGRADE]
     if is_group:
+        generator = Random(f"{seed} moves")
         steps += generator.sample([step for step in eventful if step not in steps], MOVES_PER_SEED)
         kinds += ["move", *generator.choices(list(MOVES), [it for _, it in MOVES.values()], k=MOVES_PER_SEED - 1)]
         # A standby covers only one set.
