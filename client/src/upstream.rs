@@ -31,7 +31,7 @@ use understudy_session::{Request, Session, SessionConfig};
 use understudy_text::escape;
 
 use crate::locator::{Locator, Primary};
-use crate::router::Router;
+use crate::router::{Router, Set};
 use crate::transport::Stream;
 use outage::Outage;
 use routing::Routing;
@@ -47,8 +47,10 @@ type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// See the module's documentation.
 pub struct Upstream {
     locator: Locator,
-    /// `Some` while a new session looks for its set in a group.
+    /// `Some` while a new session looks for its set in a group, or an open one follows a move.
     routing: Option<Box<Routing>>,
+    /// The set on which the session was last attached, if it can follow a move.
+    home: Option<(Router, Set)>,
     config: UpstreamConfig,
     /// The first secret was a token.
     uses_token: bool,
@@ -122,12 +124,13 @@ impl Upstream {
             origin: now,
             timer: Timer::default(),
             routing: None,
+            home: None,
             locator,
             config,
         })
     }
 
-    /// Like [`Self::new`], but logs in at any set of a group and follows redirects until the session is open.
+    /// Like [`Self::new`], but logs in at any set of a group and follows redirects, also after a move of the virtual host.
     ///
     /// # Errors
     /// As [`Self::new`].

@@ -12,6 +12,9 @@ pub const DEFAULT_VHOST: &str = "/";
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
+    /// Added to the ID of a connection whose session can follow its virtual host to another set.
+    pub const FIRST_MOVABLE: Self = Self(1 << 58);
+
     /// Added to the ID of a session that a gateway carries for a link. It is treated like those from [`Self::FIRST_LINK`] on.
     pub const FIRST_LINK_SESSION: Self = Self(1 << 59);
 
@@ -45,6 +48,10 @@ impl ConnectionId {
 
     pub(crate) fn is_gateway(self) -> bool {
         self.is_application() && self.0 & Self::FIRST_GATEWAY.0 != 0
+    }
+
+    pub(crate) fn is_movable(self) -> bool {
+        self.0 & Self::FIRST_MOVABLE.0 != 0
     }
 
     pub(crate) fn is_pull(self) -> bool {

@@ -10,7 +10,7 @@ use crate::command::Command;
 use crate::effect::AmqpError;
 
 /// An error that is not yet attributed to an AMQP method.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Failure {
     code: ReplyCode,
     cause: String,
@@ -55,7 +55,7 @@ pub(crate) fn served_by(set: &ShortStr, vhost: &ShortStr) -> Failure {
 }
 
 pub(crate) fn moving(vhost: &ShortStr, to: &ShortStr) -> Failure {
-    connection_forced(format!("vhost '{vhost}' is moving to set '{to}'; connect again"))
+    connection_forced(understudy_protocol::discovery::moving(&vhost.to_text(), &to.to_text()))
 }
 
 pub(crate) fn set_suspended() -> Failure {

@@ -1,7 +1,7 @@
 //! The placement of virtual hosts in a group, and the steps by which one moves between two sets.
 //!
 //! A move is a two-phase commit that the source decides. The source copies the virtual host while it serves it, closes its
-//! clients, and copies the rest. The target logs that its copy is complete, the source logs its seal, and the target begins
+//! connections, and copies the rest and its sessions. The target logs that its copy is complete, the source logs its seal, and the target begins
 //! to serve. Any failure before the seal starts a new attempt under a higher generation. After the seal, only the activation
 //! is repeated.
 

@@ -32,6 +32,10 @@ pub const PULLED_AGAIN_HEADER: &str = "x-understudy-pulled-again";
 /// The server capability that is true once the cluster version supports client sessions.
 pub const SESSIONS_CAPABILITY: &str = "understudy.sessions";
 
+/// The client capability of a session that follows redirects when it resumes, and understands a
+/// [`Relocation`](crate::Relocation).
+pub const SESSION_MOVES_CAPABILITY: &str = "understudy.session-moves";
+
 /// The client property that is true on the sessions that a gateway carries.
 pub const GATEWAY_PROPERTY: &str = "understudy.gateway";
 
@@ -44,6 +48,16 @@ pub fn redirect(set: &str, vhost: &str) -> String {
 /// The set that the reply text of a [`redirect`] names.
 pub fn redirected_set(text: &str) -> Option<&str> {
     Some(text.strip_prefix("NOT_ALLOWED - set '")?.split_once("' serves vhost '")?.0)
+}
+
+/// The reply text with which the source of a move closes and refuses clients.
+pub fn moving(vhost: &str, to: &str) -> String {
+    format!("vhost '{vhost}' is moving to set '{to}'; connect again")
+}
+
+/// Whether a reply text is that of [`moving`].
+pub fn is_moving(text: &str) -> bool {
+    text.starts_with("CONNECTION_FORCED - vhost '") && text.contains("' is moving to set '")
 }
 
 /// Nine replicas with the longest host names need less than 8 KiB.

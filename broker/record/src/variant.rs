@@ -239,10 +239,17 @@ impl Variant {
 pub enum ExtraVariant {
     /// Rule 5: a message that reaches no queue is confirmed without a later commit.
     ConfirmDropAtOnce,
+    /// Session rule 8: a session moves without its stamp.
+    CarryWithoutStamp,
+    /// Session rule 9: the target of a move delivers from queues before their sessions have claimed their deliveries.
+    ArriveWithoutHold,
+    /// Session rule 10: a moved session claims its deliveries under the source's IDs.
+    ClaimSourceIds,
 }
 
 impl ExtraVariant {
-    pub const ALL: &[Self] = &[Self::ConfirmDropAtOnce];
+    pub const ALL: &[Self] =
+        &[Self::ConfirmDropAtOnce, Self::CarryWithoutStamp, Self::ArriveWithoutHold, Self::ClaimSourceIds];
 
     /// Enables this variant on this thread.
     #[cfg(feature = "variants")]

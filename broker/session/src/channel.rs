@@ -141,6 +141,10 @@ impl Deliveries {
         self.unacked.iter().map(|(tag, held)| (*tag, *held)).chain(self.unreported.iter().copied())
     }
 
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Held> {
+        self.unacked.values_mut().chain(self.unreported.iter_mut().map(|(_, held)| held))
+    }
+
     pub(crate) fn announce(&mut self, id: DeliveryId, is_get: bool) {
         self.announced[usize::from(is_get)] = Some(id);
     }

@@ -30,6 +30,14 @@ pub(crate) enum Command {
     Other,
 }
 
+impl Command {
+    /// The deliveries that it settles.
+    pub(crate) fn deliveries_mut(&mut self) -> impl Iterator<Item = &mut Held> {
+        let settled = if let Self::Settle { deliveries, .. } = self { Some(deliveries) } else { None };
+        settled.into_iter().flatten().map(|(_, held)| held)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) sequence: u64,
@@ -55,6 +63,10 @@ impl InFlight {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter()
+    }
+
+    pub(crate) fn commands_mut(&mut self) -> impl Iterator<Item = &mut Command> {
+        self.entries.iter_mut().map(|entry| &mut entry.command)
     }
 
     pub(crate) fn push(&mut self, entry: Entry) {

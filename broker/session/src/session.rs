@@ -1,6 +1,7 @@
-//! A session's state and its public methods. `requests` sends commands, `replies` handles what the broker sends, and `resume`
-//! restores the state on a new link.
+//! A session's state and its public methods. `requests` sends commands, `replies` handles what the broker sends, `resume`
+//! restores the state on a new link, and `relocation` adapts it to another set.
 
+mod relocation;
 mod replies;
 mod requests;
 mod resume;
@@ -8,7 +9,7 @@ mod resume;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use understudy_protocol::{ChannelId, ClientConnection, DeliveryTag, Method, MethodId, ReplyCode, session};
+use understudy_protocol::{ChannelId, ClientConnection, DeliveryId, DeliveryTag, Method, MethodId, ReplyCode, session};
 
 use crate::channel::Channel;
 use crate::event::{Fault, Request, SessionConfig, SessionEvent};
@@ -31,6 +32,10 @@ pub struct Session {
     id: Option<u64>,
     /// The number of links so far.
     generation: u64,
+    /// The number of the last link that has received `attach-ok`.
+    attached_generation: u64,
+    /// The part of a relocation that has arrived so far.
+    relocated: Vec<(DeliveryId, DeliveryId)>,
     /// The last command's number. The broker counts along, so it is not sent.
     sequence: u64,
     channels: BTreeMap<ChannelId, Channel>,
@@ -102,6 +107,8 @@ impl Session {
             is_aborted: false,
             id: None,
             generation: 0,
+            attached_generation: 0,
+            relocated: Vec::new(),
             sequence: 0,
             channels: BTreeMap::new(),
             unsent: VecDeque::new(),

@@ -68,7 +68,7 @@ pub(crate) enum VhostCommand {
         #[command(flatten)]
         target: TargetOptions,
     },
-    /// Move a virtual host with its messages to another set of the group; its clients are disconnected once
+    /// Move a virtual host with its messages to another set of the group; direct clients are disconnected once
     Move(MoveVhostOptions),
     /// Serve a virtual host from all sets of the group, with a fragment of each queue in every set; it must not have
     /// queues or exchanges yet

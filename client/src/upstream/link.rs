@@ -3,7 +3,9 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use understudy_protocol::discovery::{LINK_CAPABILITY, SESSIONS_CAPABILITY, redirected_set};
+use understudy_protocol::discovery::{
+    LINK_CAPABILITY, SESSION_MOVES_CAPABILITY, SESSIONS_CAPABILITY, is_moving, redirected_set,
+};
 use understudy_protocol::sasl::SessionLogin;
 use understudy_protocol::{
     ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldTable, Method, MethodId, ReplyCode,
@@ -53,6 +55,9 @@ impl Upstream {
                 == Some(true)
             {
                 capabilities = capabilities.with(LINK_CAPABILITY, true);
+            }
+            if self.can_follow_moves() {
+                capabilities = capabilities.with(SESSION_MOVES_CAPABILITY, true);
             }
             client_properties.insert(ShortStr::from_static("capabilities"), capabilities);
         }
@@ -118,6 +123,9 @@ impl Upstream {
     }
 
     fn handle_login_ended(&mut self, end: &ClientEnd, close: Option<Fault>) {
+        if reports_move(end) {
+            self.follow_move();
+        }
         match close {
             Some(fault) if let Some(set) = redirect_of(end) => self.handle_redirect(set, fault),
             // A full broker may have room later, and older ones apply every limit to a resume. The reply code does not tell
@@ -161,7 +169,7 @@ impl Upstream {
     }
 
     fn handle_attached(&mut self, session: u64) {
-        self.routing = None;
+        self.end_routing();
         let pause = self.outage.take().map_or(Duration::ZERO, |outage| outage.elapsed());
         self.events.push_back(match std::mem::replace(&mut self.stage, Stage::Opened) {
             Stage::Opened => UpstreamEvent::Resumed { pause },
@@ -181,6 +189,9 @@ impl Upstream {
     }
 
     fn handle_link_lost(&mut self, end: &ClientEnd) {
+        if reports_move(end) {
+            self.follow_move();
+        }
         if self.attempted.elapsed() >= STABLE_AFTER && self.outage.is_none() {
             self.failures = 0;
         }
@@ -282,6 +293,10 @@ impl Upstream {
 fn redirect_of(end: &ClientEnd) -> Option<String> {
     let ClientEnd::ByServer { code, text } = end else { return None };
     redirected_set(&text.to_text()).filter(|_| *code == ReplyCode::NotAllowed.number()).map(str::to_owned)
+}
+
+fn reports_move(end: &ClientEnd) -> bool {
+    matches!(end, ClientEnd::ByServer { text, .. } if is_moving(&text.to_text()))
 }
 
 fn is_connection_limit(fault: &Fault) -> bool {

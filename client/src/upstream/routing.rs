@@ -1,11 +1,12 @@
-//! Takes a new session to the set of a group that serves its virtual host. An open session never changes its set.
+//! Takes a session to the set of a group that serves its virtual host. An open session looks for another set only after its own
+//! has reported a move, because every set serves a spread virtual host but only one has the session.
 
 use std::time::{Duration, Instant};
 
 use understudy_session::Fault;
 
 use super::outage::backoff;
-use super::{Failure, FailureKind, Stage, State, Upstream, UpstreamEvent};
+use super::{FailureKind, Stage, State, Upstream, UpstreamEvent};
 use crate::router::{Router, Set, SetState};
 
 /// How long a session waits for a set without a primary before it asks another. Most failovers take less.
@@ -14,7 +15,7 @@ const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// The wait doubles up to this, so that the clients of a set that is down do not flood the others with logins.
 const LONGEST_WAIT: Duration = Duration::from_secs(8);
 
-/// Exists until the session is open.
+/// Exists until the session is attached.
 pub(super) struct Routing {
     router: Router,
     set: Set,
@@ -60,6 +61,25 @@ impl Routing {
 }
 
 impl Upstream {
+    pub(super) fn can_follow_moves(&self) -> bool {
+        self.routing.is_some() || self.home.is_some()
+    }
+
+    /// The session's set has said that the virtual host is leaving, or has left.
+    pub(super) fn follow_move(&mut self) {
+        if let Some((router, set)) = self.home.take() {
+            let routing = self.routing.insert(Routing::new(router, set));
+            // The cache is older than the move.
+            routing.has_used_cache = true;
+        }
+    }
+
+    pub(super) fn end_routing(&mut self) {
+        if let Some(routing) = self.routing.take() {
+            self.home = Some((routing.router, routing.set));
+        }
+    }
+
     /// Leaves a login at the wrong set before it opens the virtual host.
     pub(super) fn route_login(&mut self) {
         let (Some(routing), State::LoggingIn { link, .. }) = (&mut self.routing, &self.state) else { return };
@@ -80,8 +100,8 @@ impl Upstream {
 
     /// `fault` is the refusal that names `set`.
     pub(super) fn handle_redirect(&mut self, set: String, fault: Fault) {
+        self.follow_move();
         let (Some(routing), Some(virtual_host)) = (&self.routing, &self.virtual_host) else {
-            // Sessions do not move with their virtual host.
             return self.handle_refusal(FailureKind::SessionLost, fault);
         };
         // Read first, because the search may succeed in between.
@@ -96,7 +116,7 @@ impl Upstream {
                 let set = routing.set.clone();
                 self.take_detour(set, text);
             }
-            Err(text) => self.fail(Failure::new(FailureKind::Refused, Fault { text, ..fault })),
+            Err(text) => self.handle_refusal(FailureKind::SessionLost, Fault { text, ..fault }),
         }
     }
 

@@ -40,6 +40,7 @@ use crate::primary::session::admission::Admission;
 use crate::primary::session::closes::Closes;
 use crate::primary::session::direct_replies::DirectReplies;
 use crate::primary::session::links::Links;
+use crate::primary::session::passports::Passports;
 use crate::primary::session::sessions::Sessions;
 use crate::primary::session::transactions::Transactions;
 use crate::primary::session::uploads::Uploads;
@@ -52,6 +53,7 @@ pub(crate) struct Primary {
     cx: Context,
     sessions: Sessions,
     links: Links,
+    passports: Passports,
     admission: Admission,
     closes: Closes,
     direct_replies: DirectReplies,
@@ -88,6 +90,7 @@ impl Primary {
         Self {
             sessions: Sessions::default(),
             links: Links::default(),
+            passports: Passports::default(),
             admission: Admission::new(state.last_index()),
             closes: Closes::default(),
             direct_replies: DirectReplies::default(),

@@ -3,6 +3,7 @@
 //! resuming client reports them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 use hashbrown::HashMap;
 use understudy_record::{
@@ -18,7 +19,7 @@ const TRACKED_PER_PIECE: usize = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct SessionTable {
     by_id: HashMap<SessionId, StoredSession>,
-    by_key: HashMap<SessionKey, SessionId>,
+    by_key: BTreeMap<SessionKey, SessionId>,
     /// The inverse of [`StoredSession::queues`]. No set is empty.
     users: HashMap<QueueId, BTreeSet<SessionId>>,
     /// See [`SessionChange::Track`].
@@ -80,6 +81,11 @@ impl SessionTable {
 
     pub(crate) fn find(&self, key: &SessionKey) -> Option<(SessionId, &StoredSession)> {
         self.by_key.get(key).and_then(|id| Some((*id, self.get(*id)?)))
+    }
+
+    /// The first session with a key in this range.
+    pub(crate) fn find_in(&self, keys: RangeInclusive<SessionKey>) -> Option<(SessionId, &StoredSession)> {
+        self.by_key.range(keys).next().and_then(|(_, id)| Some((*id, self.get(*id)?)))
     }
 
     /// In no particular order.
@@ -223,7 +229,7 @@ impl SessionTable {
 }
 
 /// An outcome with a text counts as several.
-fn weight(outcome: &Outcome) -> usize {
+pub(crate) fn weight(outcome: &Outcome) -> usize {
     if matches!(outcome.kind, OutcomeKind::Declared { .. } | OutcomeKind::Failed { .. }) { 8 } else { 1 }
 }
 

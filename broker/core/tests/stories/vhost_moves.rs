@@ -1,5 +1,7 @@
 //! The default virtual host moves from set `a` to set `b`.
 
+mod sessions;
+
 use understudy_core::{
     AdminCommand, Assignment, Command, Core, MAX_MOVE_PAUSE, MovePhase, OutgoingTransfer, Outputs,
     TRANSFER_BATCH_MESSAGES, TransferAnswer, TransferItem, TransferRecord, TransferRequest, TransferStep,

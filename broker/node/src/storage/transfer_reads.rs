@@ -8,13 +8,16 @@ use understudy_core::{
     TransferStep,
 };
 use understudy_journal::LogReader;
-use understudy_record::{Index, Message, Record, ShortStr};
+use understudy_record::{Index, Message, Record, SessionChange, ShortStr};
 use understudy_replication::LogReadError;
 
 use super::log_reads::{read_messages, read_part};
 
 /// Dequeues and requeues in one request. Each is far less work than a message.
 const SETTLEMENTS_PER_MESSAGE: usize = 16;
+
+/// The size of a session's outcome with the longest text.
+const OUTCOME_BYTES: usize = 281;
 
 /// The requests of one step. Each must be accepted before the next is sent.
 pub struct TransferReader {
@@ -95,6 +98,7 @@ fn weigh(record: &Record) -> (usize, usize) {
         Record::QueueDeclare(spec) => (0, spec.arguments.len()),
         Record::ExchangeDeclare(spec) => (0, spec.arguments.len()),
         Record::Bind(binding) | Record::Unbind(binding) => (0, binding.arguments.len()),
+        Record::Session(SessionChange::Stamp(stamp)) => (0, stamp.outcomes.len() * OUTCOME_BYTES),
         _ => (0, 0),
     }
 }

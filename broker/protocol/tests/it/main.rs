@@ -7,3 +7,4 @@ mod harness;
 mod hostile;
 mod pair;
 mod parts;
+mod relocation;

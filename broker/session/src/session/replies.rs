@@ -177,6 +177,9 @@ impl Session {
         }
         self.outcomes_received += 1;
         let id = ChannelId(channel);
+        if let (ChannelId::CONNECTION, OutcomeKind::Declared { name }) = (id, &kind) {
+            return self.handle_relocation(name);
+        }
         self.stamps_all |= id == ChannelId::CONNECTION && self.phase == Phase::Attached;
         let Some(channel) = self.channels.get_mut(&id) else { return };
         let (is_open, call) = (!channel.is_closing(), channel.call.as_mut().filter(|call| call.sequence == sequence));

@@ -27,6 +27,7 @@ impl Session {
             let text = "the session has ended: the brokers have lost committed messages, as after a restore from an older copy";
             return self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, text));
         }
+        self.attached_generation = self.generation;
         let resumed = self.id.replace(ok.session).is_some();
         self.phase = Phase::Restoring { opening: self.channels.len(), stamped: ok.sequence, resumed };
         if let Some(link) = &mut self.link {

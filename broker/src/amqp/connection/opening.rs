@@ -75,6 +75,9 @@ impl Connection {
         };
         (self.place, self.declaring) = (place, Declaring::new(virtual_host.detached()));
         self.id.0 += self.id_range().0;
+        if self.protocol.client_capability(discovery::SESSION_MOVES_CAPABILITY) {
+            self.id.0 += ConnectionId::FIRST_MOVABLE.0;
+        }
         let info = ConnectionInfo {
             user: self.user.clone(),
             account: self.account,

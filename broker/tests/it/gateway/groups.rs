@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -140,7 +139,7 @@ fn a_full_set_refuses_only_its_own_clients() {
 }
 
 #[test]
-fn a_move_closes_clients_once_and_the_gateway_follows_it() {
+fn a_move_closes_direct_clients_and_the_gateway_follows_it() {
     let (_places, dir) = (Places::take(4), tempfile::tempdir().unwrap());
     let group = Group::start(dir.path(), &["--sets=2", "--place=^shop$=set-1", "--place=^other$=set-1"]);
     group.run("vhost add shop").unwrap();
@@ -150,13 +149,13 @@ fn a_move_closes_clients_once_and_the_gateway_follows_it() {
         // The second connection finds the set in the cache.
         publish(group.gateway(), "shop", "1").close();
         let mut client = publish(group.gateway(), "shop", "2");
-        assert!(client.get("work", false).is_some());
+        let mut direct = connect(group.addresses(from)[0], "shop").unwrap();
+        assert!(direct.get("work", false).is_some());
         let moved = group.run(&format!("vhost move shop --to {to}")).unwrap();
         assert_eq!(moved, format!("virtual host 'shop' is served by {to}\n"));
-        let began = Instant::now();
-        assert_closed(&client.await_ended(), 320, "");
-        assert!(began.elapsed() < Duration::from_secs(10), "the gateway waited for its resume timeout");
-        publish(group.gateway(), "shop", "3").close();
+        assert_closed(&direct.await_ended(), 320, "is moving");
+        client.publish_confirmed("work", "3").unwrap();
+        client.close();
         assert_closed(&connect(group.addresses(from)[0], "shop").err().unwrap(), 530, to);
         assert_eq!(take_all(group.addresses(to)[0], "shop"), ["1", "2", "3"]);
     }
@@ -192,13 +191,11 @@ fn the_library_finds_the_owner_and_follows_a_move() {
         channel.queue_declare("work", QueueOptions::durable()).await.unwrap();
         let mut consumer = channel.consume("work", ConsumeOptions::default()).await.unwrap();
         let transparent = builder.connect().await.unwrap();
+        let publisher = transparent.channel().await.unwrap();
+        publisher.confirm_select().await.unwrap();
 
         group.run("vhost move shop --to set-0").unwrap();
         while !matches!(events.recv().await.unwrap(), Event::Recovered) {}
-        assert!(transparent.closed().await.is_err());
-        let transparent = builder.connect().await.unwrap();
-        let publisher = transparent.channel().await.unwrap();
-        publisher.confirm_select().await.unwrap();
 
         // The only listed broker of the new owner fails. The other set must not be taken for its successor.
         signal(broker("set-0", true), Signal::KILL);

@@ -64,7 +64,7 @@ impl Gateway {
         await_true(&format!("the gateway has {name} at {value}"), || self.metric(name) == value);
     }
 
-    pub(super) fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 

@@ -6,6 +6,7 @@ mod catalog;
 mod fragments;
 mod moves;
 mod recovery;
+mod sessions;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;

@@ -1,7 +1,8 @@
 //! Turns one virtual host into batches of records for the target of a move, while the virtual host keeps changing.
 //!
 //! Each batch has the changes to the topology, the changes to messages that were copied earlier, and further messages, oldest
-//! first. After a complete batch the copy equals the virtual host at that moment. Exclusive queues are left out.
+//! first. After a complete batch the copy equals the virtual host at that moment. Exclusive queues are left out, unless
+//! they move with their session.
 //!
 //! A queue's deduplication cache is copied with its messages, in their common order, so the target evicts what the source has
 //! evicted. A key whose message has left travels as a stand-in (`routing::moved_keys`).
@@ -9,7 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hashbrown::HashSet;
-use understudy_record::{Binding, Destination, HeldKey, Index, QueueId, Record, SeenKey, ShortStr, VhostId};
+use understudy_record::{
+    Binding, Destination, HeldKey, Index, QueueId, Record, SeenKey, SessionChange, ShortStr, VhostId,
+};
 
 use crate::bounds::{
     MARKS_PER_RECORD, MAX_MESSAGES_PER_RECORD, MAX_MOVED_DELIVERY_COUNT, SEEN_PER_RECORD, TRANSFER_BATCH_BYTES,
@@ -25,6 +28,7 @@ use crate::transfer::{TransferItem, TransferRecord};
 #[derive(Debug)]
 pub(crate) struct Export {
     vhost: VhostId,
+    carries_sessions: bool,
     topology_index: Option<Index>,
     /// With the record that declared each.
     exchanges: BTreeMap<ShortStr, Index>,
@@ -43,14 +47,22 @@ struct Batch {
 }
 
 impl Export {
-    pub(crate) fn new(vhost: VhostId) -> Self {
+    pub(crate) fn new(vhost: VhostId, carries_sessions: bool) -> Self {
         let (exchanges, queues, bindings) = Default::default();
-        Self { vhost, topology_index: None, exchanges, queues, bindings, bytes_copied: 0 }
+        Self { vhost, carries_sessions, topology_index: None, exchanges, queues, bindings, bytes_copied: 0 }
+    }
+
+    pub(crate) fn carries_sessions(&self) -> bool {
+        self.carries_sessions
     }
 
     /// The next batch, and whether it is complete.
     pub(crate) fn next_batch(&mut self, state: &mut State) -> (Vec<TransferItem>, bool) {
         let mut batch = Batch::default();
+        if self.carries_sessions && self.topology_index.is_none() {
+            // A target of release 0.1.1 refuses this record, before any client is closed.
+            batch.items.push(Record::Session(SessionChange::Barrier).into());
+        }
         if self.topology_index.replace(state.topology_index()) != Some(state.topology_index()) {
             self.add_topology(state, &mut batch.items);
         }
@@ -140,7 +152,9 @@ impl Export {
             items.push(creating(index, Record::ExchangeDeclare(exchange.spec.clone())));
         }
         let queues: BTreeSet<_> = vhost.names.values().copied().filter(|id| !self.queues.contains_key(id)).collect();
-        for queue in queues.into_iter().filter_map(|id| state.queue(id)).filter(|queue| !queue.spec.exclusive) {
+        let carries_sessions = self.carries_sessions;
+        let moves = |it: &&Queue| !it.spec.exclusive || carries_sessions && state.session_table().is_used(it.id);
+        for queue in queues.into_iter().filter_map(|id| state.queue(id)).filter(moves) {
             self.queues.insert(queue.id, false);
             items.push(creating(queue.id.0, Record::QueueDeclare(queue.spec.clone())));
         }

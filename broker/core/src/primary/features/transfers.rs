@@ -1,12 +1,14 @@
 //! What a primary remembers of the moves of virtual hosts in which it takes part. None of it is replicated, so a change of either
 //! primary ends the attempt.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use understudy_record::{Index, PartRef, QueueId, VhostId};
+use understudy_protocol::DeliveryId;
+use understudy_record::{Index, PartRef, QueueId, SessionId, VhostId};
 
 use crate::primary::features::export::Export;
+use crate::primary::session::keys::UserTag;
 use crate::transfer::TransferTicket;
 
 /// The operator policy with which a target restores deadlines. It exists only within one step.
@@ -20,6 +22,8 @@ pub(crate) struct Transfers {
     steps: u64,
     attempts: u64,
     problem: Option<String>,
+    /// The target of the current move runs a release that takes no sessions.
+    target_refuses_sessions: bool,
     imports: BTreeMap<VhostId, Import>,
     /// See [`GroupRepair::Suspend`](crate::GroupRepair::Suspend).
     is_suspended: bool,
@@ -52,6 +56,15 @@ pub(crate) struct Import {
     pub(crate) parts: BTreeMap<Index, PartRef>,
     /// The next message, if its queue's cache has its key, and when the key expires (0: never).
     pub(crate) next_key: Option<(Index, u64)>,
+    pub(crate) sessions: Vec<SessionId>,
+    /// The session whose records are incomplete.
+    pub(crate) arriving: Option<SessionId>,
+    /// Its deliveries so far, with their IDs at the source and here.
+    pub(crate) relocated: Vec<(DeliveryId, DeliveryId)>,
+    /// Sessions whose outcomes did not fit.
+    pub(crate) overweight: BTreeSet<SessionId>,
+    /// Users whose sessions an administrator has revoked during this import.
+    pub(crate) revoked: BTreeSet<UserTag>,
 }
 
 #[derive(Debug)]
@@ -82,7 +95,7 @@ impl Transfers {
         self.attempts += 1;
         self.put_attempt(Box::new(Attempt {
             vhost,
-            export: Export::new(vhost),
+            export: Export::new(vhost, !self.target_refuses_sessions),
             next: NextStep::Copy,
             paused_at: None,
         }));
@@ -117,11 +130,23 @@ impl Transfers {
     }
 
     pub(crate) fn forget_history(&mut self) {
-        (self.attempts, self.problem) = (0, None);
+        (self.attempts, self.problem, self.target_refuses_sessions) = (0, None, false);
+    }
+
+    pub(crate) fn note_sessions_refused(&mut self) {
+        self.target_refuses_sessions = true;
+    }
+
+    pub(crate) fn note_revoked(&mut self, user: UserTag) {
+        self.imports.values_mut().for_each(|import| _ = import.revoked.insert(user));
     }
 
     pub(crate) fn put_import(&mut self, vhost: VhostId, import: Import) {
         self.imports.insert(vhost, import);
+    }
+
+    pub(crate) fn import(&self, vhost: VhostId) -> Option<&Import> {
+        self.imports.get(&vhost)
     }
 
     pub(crate) fn take_import(&mut self, vhost: VhostId) -> Option<Import> {

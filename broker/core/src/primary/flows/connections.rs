@@ -89,18 +89,25 @@ impl Primary {
     }
 
     /// Closes the channels of a connection whose session continues on another. Their messages become ready without being
-    /// requeued, and no queue is deleted.
-    pub(in crate::primary) fn withdraw_channels(&mut self, id: ConnectionId, out: &mut Outputs) {
+    /// requeued, and no queue is deleted. Returns those messages.
+    pub(in crate::primary) fn withdraw_channels(
+        &mut self,
+        id: ConnectionId,
+        out: &mut Outputs,
+    ) -> Vec<(QueueId, Index)> {
+        let mut withdrawn = Vec::new();
         for origin in self.origins(id) {
             let Some(channel) = self.sessions.remove_channel(origin) else { continue };
             for (queue, index) in self.dismantle_channel(origin, channel, out).1 {
                 self.state.queue_mut(queue).into_iter().for_each(|queue| queue.take_back(index));
                 self.state.queue(queue).into_iter().for_each(|it| self.length_limits.keep_returned(it, &self.state));
                 self.note_ready(queue);
+                withdrawn.push((queue, index));
             }
             self.consumers.end_draining(origin);
         }
         self.write_settled(out);
+        withdrawn
     }
 
     /// Ends the connection's session, closes its channels and deletes its exclusive queues.

@@ -1,7 +1,7 @@
 //! Decides whether this set serves a virtual host, and closes its clients when that ends.
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Admin, Record, ShortStr, VhostId, VhostRole};
+use understudy_record::{Admin, Record, SessionId, ShortStr, VhostId, VhostRole};
 
 use crate::bounds::MAX_MOVE_PAUSE;
 use crate::command::{Account, ConnectionId, ConnectionInfo, LINK_USER};
@@ -87,9 +87,21 @@ impl Primary {
         }
     }
 
-    /// Restarts the timers of the virtual host's unused queues.
+    /// Restarts the timers of the virtual host's unused queues, and of its sessions without a connection.
     pub(in crate::primary) fn restart_timers_of(&mut self, vhost: VhostId) {
         self.state.vhost(vhost).queue_ids().collect::<Vec<_>>().into_iter().for_each(|id| self.note_use(id));
+        self.unconnected_sessions(vhost).into_iter().for_each(|session| self.links.restart_timer(session, &self.cx));
+    }
+
+    /// Oldest first. Leaves out those whose virtual host is unknown.
+    pub(in crate::primary) fn unconnected_sessions(&self, vhost: VhostId) -> Vec<SessionId> {
+        self.links.unconnected().into_iter().filter(|session| self.vhost_of(*session) == Some(vhost)).collect()
+    }
+
+    /// The log does not name a session's virtual host, so this is `None` for one without a passport and without queues.
+    pub(in crate::primary) fn vhost_of(&self, session: SessionId) -> Option<VhostId> {
+        let of_queue = || Some(self.state.queue(*self.state.session_table().get(session)?.queues.first()?)?.vhost);
+        self.passports.get(session).map(|passport| passport.vhost).or_else(of_queue)
     }
 
     /// Closes the connections that the virtual host's placement no longer admits.

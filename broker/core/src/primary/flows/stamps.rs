@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use understudy_protocol::ChannelId;
-use understudy_record::{Outcome, OutcomeKind, ShortStr, Stamp};
+use understudy_record::{Outcome, OutcomeKind, SessionId, SessionKey, ShortStr, Stamp};
 
 use crate::command::ConnectionId;
 use crate::effect::{AmqpError, Outputs, SessionEffect};
@@ -35,6 +35,11 @@ impl Primary {
         is_session
     }
 
+    /// The key under which an attached session was opened. A move does not change it.
+    pub(in crate::primary) fn native_key_of(&self, session: SessionId) -> Option<SessionKey> {
+        Some(self.sessions.get(self.links.connection_of(session)?)?.link.as_ref()?.native_key)
+    }
+
     /// Sends the session's new outcomes once they are committed.
     pub(in crate::primary) fn announce_outcomes(&mut self, id: ConnectionId) {
         let Some(link) = self.sessions.link_mut(id) else { return };
@@ -44,7 +49,7 @@ impl Primary {
             self.links.notify_after(
                 link.gate,
                 id,
-                SessionEffect::Outcome { number, outcome: Box::new(outcome.clone()) },
+                SessionEffect::Outcome { number: number + link.outcome_base, outcome: Box::new(outcome.clone()) },
             );
         }
     }

@@ -181,8 +181,9 @@ impl Primary {
         }
     }
 
-    /// Deletes all queues, exchanges and bindings of a virtual host that has no connections.
+    /// Deletes all sessions, queues, exchanges and bindings of a virtual host that has no connections.
     pub(super) fn clear_vhost(&mut self, vhost: VhostId, out: &mut Outputs) {
+        self.end_sessions_of_copy(vhost, out);
         for queue in self.state.vhost(vhost).names.values().copied().collect::<BTreeSet<_>>() {
             self.discard_queue(queue, out);
         }

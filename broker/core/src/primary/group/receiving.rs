@@ -17,6 +17,9 @@ use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
 
 const RESTARTED: &str = "the target no longer has this attempt's copy; its primary may have changed";
 
+/// A source recognises by this text that the target's release takes no sessions.
+pub(super) const FOREIGN_RECORD: &str = "a record that does not belong in a move";
+
 impl Primary {
     pub(crate) fn receive_transfer(&mut self, request: TransferRequest, out: &mut Outputs) -> Result<(), String> {
         let TransferRequest { vhost: name, from, generation, step } = request;
@@ -83,13 +86,25 @@ impl Primary {
         // First, so that no log has a complete copy with some of its queues deleted.
         self.place(vhost, VhostPlacement { generation, role: VhostRole::Receiving { from } }, out);
         self.clear_vhost(vhost, out);
+        self.revoke_earlier_sessions(&self.state.vhost(vhost).name().clone(), out);
         self.transfers.put_import(vhost, Import::default());
     }
 
     /// After an error the attempt cannot continue.
     fn import(&mut self, vhost: VhostId, records: Vec<TransferRecord>, out: &mut Outputs) -> Result<(), String> {
+        // The end of a session has deleted its exclusive queues, for which more records may follow.
+        let has_lost_session = |it: &Import| it.sessions.iter().any(|session| self.passports.get(*session).is_none());
+        if self.transfers.import(vhost).is_some_and(has_lost_session) {
+            self.forget_transfers(vhost, out);
+            return Err("a session has ended at the target during the move".to_owned());
+        }
         let mut import = self.transfers.take_import(vhost).ok_or(RESTARTED)?;
-        let outcome = records.into_iter().try_for_each(|record| self.import_record(vhost, &mut import, record, out));
+        let outcome = records.into_iter().try_for_each(|next| {
+            match import.arriving.is_some() || matches!(next.record, Record::Session(_)) {
+                true => self.import_session_record(vhost, &mut import, next, out).map_err(unexpected),
+                false => self.import_record(vhost, &mut import, next, out),
+            }
+        });
         self.remove_temporary_ttl(vhost, out);
         self.write_wall_ms(self.cx.time.wall_ms, out);
         self.transfers.put_import(vhost, import);
@@ -102,13 +117,13 @@ impl Primary {
         let length = |source| Some(self.state.queue(import.queues.get(source)?.id)?.len() as u64);
         let is_whole = counts.len() == self.state.vhost(vhost).queue_ids().count()
             && counts.iter().all(|(source, count)| length(source) == Some(*count));
+        let outcome = match is_whole {
+            true => self.finish_arrivals(vhost, &import, out).map_err(unexpected),
+            false => Err("the copy differs from the source in its number of queues or messages".to_owned()),
+        };
         self.transfers.put_import(vhost, import);
         self.forget_transfers(vhost, out);
-        if is_whole {
-            Ok(())
-        } else {
-            Err("the copy differs from the source in its number of queues or messages".to_owned())
-        }
+        outcome
     }
 
     fn import_record(
@@ -209,7 +224,7 @@ impl Primary {
             Record::Unbind(binding) => {
                 _ = self.write_imported(Record::Unbind(own_binding(import, binding)?).within(vhost), out)?
             }
-            _ => return Err(unexpected("a record that does not belong in a move")),
+            _ => return Err(unexpected(FOREIGN_RECORD)),
         }
         Ok(())
     }

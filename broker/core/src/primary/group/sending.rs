@@ -10,6 +10,7 @@ use crate::effect::Outputs;
 use crate::error;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Attempt, NextStep};
+use crate::primary::group::receiving::FOREIGN_RECORD;
 use crate::queue::Queue;
 use crate::transfer::{MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferItem, TransferStep};
 
@@ -30,6 +31,13 @@ impl Primary {
             _ => Err("the answer of the target was lost".to_owned()),
         });
         let step = match outcome {
+            Some(Err(problem)) if problem.contains(FOREIGN_RECORD) => {
+                self.transfers.note_sessions_refused();
+                self.fail_attempt(format!(
+                    "the target's release takes no sessions, so the move closes them ({problem})"
+                ));
+                return None;
+            }
             Some(Err(problem)) => {
                 self.fail_attempt(problem);
                 return None;
@@ -75,13 +83,17 @@ impl Primary {
         let mut attempt = self.transfers.take_attempt()?;
         let (id, placement) = (attempt.vhost, self.state.vhost(attempt.vhost).placement.clone()?);
         let VhostPlacement { generation, role: VhostRole::Sending { to } } = placement else { return None };
+        let carries = attempt.export.carries_sessions();
         let step = match std::mem::replace(&mut attempt.next, NextStep::Copy) {
             NextStep::Copy => self.copy(&mut attempt, false),
             NextStep::Pause if is_broken(Variant::MoveWithoutPause) => self.copy(&mut attempt, true),
+            NextStep::Pause if carries && self.awaits_sessions(id) => self.copy(&mut attempt, false),
             NextStep::Pause => {
                 attempt.paused_at = Some(self.cx.time.steady);
                 self.transfers.put_attempt(attempt);
-                self.close_unadmitted(id, error::moving(self.state.vhost(id).name(), &to), out);
+                let failure = error::moving(self.state.vhost(id).name(), &to);
+                self.pause_sessions(id, carries, &failure, out);
+                self.close_unadmitted(id, failure, out);
                 self.keep_excess_of(id);
                 // The commit of this step also withdraws the look-ahead of the delivery marks, before they are copied.
                 return Some(Step::Records(Vec::new()));
@@ -111,6 +123,7 @@ impl Primary {
             true if queues().any(|queue| self.has_unwritten_letters(queue)) => NextStep::Copy,
             true => {
                 items.extend(attempt.export.closing_items(&self.state, self.marks.flag_up_to()));
+                items.extend(self.export_sessions(attempt.vhost));
                 NextStep::Finish(queues().map(|queue| (queue.id, queue.len() as u64)).collect())
             }
         };

@@ -85,7 +85,7 @@ impl Primary {
     /// The start of a reply queue's name, and in release 9e7eba4 all of it. It is the same on every primary, and other clients
     /// cannot guess it.
     fn reply_queue_stem(&self, session: SessionId, origin: Origin, tag: &ShortStr) -> String {
-        let key = self.state.session_table().get(session).map(|stored| stored.key.0).unwrap_or_default();
+        let key = self.native_key_of(session).map(|key| key.0).unwrap_or_default();
         let hash =
             Sha256::new().chain_update(key).chain_update(origin.channel.0.to_be_bytes()).chain_update(tag.as_bytes());
         format!("{REPLY_PREFIX}{}", URL_SAFE_NO_PAD.encode(&hash.finalize()[..16]))

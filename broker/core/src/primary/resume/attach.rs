@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
 use understudy_protocol::{ChannelId, MethodId};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Record, SessionChange, SessionId, SessionKey, VhostId};
+use understudy_record::{Record, SessionChange, SessionId, VhostId};
 
 use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS, SESSIONS_SINCE};
-use crate::command::{Account, Attach, ConnectionId, ConnectionInfo};
+use crate::command::{Attach, ConnectionId, ConnectionInfo};
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error::{self, Failure, not_allowed};
 use crate::primary::Primary;
 use crate::primary::resume::commands::UNKNOWN_CHANNELS;
 use crate::primary::session::admission::check_connection_limits;
 use crate::primary::session::connection::Connection;
+use crate::primary::session::keys::{PortableKey, Provenance, native_key};
 use crate::primary::session::links::Link;
 use crate::primary::session::origin::Origin;
+use crate::primary::session::passports::Passport;
 use crate::state::sessions::StoredSession;
 
 const SECRET_BYTES: usize = 32;
@@ -25,13 +26,19 @@ impl Primary {
     pub(super) fn attach(&mut self, id: ConnectionId, attach: &Attach, out: &mut Outputs) -> Result<(), Failure> {
         let Some(connection) = self.sessions.get(id) else { return Ok(()) };
         self.check_attach(connection, attach)?;
-        let key = key_of(&connection.info, connection.vhost, &attach.secret);
-        let Attach { generation, timeout_ms, received, .. } = *attach;
-        let (session, change) = match self.find_session(&connection.info, &key) {
-            Some((_, stored)) if generation <= stored.generation && !is_broken(Variant::NoGeneration) => {
+        let (info, vhost) = (&connection.info, connection.vhost);
+        let found = self.find_session(info, vhost, &attach.secret);
+        let provenance = found.map_or(Provenance { origin: vhost, outcome_base: 0 }, |(.., provenance)| provenance);
+        let key = native_key(info, provenance.origin, &attach.secret);
+        let passport = id.is_movable().then(|| Passport::new(vhost, PortableKey::of(info, &attach.secret), provenance));
+        let Attach { generation, timeout_ms, .. } = *attach;
+        // No session has as many outcomes as the fallback.
+        let received = attach.received.checked_sub(provenance.outcome_base).unwrap_or(u64::MAX);
+        let (session, change) = match found {
+            Some((_, stored, _)) if generation <= stored.generation && !is_broken(Variant::NoGeneration) => {
                 return Err(not_allowed("the session has been attached by a later attempt"));
             }
-            Some((session, stored)) if (stored.received..=stored.outcome_count()).contains(&received) => {
+            Some((session, stored, _)) if (stored.received..=stored.outcome_count()).contains(&received) => {
                 (session, SessionChange::Attach { session, generation })
             }
             None if !attach.resume
@@ -56,10 +63,19 @@ impl Primary {
             (SessionChange::Open { .. }, _) => 0,
             (_, earlier) => earlier.map_or(UNKNOWN_CHANNELS, |link| link.channel_allowance),
         };
+        let deliveries = matches!(change, SessionChange::Open { .. }).then(Vec::new);
         let attached_at = self.state.write(Record::Session(change), out);
+        match passport {
+            Some(passport) => self.passports.issue(session, Passport { deliveries, ..passport }),
+            None => self.passports.forget(session),
+        }
         self.hold_queues(session);
         if let Some(earlier) = earlier {
-            self.supersede(earlier, id, out);
+            let failure = error::connection_forced("the session continues on another connection");
+            self.withdraw_connection(session, earlier, failure, out);
+        }
+        if let Some(earlier) = earlier.or_else(|| self.passports.get_mut(session)?.paused_connection.take()) {
+            self.dead_letters.transfer_rejections(earlier, id);
         }
         self.links.note_attached(session, id, attached_at, &self.cx);
         self.own_exclusive_queues(session, id);
@@ -70,6 +86,8 @@ impl Primary {
         let (sequence, gate) = (stored.sequence, attached_at);
         connection.link = Some(Box::new(Link {
             session,
+            native_key: key,
+            outcome_base: provenance.outcome_base,
             sequence: None,
             received,
             announced,
@@ -87,13 +105,26 @@ impl Primary {
         Ok(())
     }
 
+    /// A session that has left this set counts, so that a changed password does not keep it from its redirect.
     pub(crate) fn has_session(&self, info: &ConnectionInfo, secret: &[u8]) -> bool {
-        let vhost = self.state.vhosts().named(&info.vhost);
-        vhost.is_some_and(|vhost| self.find_session(info, &key_of(info, vhost.id, secret)).is_some())
+        let Some(vhost) = self.state.vhosts().named(&info.vhost).map(|vhost| vhost.id) else { return false };
+        self.find_session(info, vhost, secret).is_some()
+            || self.check_role(vhost).is_err()
+                && self.passports.has_departed(PortableKey::of(info, secret), self.cx.time.steady)
     }
 
-    fn find_session(&self, info: &ConnectionInfo, key: &SessionKey) -> Option<(SessionId, &StoredSession)> {
-        self.state.session_table().find(key).filter(|(_, session)| !self.is_revoked(info, session))
+    fn find_session(
+        &self,
+        info: &ConnectionInfo,
+        vhost: VhostId,
+        secret: &[u8],
+    ) -> Option<(SessionId, &StoredSession, Provenance)> {
+        let table = self.state.session_table();
+        let moved = table.find_in(PortableKey::of(info, secret).stored_range(vhost));
+        let moved = moved.map(|(session, stored)| (session, stored, Provenance::of_stored(stored.key)));
+        let native = table.find(&native_key(info, vhost, secret));
+        let native = native.map(|(session, stored)| (session, stored, Provenance { origin: vhost, outcome_base: 0 }));
+        moved.into_iter().chain(native).find(|(_, stored, _)| !self.is_revoked(info, stored))
     }
 
     fn check_attach(&self, connection: &Connection, attach: &Attach) -> Result<(), Failure> {
@@ -124,22 +155,27 @@ impl Primary {
         self.closes.force_after(gate, vec![id], failure);
     }
 
-    /// Removes the session's earlier connection. What it had been given is ready again, and held for the session's claims.
-    fn supersede(&mut self, earlier: ConnectionId, id: ConnectionId, out: &mut Outputs) {
-        self.withdraw_channels(earlier, out);
-        self.dead_letters.transfer_rejections(earlier, id);
-        self.sessions.remove(earlier);
-        let error = error::connection_forced("the session continues on another connection").of(MethodId::NONE);
-        Origin { connection: earlier, channel: ChannelId::CONNECTION }.emit(EffectKind::CloseConnection { error }, out);
+    /// Removes the session's connection. What it had been given is ready again, and held for the session's claims.
+    ///
+    /// The close waits for no commit. It must precede the `close-ok` of a channel whose last commands are now ignored.
+    pub(super) fn withdraw_connection(
+        &mut self,
+        session: SessionId,
+        id: ConnectionId,
+        failure: Failure,
+        out: &mut Outputs,
+    ) {
+        let (had_started, withdrawn) = (self.has_started(id), self.withdraw_channels(id, out));
+        if had_started {
+            self.passports.set_deliveries(session, Some(withdrawn));
+        }
+        self.sessions.remove(id);
+        let error = failure.of(MethodId::NONE);
+        Origin { connection: id, channel: ChannelId::CONNECTION }.emit(EffectKind::CloseConnection { error }, out);
     }
-}
 
-/// Another user or virtual host gets another key from the same secret, and so finds no session.
-fn key_of(info: &ConnectionInfo, vhost: VhostId, secret: &[u8]) -> SessionKey {
-    let hash = Sha256::new()
-        .chain_update(secret)
-        .chain_update(vhost.0.0.to_be_bytes())
-        .chain_update([u8::from(info.account == Account::Elsewhere)])
-        .chain_update(&info.user);
-    SessionKey(hash.finalize().into())
+    /// Whether the connection's session has claimed all its deliveries.
+    pub(super) fn has_started(&self, id: ConnectionId) -> bool {
+        self.sessions.get(id).and_then(|it| it.link.as_ref()).is_some_and(|link| link.sequence.is_some())
+    }
 }

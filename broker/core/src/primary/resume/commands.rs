@@ -65,8 +65,9 @@ impl Primary {
                 Err(error::connection_forced("the session has ended, because one of its commands was malformed"))
             }
             (_, Command::Session(SessionCommand::Received { number })) => {
-                let link = self.sessions.link_mut(origin.connection).filter(|link| number <= link.announced);
-                link.map(|link| link.received = number).ok_or_else(|| not_allowed("no such outcome has been sent"))?;
+                let Some(link) = self.sessions.link_mut(origin.connection) else { return Ok(()) };
+                let number = number.checked_sub(link.outcome_base).filter(|number| *number <= link.announced);
+                link.received = number.ok_or_else(|| not_allowed("no such outcome has been sent"))?;
                 self.trim_outcomes(origin, out);
                 Ok(())
             }
@@ -105,6 +106,7 @@ impl Primary {
         link.into_iter().for_each(|link| link.channel_allowance = channels);
         // Claimed no-ack deliveries have arrived, and their `session.taken` may come behind a blocked publish.
         self.dequeue_sent(origin.connection);
+        self.passports.set_deliveries(session, None);
         let held = self.links.note_present(session, &self.cx);
         let is_left_over = |id: &QueueId| {
             !self.consumers.has_any(*id) && self.state.queue(*id).is_some_and(|queue| is_reply_queue(&queue.spec.name))

@@ -15,7 +15,7 @@ use crate::primary::session::origin::Origin;
 use crate::queue::Queue;
 
 /// Owns the exclusive queues of sessions that have not resumed on this primary. No caller's connection has this ID.
-const NOBODY: ConnectionId = ConnectionId(u64::MAX);
+pub(super) const NOBODY: ConnectionId = ConnectionId(u64::MAX);
 
 /// Sessions ended in one step at most. Those of one gateway are all due at the same moment.
 const MAX_EXPIRIES_PER_STEP: usize = 256;
@@ -88,7 +88,12 @@ impl Primary {
             let is_wanted =
                 |id, own| self.state.queue(id).is_some_and(Queue::is_hold_harmful) || self.consumers.has_other(id, own);
             let Some(session) = self.links.pop_expired(is_wanted, &self.cx) else { return expired > 0 };
-            self.evict_session(session, error::connection_forced("the session was not resumed in time"), out);
+            match self.is_in_transit(session) {
+                true => self.links.restart_timer(session, &self.cx),
+                false => {
+                    self.evict_session(session, error::connection_forced("the session was not resumed in time"), out)
+                }
+            }
         }
         true
     }
@@ -130,7 +135,8 @@ impl Primary {
         queues.copied().filter(|id| self.state.queue(*id).is_some_and(|queue| queue.spec.exclusive)).collect()
     }
 
-    fn end_session(&mut self, session: SessionId, out: &mut Outputs) {
+    pub(super) fn end_session(&mut self, session: SessionId, out: &mut Outputs) {
+        self.passports.forget(session);
         let connection = self.links.connection_of(session);
         let held = self.links.forget(session);
         let has_claimed_all = connection.filter(|_| held.is_empty());

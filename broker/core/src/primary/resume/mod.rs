@@ -1,8 +1,10 @@
 //! Resumable sessions, which outlive their connection and their primary. `docs/sessions.md` describes the protocol and why it
 //! is safe.
 
+pub(crate) mod arrival;
 pub(crate) mod attach;
 pub(crate) mod commands;
+pub(crate) mod departure;
 pub(crate) mod holds;
 pub(crate) mod lifetime;
 pub(crate) mod restore;

@@ -2,7 +2,7 @@
 //!
 //! The log does not say whose a session is, so a primary knows only the sessions that have attached to it. A revocation is an
 //! internal parameter that holds a log index: no session that last attached before that index can resume as the user. It binds
-//! every later primary, and is removed once no such session is left.
+//! every later primary, and is removed once no such session is left. The arrival of a virtual host revokes its earlier sessions in the same way.
 
 use understudy_record::{Admin, Index, LogId, ParameterSpec, Record, ShortStr, UserSpec, VhostId};
 
@@ -11,11 +11,13 @@ use crate::command::{Account, ConnectionInfo};
 use crate::effect::Outputs;
 use crate::error;
 use crate::primary::Primary;
+use crate::primary::session::keys::UserTag;
 use crate::state::sessions::StoredSession;
 
 /// A user of the users file and a stored user of the same name are different users.
 const OF_STORED_USER: &str = "understudy.revoked-sessions";
 const OF_FILE_USER: &str = "understudy.revoked-file-sessions";
+const OF_VHOST: &str = "understudy.revoked-vhost-sessions";
 
 impl Primary {
     /// Closes the user's connections with code 320, and ends or revokes its sessions.
@@ -28,8 +30,16 @@ impl Primary {
 
     /// Call it before ending the user's connections, which ends the sessions that have attached to this primary.
     pub(in crate::primary) fn revoke_unattached(&mut self, user: &ShortStr, account: Account, out: &mut Outputs) {
-        if self.state.session_table().iter().any(|(session, _)| self.links.connection_of(session).is_none()) {
-            self.revoke(user, account, out);
+        self.revoke_moving(user, account, out);
+        if self.has_unattached() {
+            self.revoke(component_of(account), user, out);
+        }
+    }
+
+    /// Call it before a virtual host arrives. A session that is left from an earlier stay or attempt has continued elsewhere.
+    pub(in crate::primary) fn revoke_earlier_sessions(&mut self, vhost: &ShortStr, out: &mut Outputs) {
+        if self.has_unattached() {
+            self.revoke(ShortStr::from_static(OF_VHOST), vhost, out);
         }
     }
 
@@ -37,20 +47,25 @@ impl Primary {
     /// certificate with which a user without a password opened it.
     pub(in crate::primary) fn revoke_at_first_password(&mut self, spec: &UserSpec, out: &mut Outputs) {
         let had_none = self.state.accounts().user(&spec.name).is_some_and(|user| user.password.text.is_empty());
-        if had_none && !spec.password.text.is_empty() && self.state.session_table().len() > 0 {
-            self.revoke(&spec.name, Account::Recorded, out);
+        if had_none && !spec.password.text.is_empty() {
+            self.revoke_moving(&spec.name, Account::Recorded, out);
+            if self.state.session_table().len() > 0 {
+                self.revoke(component_of(Account::Recorded), &spec.name, out);
+            }
         }
     }
 
     pub(super) fn is_revoked(&self, info: &ConnectionInfo, session: &StoredSession) -> bool {
-        let revocation = |user| self.state.parameters().get(VhostId::DEFAULT, &component_of(info.account), &user);
-        info.user_name().and_then(revocation).is_some_and(|it| session.attached_at < index_of(it))
+        let revocation = |component, name: &ShortStr| self.state.parameters().get(VhostId::DEFAULT, &component, name);
+        let of_user = info.user_name().and_then(|user| revocation(component_of(info.account), &user));
+        let of_vhost = revocation(ShortStr::from_static(OF_VHOST), &info.vhost);
+        of_user.into_iter().chain(of_vhost).any(|it| session.attached_at < index_of(it))
     }
 
     /// Removes the revocations that apply to no session. Returns how many are left.
     pub(super) fn prune_revocations(&mut self, out: &mut Outputs) -> usize {
         let oldest = self.state.session_table().iter().map(|(_, session)| session.attached_at).min();
-        let all = [OF_STORED_USER, OF_FILE_USER]
+        let all = [OF_STORED_USER, OF_FILE_USER, OF_VHOST]
             .map(ShortStr::from_static)
             .into_iter()
             .flat_map(|it| self.state.parameters().internal(it));
@@ -60,10 +75,30 @@ impl Primary {
         needed.len()
     }
 
-    fn revoke(&mut self, user: &ShortStr, account: Account, out: &mut Outputs) {
+    fn has_unattached(&self) -> bool {
+        self.state.session_table().iter().any(|(session, _)| self.links.connection_of(session).is_none())
+    }
+
+    /// A revocation does not travel with a virtual host, and does not apply to a session that arrives later. So this ends the
+    /// user's sessions that are leaving, and those that the current imports bring.
+    fn revoke_moving(&mut self, user: &ShortStr, account: Account, out: &mut Outputs) {
+        let user = UserTag::of(user.as_bytes(), account);
+        self.transfers.note_revoked(user);
+        for session in self.links.unconnected() {
+            let Some(vhost) = self.passports.get(session).filter(|it| it.key.user() == user).map(|it| it.vhost) else {
+                continue;
+            };
+            if self.transfers.is_paused(vhost) {
+                self.fail_attempt("a session was revoked during the pause".to_owned());
+            }
+            self.evict_session(session, error::connection_forced("the session is revoked"), out);
+        }
+    }
+
+    fn revoke(&mut self, component: ShortStr, name: &ShortStr, out: &mut Outputs) {
         if self.prune_revocations(out) < 2 * MAX_USERS {
             let before = self.state.last_index().next();
-            return self.write_revocation(component_of(account), user.clone(), before.0.to_string(), out);
+            return self.write_revocation(component, name.clone(), before.0.to_string(), out);
         }
         for session in self.state.session_table().ids() {
             self.evict_session(session, error::connection_forced("the sessions of too many users are revoked"), out);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use understudy_protocol::ChannelId;
-use understudy_record::{Index, QueueId, SessionId};
+use understudy_record::{Index, QueueId, SessionId, SessionKey};
 
 use crate::bounds::RESUME_GRACE;
 use crate::collections::timers::Timers;
@@ -19,6 +19,10 @@ use crate::primary::session::origin::Origin;
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) session: SessionId,
+    /// The key under which the session was opened, in this set or another.
+    pub(crate) native_key: SessionKey,
+    /// The client's number of an outcome is higher by this than the log's.
+    pub(crate) outcome_base: u64,
     /// The number of the last command that has been handled. `None` until the client has restored its state.
     pub(crate) sequence: Option<u64>,
     /// The outcomes that the client has reported, and those that it has been or will be sent.
@@ -71,7 +75,7 @@ struct Absence {
     /// Its `attach-ok` waits for this record.
     attached_at: Index,
     attaches: u32,
-    /// It has been absent since this primary's promotion.
+    /// It has been absent since this primary's promotion, or since a move.
     is_inherited: bool,
 }
 
@@ -85,8 +89,11 @@ impl Absence {
     /// The session ends then if another client waits for it, and otherwise at its timeout.
     fn deadline(&self, last_progress: Duration) -> Duration {
         let full = self.since + self.timeout;
-        let waited_from = if self.is_inherited { self.since.max(last_progress) } else { self.since };
-        if self.holds_shared { full.min(waited_from + RESUME_GRACE) } else { full }
+        if self.holds_shared { full.min(self.grace_end(last_progress)) } else { full }
+    }
+
+    fn grace_end(&self, last_progress: Duration) -> Duration {
+        RESUME_GRACE + if self.is_inherited { self.since.max(last_progress) } else { self.since }
     }
 
     /// The client has attached, or waits for this primary's answer.
@@ -169,6 +176,32 @@ impl Links {
     pub(crate) fn forget(&mut self, session: SessionId) -> Vec<QueueId> {
         self.connections.remove(&session);
         self.end_absence(session)
+    }
+
+    /// A move has closed the absent session's connection.
+    pub(crate) fn note_paused(&mut self, session: SessionId) {
+        self.connections.remove(&session);
+    }
+
+    /// The absent sessions that have no connection, oldest first.
+    pub(crate) fn unconnected(&self) -> Vec<SessionId> {
+        let mut sessions: Vec<_> =
+            self.absent.keys().copied().filter(|it| !self.connections.contains_key(it)).collect();
+        sessions.sort_unstable();
+        sessions
+    }
+
+    /// The absent sessions whose grace period has not ended, in no particular order.
+    pub(crate) fn in_grace(&self, cx: &Context) -> impl Iterator<Item = SessionId> {
+        let now = cx.time.steady;
+        self.absent.iter().filter(move |(_, it)| now < it.grace_end(self.last_progress)).map(|(session, _)| *session)
+    }
+
+    /// A move has kept the session from resuming until now.
+    pub(crate) fn restart_timer(&mut self, session: SessionId, cx: &Context) {
+        let Some(absence) = self.absent.get_mut(&session) else { return };
+        (absence.since, absence.attaches, absence.is_inherited) = (cx.time.steady, 0, true);
+        self.deadlines.set(session, Some(absence.deadline(self.last_progress)));
     }
 
     /// Clients could not connect until now.
