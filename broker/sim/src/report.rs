@@ -121,6 +121,7 @@ pub(crate) enum Situation {
     VhostMoved,
     MoveAttemptFailed,
     ActivationRepeated,
+    SessionMoved,
     StaleMap,
     SetRestored,
     SetWiped,
@@ -133,7 +134,7 @@ pub(crate) enum Situation {
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 72] = [
+const SITUATIONS: [(Situation, Scenario, &str); 73] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -197,6 +198,7 @@ const SITUATIONS: [(Situation, Scenario, &str); 72] = [
     (Situation::VhostMoved, Scenario::Group, "moves of a virtual host"),
     (Situation::MoveAttemptFailed, Scenario::Group, "failed attempts to move one"),
     (Situation::ActivationRepeated, Scenario::Group, "activations repeated"),
+    (Situation::SessionMoved, Scenario::Group, "sessions resumed in another set"),
     (Situation::StaleMap, Scenario::Group, "stale cluster maps sent"),
     (Situation::SetRestored, Scenario::Group, "sets restored"),
     (Situation::SetWiped, Scenario::Group, "sets wiped"),

@@ -2,7 +2,7 @@
 //!
 //! - Two or three whole clusters, each with its own faults, between which one virtual host keeps moving. The sets advance in
 //!   step. Between the steps act the applications (`client`), the `administrator`, and each primary's half of a move
-//!   (`transfers`). `ledger` has the checks.
+//!   (`transfers`). `ledger` has the checks. `session_client` and `session_ledger` are the same for applications with a session.
 //! - Several histories in which sets lose their data (`recovery`).
 
 mod administrator;
@@ -10,6 +10,8 @@ mod broker;
 mod client;
 mod ledger;
 mod recovery;
+mod session_client;
+mod session_ledger;
 mod tasks;
 mod transfers;
 
@@ -25,6 +27,8 @@ use understudy_record::{ShortStr, VhostRole, VhostSpec};
 use self::administrator::Administrator;
 use self::client::Client;
 use self::ledger::Ledger;
+use self::session_client::SessionClient;
+use self::session_ledger::SessionLedger;
 use self::tasks::{Cluster, Tasks};
 use self::transfers::Transfers;
 use crate::run::{finish, no_member_is_left};
@@ -60,6 +64,8 @@ pub(crate) fn run(sets: &mut [World]) -> Result<(), String> {
         transfers: Transfers::default(),
         clients: vec![Client::publisher(), Client::publisher(), Client::consumer()],
         ledger: Ledger::default(),
+        session_clients: [false, false, true, true].map(SessionClient::new),
+        session_ledger: SessionLedger::default(),
     };
     let ends_at = sets.iter().map(|set| set.plan.stormy).max().unwrap_or_default() + QUIET_MOVES;
     while sets[0].schedule.now < ends_at {
@@ -78,6 +84,7 @@ pub(crate) fn run(sets: &mut [World]) -> Result<(), String> {
         }
     }
     group.ledger.check_nothing_lost()?;
+    group.session_ledger.check_at_rest()?;
     sets.iter_mut().try_for_each(finish)
 }
 
@@ -88,6 +95,8 @@ struct Group {
     transfers: Transfers,
     clients: Vec<Client>,
     ledger: Ledger,
+    session_clients: [SessionClient; 4],
+    session_ledger: SessionLedger,
 }
 
 impl Group {
@@ -108,6 +117,9 @@ impl Group {
             self.clients
                 .iter_mut()
                 .try_for_each(|client| client.step(sets, &mut self.ledger, &mut self.rng, is_busy))?;
+            for client in &mut self.session_clients {
+                client.step(sets, &mut self.session_ledger, &mut self.rng, is_busy)?;
+            }
         }
         Ok(())
     }
@@ -128,6 +140,7 @@ impl Group {
             && owners == 1
             && others == sets.len() - 1
             && self.clients.iter().all(Client::is_idle)
+            && self.session_clients.iter().all(SessionClient::is_idle)
     }
 }
 
