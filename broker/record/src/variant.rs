@@ -243,10 +243,23 @@ pub enum ExtraVariant {
     IgnoreReceipts,
     /// A fragment logs a receipt when a pulled message is announced, instead of with the message.
     ReceiptBeforeMessage,
+    /// Session rule 8: a session moves without its stamp.
+    CarryWithoutStamp,
+    /// Session rule 9: the target of a move delivers from queues before their sessions have claimed their deliveries.
+    ArriveWithoutHold,
+    /// Session rule 10: a moved session claims its deliveries under the source's IDs.
+    ClaimSourceIds,
 }
 
 impl ExtraVariant {
-    pub const ALL: &[Self] = &[Self::ConfirmDropAtOnce, Self::IgnoreReceipts, Self::ReceiptBeforeMessage];
+    pub const ALL: &[Self] = &[
+        Self::ConfirmDropAtOnce,
+        Self::IgnoreReceipts,
+        Self::ReceiptBeforeMessage,
+        Self::CarryWithoutStamp,
+        Self::ArriveWithoutHold,
+        Self::ClaimSourceIds,
+    ];
 
     /// Enables this variant on this thread.
     #[cfg(feature = "variants")]

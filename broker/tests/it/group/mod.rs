@@ -7,6 +7,7 @@ mod fragments;
 mod moves;
 mod pulls;
 mod recovery;
+mod sessions;
 mod temporary;
 
 use std::cell::RefCell;
