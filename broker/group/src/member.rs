@@ -4,8 +4,8 @@ use understudy_core::{AdminCommand, SpreadObject};
 
 use crate::apply::corrections;
 use crate::{
-    Catalog, Configuration, Directions, GroupState, GroupVariant, Hints, Join, Local, Report, SetState, Stamp,
-    Standing, apply, enter,
+    Catalog, Configuration, Directions, GroupState, GroupVariant, Held, Hints, Join, Local, Report, SetState, Stamp,
+    Standing, Target, apply, enter,
 };
 
 /// The most problems in one report. The others appear once these are resolved.
@@ -61,9 +61,9 @@ impl Receipt {
     }
 
     /// Whether the configuration for [`Self::step`] must have the topology of the virtual hosts that are spread in the catalog:
-    /// this set drains, or it or the first set has lost data since it applied a catalog.
+    /// this set drains, or may have objects there that the catalog lacks.
     pub fn compares_topology(catalog: &Catalog, local: &Local) -> bool {
-        follows_loss(catalog, local) || drains(local)
+        may_have_more(catalog, local) || drains(local)
     }
 
     /// `local` and `own` must show the effects of all earlier commands.
@@ -126,7 +126,7 @@ impl Receipt {
         }
         // A queue that only this set has would get the messages of this set's clients, and no others (rule 14).
         if self.stage == Stage::Received
-            && follows_loss(catalog, local)
+            && may_have_more(catalog, local)
             && self.directions.as_ref().is_some_and(|directions| !directions.has_topology)
             && !catalog.configuration.missing_topology(own, |vhost| catalog.hints.is_spread(vhost)).is_empty()
         {
@@ -143,7 +143,7 @@ impl Receipt {
             changes.commands.clear();
         }
         // No removal waits for a drained set, so it may have missed some (rule 15).
-        if drains(local) && !follows_loss(catalog, local) {
+        if drains(local) && !may_have_more(catalog, local) {
             let is_empty = |vhost: &str| local.vhost(vhost).is_some_and(|held| held.messages == 0);
             let surplus = catalog.configuration.surplus(own, |vhost| catalog.hints.is_spread(vhost) && is_empty(vhost));
             changes.commands.splice(..0, surplus.iter().map(SpreadObject::removal));
@@ -222,8 +222,16 @@ impl Applied {
     }
 }
 
-fn follows_loss(catalog: &Catalog, local: &Local) -> bool {
-    local.is_stale() || local.state.as_ref().is_some_and(|state| state.stamp().term() != catalog.stamp.term())
+/// Whether this set or the first has lost data since this set applied a catalog, or this set has kept an earlier copy of a
+/// virtual host that is now spread.
+fn may_have_more(catalog: &Catalog, local: &Local) -> bool {
+    let is_earlier = |held: &Held| {
+        let hint = catalog.hints.get(&held.name).filter(|hint| hint.target == Target::Spread);
+        !held.is_empty && hint.is_some_and(|hint| hint.generation > held.generation)
+    };
+    let has_more =
+        |state: &GroupState| state.stamp().term() != catalog.stamp.term() || local.vhosts.iter().any(is_earlier);
+    local.is_stale() || local.state.as_ref().is_some_and(has_more)
 }
 
 /// A set may not know yet that its drain has finished.

@@ -9,7 +9,7 @@ use understudy_record::LogId;
 use super::contacts::Topology;
 use super::{Contact, Coordinator, Stage};
 use crate::configuration::declared_in;
-use crate::{Catalog, Join, SetState};
+use crate::{Catalog, Hints, Join, SetState, Target};
 
 impl Coordinator {
     /// Makes one attempt for one member, which then applies the catalog even if a declaration was refused.
@@ -21,6 +21,14 @@ impl Coordinator {
         (contact.topology, self.stage) = (Topology::Imported, Stage::Imported(set.clone()));
         let mark = self.state.with_unsettled(declared_in(&missing).iter().map(String::as_str)).store();
         Some([mark].into_iter().chain(missing).collect())
+    }
+
+    /// Precedes the publication of these hints. A member may have kept an earlier copy of a newly spread virtual host.
+    pub(super) fn reopen_topology(&mut self, hints: &Hints) {
+        let is_new = |vhost, hint| self.catalog.as_ref().is_some_and(|catalog| catalog.hints.get(vhost) != Some(hint));
+        if hints.iter().any(|(vhost, hint)| hint.target == Target::Spread && is_new(vhost, hint)) {
+            self.contacts.values_mut().for_each(|contact| contact.topology = Topology::Unknown);
+        }
     }
 
     /// Follows the publication of a catalog.

@@ -191,6 +191,7 @@ impl Coordinator {
     fn publish(&mut self, stamp: Stamp, local: &Local, configuration: &Configuration) {
         if self.state.stamp() == stamp {
             let (state, hints) = (self.state.clone(), Hints::of(self.state.own_set(), &local.vhosts));
+            self.reopen_topology(&hints);
             self.catalog = Some(Arc::new(Catalog { stamp, state, hints, configuration: configuration.clone() }));
             self.track_temporary(stamp, configuration);
             (self.stage, self.demand) = (Stage::Advance, self.demand + 1);

@@ -290,6 +290,24 @@ fn a_restored_set_routes_and_admits_as_the_others_do() {
 }
 
 #[test]
+fn a_deleted_virtual_host_that_one_set_keeps_has_its_queues_everywhere_when_it_is_spread_again() {
+    let mut group = placed(json!([{"pattern": "jobs", "spread": true}]), 2);
+    group.sets[0].administer([add_vhost("jobs"), declare("jobs", "q")]);
+    let backup = group.sets[1].back_up();
+    group.sets[0].administer([Change::DeleteVhost("jobs".to_owned())]);
+    group.sets[1].lose_data(Some(&backup));
+    group.await_problem(1, "it keeps vhost 'jobs'");
+
+    group.sets[0].administer([add_vhost("jobs")]);
+    group.await_healthy();
+    group.sets[1].await_client("jobs").declare("q").unwrap();
+    let mut publisher = group.sets[0].client("jobs");
+    publisher.select_confirms();
+    publisher.publish_confirmed("q", "routed").unwrap();
+    assert_eq!(bodies(publisher), ["routed"]);
+}
+
+#[test]
 fn an_empty_set_returns_although_a_client_has_used_it() {
     let mut group = placed(json!([{"pattern": "a", "set": "shop-1"}]), 2);
     group.add_vhost("a");
