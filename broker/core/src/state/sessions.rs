@@ -73,6 +73,11 @@ impl StoredSession {
         PullKey::of(&self.key).is_some()
     }
 
+    /// A queue that it uses, or a link's fragment.
+    pub(crate) fn any_queue(&self) -> Option<QueueId> {
+        self.queues.first().copied().or_else(|| Some(PullKey::of(&self.key)?.queue))
+    }
+
     pub(crate) fn outcome_count(&self) -> u64 {
         self.received + self.outcomes.len() as u64
     }
@@ -90,6 +95,13 @@ impl SessionTable {
 
     pub(crate) fn pulls(&self) -> impl Iterator<Item = (SessionId, PullKey)> {
         self.pulls.iter().map(|(id, key)| (*id, *key))
+    }
+
+    /// The sessions of the links into and out of one fragment.
+    pub(crate) fn pulls_of(&self, queue: QueueId) -> impl Iterator<Item = SessionId> {
+        let keys = [false, true].map(|is_destination| PullKey { is_destination, queue });
+        let ranges = keys.into_iter().map(|key| key.with_peer(&[0; 32])..=key.with_peer(&[u8::MAX; 32]));
+        ranges.flat_map(|range| self.by_key.range(range)).map(|(_, id)| *id)
     }
 
     pub(crate) fn get(&self, id: SessionId) -> Option<&StoredSession> {

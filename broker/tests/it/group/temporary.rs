@@ -159,10 +159,7 @@ fn sessions_keep_their_queues_and_replies_through_failovers_and_direct_clients_d
         server.declare_as(exclusive("lost")).unwrap();
         for queue in ["kept", &address] {
             server.publish_confirmed(queue, format!("{set} {queue}")).unwrap();
-            // The failover of the set that they were pulled from can repeat the previous messages.
-            let body =
-                std::iter::repeat_with(|| next_body(&mut caller)).find(|body| body.starts_with(&set.to_string()));
-            assert_eq!(body, Some(format!("{set} {queue}")));
+            assert_eq!(next_body(&mut caller), format!("{set} {queue}"));
         }
     }
     assert_eq!(caller.delete("requests"), Ok(0));

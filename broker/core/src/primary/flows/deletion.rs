@@ -29,6 +29,7 @@ impl Primary {
         let sources = self.state.vhost(vhost).sources_of(&Destination::Queue(id));
         let gate = self.state.write(Record::QueueDelete { queue: id }, out);
         let cancels = self.forget_queue(id, gate, out);
+        self.state.session_table().pulls_of(id).for_each(|session| self.links.cut_timeout(session, &self.cx));
         self.write_auto_deletes(vhost, sources, out);
         cancels
     }

@@ -100,7 +100,7 @@ impl Primary {
 
     /// The log does not name a session's virtual host, so this is `None` for one without a passport and without queues.
     pub(in crate::primary) fn vhost_of(&self, session: SessionId) -> Option<VhostId> {
-        let of_queue = || Some(self.state.queue(*self.state.session_table().get(session)?.queues.first()?)?.vhost);
+        let of_queue = || Some(self.state.queue(self.state.session_table().get(session)?.any_queue()?)?.vhost);
         self.passports.get(session).map(|passport| passport.vhost).or_else(of_queue)
     }
 

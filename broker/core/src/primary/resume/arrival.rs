@@ -81,7 +81,7 @@ impl Primary {
                 "it is revoked"
             } else if import.overweight.contains(&session) || table.outcome_weight() > MAX_OUTCOMES {
                 "the limit of outcomes is reached"
-            } else if table.len() > MAX_SESSIONS {
+            } else if table.clients() > MAX_SESSIONS {
                 "the limit of sessions is reached"
             } else {
                 continue;

@@ -118,7 +118,9 @@ impl Primary {
         let is_left_over = |id: &QueueId| {
             !self.consumers.has_any(*id) && self.state.queue(*id).is_some_and(|queue| is_reply_queue(&queue.spec.name))
         };
-        let left_over: Vec<_> = held.iter().copied().filter(is_left_over).collect();
+        // A link takes from the fragment of another session's reply queue.
+        let left_over: Vec<_> =
+            held.iter().copied().filter(|id| !origin.connection.is_pull() && is_left_over(id)).collect();
         left_over.into_iter().for_each(|id| self.delete_queue(id, out));
         self.lift_holds(held, out);
         self.note_handled(origin.connection, sequence, out)

@@ -105,7 +105,9 @@ impl Primary {
 
     /// Ends a session, whether or not it has a connection.
     pub(super) fn evict_session(&mut self, session: SessionId, failure: Failure, out: &mut Outputs) {
-        self.warnings.warn(&format!("session {} has ended", session.0), &failure.text(), &self.cx);
+        if !self.is_obsolete_pull(session) {
+            self.warnings.warn(&format!("session {} has ended", session.0), &failure.text(), &self.cx);
+        }
         match self.links.connection_of(session) {
             Some(id) if self.sessions.get(id).is_some_and(|connection| connection.is_detached) => {
                 self.connection_closed(id, self.reason_at_end(id), out);
@@ -122,7 +124,8 @@ impl Primary {
     }
 
     pub(super) fn note_absent(&mut self, session: SessionId) {
-        let timeout_ms = self.state.session_table().get(session).map_or(0, |stored| stored.timeout_ms);
+        let stored = self.state.session_table().get(session).filter(|_| !self.is_obsolete_pull(session));
+        let timeout_ms = stored.map_or(0, |stored| stored.timeout_ms);
         self.links.note_absent(session, Duration::from_millis(timeout_ms.into()), &self.cx);
     }
 

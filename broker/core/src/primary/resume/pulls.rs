@@ -8,7 +8,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use understudy_protocol::pull::PullSession;
 use understudy_record::variant::ExtraVariant;
-use understudy_record::{Index, QueueId, SessionKey, VhostId};
+use understudy_record::{Index, QueueId, SessionId, SessionKey, VhostId};
 
 use crate::command::{Attach, Restore, SessionCommand};
 use crate::effect::Outputs;
@@ -27,11 +27,17 @@ impl Primary {
         absent.filter(|(_, key)| key.is_destination).map(|(_, key)| key.queue).collect()
     }
 
+    /// Whether the session belongs to a link whose fragment has been deleted. No link will resume it.
+    pub(super) fn is_obsolete_pull(&self, session: SessionId) -> bool {
+        let key = self.state.session_table().get(session).and_then(|stored| PullKey::of(&stored.key));
+        key.is_some_and(|key| self.state.queue(key.queue).is_none())
+    }
+
     /// Returns the key of the session that a link names, and its request in the terms of an ordinary session.
     pub(super) fn attach_of_pull(&self, vhost: VhostId, attach: &Attach) -> Result<(SessionKey, Attach), Failure> {
         let name = PullSession::decode(&attach.secret).ok_or_else(|| not_allowed("the session's name is malformed"))?;
-        let queue = self.state.queue_named(vhost, &name.queue);
-        let queue = queue.ok_or_else(|| not_allowed(format!("this set has no fragment of queue '{}'", name.queue)))?.id;
+        let queue =
+            self.state.queue_named(vhost, &name.queue).ok_or_else(|| not_allowed("the fragment does not exist"))?.id;
         let key = PullKey { is_destination: name.is_destination, queue }.with_peer(&Sha256::digest(&name.peer).into());
         let stored = self.state.session_table().find(&key).map(|(_, stored)| stored);
         // The destination is the link's own primary, where the latest attempt always comes last.

@@ -156,6 +156,14 @@ impl Links {
         self.deadlines.set(session, Some(deadline));
     }
 
+    /// Lets the session end now, if it is absent.
+    pub(crate) fn cut_timeout(&mut self, session: SessionId, cx: &Context) {
+        if let Some(absence) = self.absent.get_mut(&session) {
+            absence.timeout = Duration::ZERO;
+            self.deadlines.set(session, Some(cx.time.steady));
+        }
+    }
+
     pub(crate) fn note_inherited(&mut self, session: SessionId) {
         self.absent.get_mut(&session).into_iter().for_each(|absence| absence.is_inherited = true);
     }
