@@ -18,7 +18,6 @@ const GAP_GOAL_MS: f64 = 2000.0;
 /// Keeps the backlog on the disk, so that the move reads it from the log.
 const MEMORY_BUDGET_BYTES: u64 = 64 << 20;
 const BACKLOG_MESSAGE_BYTES: usize = 4096;
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct MoveReport {
@@ -43,7 +42,7 @@ pub struct MoveReport {
 impl MoveReport {
     pub fn meets_goals(&self) -> bool {
         let is_intact = self.load.is_clean() && self.backlog.is_clean() && self.reordered + self.unconfirmed == 0;
-        is_intact && self.longest_gap_ms < GAP_GOAL_MS
+        is_intact && self.reconnects == 0 && self.longest_gap_ms < GAP_GOAL_MS
     }
 }
 
@@ -92,30 +91,13 @@ async fn move_under_load(
     }
     tokio::time::sleep(plan.duration).await;
     let (began, confirmed_before) = (Instant::now(), publisher.confirmed());
-    let mut before_reconnect = began;
-    let watch = async {
-        while publisher.reconnects() == 0 {
-            before_reconnect = Instant::now();
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        std::future::pending().await
-    };
-    let words = ["vhost", "move", &vhost(0), "--to", &set(1)];
-    tokio::select! {
-        moved = command(&plan.dev, group, &words, limit) => moved?,
-        () = watch => {}
-    }
+    command(&plan.dev, group, &["vhost", "move", &vhost(0), "--to", &set(1)], limit).await?;
     let move_seconds = began.elapsed().as_secs_f64();
     let rate_during = (publisher.confirmed() - confirmed_before) as f64 / move_seconds;
     tokio::time::sleep(plan.duration).await;
     let published = publisher.stop(DRAIN_LIMIT).await;
     ledger.drained(DRAIN_LIMIT).await;
     let consumed = consumer.stop().await;
-    // The gateway stays connected into the pause, so the ledger cannot tell which acknowledgements came too late.
-    let reconnect = ledger.time_of(before_reconnect);
-    if let Some(pause) = published.silences.iter().find(|silence| (silence.from..=silence.until).contains(&reconnect)) {
-        ledger.note_failure(began + pause.from.saturating_sub(ledger.time_of(began)));
-    }
     Ok(MoveReport {
         backlog_bytes: plan.backlog_bytes,
         move_seconds,
