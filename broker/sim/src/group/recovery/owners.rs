@@ -87,9 +87,10 @@ impl Recovery {
     }
 }
 
+/// A set that has left the group and joined again may own the virtual host. Its former fragments are ordinary queues.
 pub(super) fn has_exclusive_queue(core: &Core) -> bool {
     let mut names = core.queue_ids(Some(&name(SPREAD))).into_iter().filter_map(|id| core.fragment_name(id));
-    names.any(|(_, name)| name.as_bytes().starts_with(PREFIX.as_bytes()))
+    core.is_spread(&name(SPREAD)) && names.any(|(_, name)| name.as_bytes().starts_with(PREFIX.as_bytes()))
 }
 
 fn declare_exclusive(queue: &str) -> Command {
