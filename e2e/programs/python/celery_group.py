@@ -23,7 +23,7 @@ from typing import Any
 
 from celery.result import AsyncResult
 from celery_defaults import EXECUTIONS, HOLD, app, ready_file, square
-from program import DIRECTORY, KILLS, MANAGEMENT, PATIENCE_SECONDS, done, kill_primary, same, wait_for
+from program import DIRECTORY, KILLS, MANAGEMENT, PATIENCE_SECONDS, done, kill_primary, log, same, wait_for
 
 WORKERS = [f"worker-{number}@programs" for number in range(3)]
 MOVES = 10
@@ -123,6 +123,7 @@ def disrupt(actions: list[Callable[[], str]]) -> list[Disruption]:
         began = time.monotonic()
         release_workers()
         disruptions.append(Disruption(action(), began, time.monotonic()))
+        log(str(disruptions[-1]))
     await_progress()
     occupy_workers()
     release_workers()
@@ -168,10 +169,11 @@ def log_of(worker: str) -> Path:
 
 def start_worker(name: str, stack: contextlib.ExitStack) -> None:
     """The default concurrency would depend on the machine."""
+    log(f"starting {name}")
     command = [sys.executable, "-m", "celery", "-A", "celery_defaults", "worker", "-n", name, "--concurrency", "2"]
-    with log_of(name).open("w") as log:
+    with log_of(name).open("w") as output:
         environment = {**os.environ, "C_FORCE_ROOT": "1"}
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment)
     stack.callback(lambda: print(log_of(name).read_text(), file=sys.stderr))
     stack.callback(process.kill)
     wait_for(lambda: ready_file(name).exists() or process.poll() is not None, f"the start of {name}")
@@ -200,6 +202,7 @@ def check_sets(scene: str) -> None:
 
 def check_remote_control(scene: str, tasks: int) -> None:
     """Each question is asked once. The limit ends the wait as soon as all workers have answered."""
+    log(f"remote control {scene} the tasks")
     options = {"timeout": RESULT_SECONDS, "limit": len(WORKERS)}
     pongs = sorted(app.control.ping(**options), key=list)
     same(scene, "every worker answers a ping", pongs, [{name: {"ok": "pong"}} for name in WORKERS])
@@ -244,14 +247,17 @@ def main() -> None:
         if is_spread:
             check_sets("before")
         check_remote_control("before", 0)
+        log("sending tasks")
         caller = Caller()
         disruptions = ThreadPoolExecutor(1).submit(disrupt, actions)
         caller.send_until(disruptions.done)
+        log("reading the remaining results")
         caller.read_remaining()
         check_tasks(caller, disruptions.result())
         check_remote_control("after", len(caller.sent))
         if is_spread:
             check_sets("after")
+    log("done")
     done()
 
 
