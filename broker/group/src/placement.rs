@@ -28,6 +28,10 @@ pub fn place(state: &GroupState, vhosts: &[Held], peers: &Peers) -> Vec<AdminCom
     let first = |target| Hint { generation: state.first_generation(), target };
     let mut assign = |held: &Held| {
         let hint = match (hints.get(&held.name), state.claims().get(&held.name)) {
+            // A set has kept a deleted virtual host of this name. The new generation makes it offer its topology (rule 14).
+            (Some(hint), _) if held.role == Role::Unplaced && hint.target == Target::Spread => {
+                Hint { generation: hint.generation.saturating_add(1), target: Target::Spread }
+            }
             (Some(hint), _) => hint.clone(),
             (None, _) if !held.is_empty => first(Target::Set(own.to_owned())),
             (None, Some(set)) => first(Target::Set(set.clone())),

@@ -443,7 +443,7 @@ impl World {
     }
 
     fn key_of(&self, client: usize, number: ChannelId) -> Option<SessionKey> {
-        let channel = position_of(number);
+        let channel = (number != ChannelId::CONNECTION).then(|| position_of(number))?;
         let session = self.clients[client].channels.get(channel)?.session.as_ref()?;
         Some(SessionKey { client, channel, number: session.number })
     }
