@@ -53,10 +53,11 @@ impl Coordinator {
         })
     }
 
-    /// Whether the set joined after the backup from which the first set has recovered, so that the recovery did not ask it.
+    /// Whether the set joined after the backup from which the first set has recovered, so that the recovery did not ask it. A
+    /// stale set proves nothing: it may have been removed since, and then restored from an abandoned history.
     fn has_missed_join(&self, set: &str, standing: &Standing) -> bool {
         let is_unknown = self.is_member(standing) && !standing.is_drained && !self.state.is_admitted(set);
-        is_unknown && self.state.has_abandoned(standing.stamp)
+        is_unknown && !standing.is_stale && self.state.has_abandoned(standing.stamp)
     }
 
     /// Whether only an administrator may decide to recover from this set's catalog: this primary may have been replaced, another
