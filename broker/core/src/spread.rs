@@ -3,10 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use understudy_record::{LogId, ParameterSpec, ShortStr};
+use understudy_record::{LogId, ParameterSpec, QueueSpec, ShortStr};
 
 use crate::admin_command::AdminCommand;
-use crate::arguments::{self, EXPIRES, OWNER};
+use crate::arguments::{self, AUTO_DELETE, EXPIRES, OWNER};
 use crate::command::Command;
 use crate::definitions::BindingDefinition;
 
@@ -81,7 +81,18 @@ impl QueueLifetime {
     pub fn of(auto_delete: bool, arguments: &Bytes) -> Option<Self> {
         let table = arguments::decode(arguments).unwrap_or_default();
         let (is_exclusive, expires) = (table.contains(OWNER), table.contains(EXPIRES));
+        let auto_delete = auto_delete || table.contains(AUTO_DELETE);
         (is_exclusive || auto_delete || expires).then_some(Self { is_exclusive, auto_delete, expires })
+    }
+
+    /// A stored queue as it was declared. Fragments store the flags `exclusive` and `auto_delete` as arguments.
+    pub fn as_declared(mut spec: QueueSpec) -> QueueSpec {
+        let mut table = arguments::decode(&spec.arguments).unwrap_or_default();
+        let [exclusive, auto_delete] = [OWNER, AUTO_DELETE].map(|name| table.remove(name).is_some());
+        if exclusive || auto_delete {
+            spec.arguments = arguments::encode(&table);
+        }
+        QueueSpec { exclusive: spec.exclusive || exclusive, auto_delete: spec.auto_delete || auto_delete, ..spec }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Declarations in spread virtual hosts, which are answered only when every set has them (rule 14).
 
 use tonic::Status;
-use understudy_core::AdminCommand;
+use understudy_core::{AdminCommand, QueueLifetime};
 use understudy_group::Coordinator;
 use understudy_proto::{AdminChange, AdminOutcome};
 
@@ -33,6 +33,11 @@ impl Group {
         changes: &[AdminChange],
     ) -> Result<Vec<AdminOutcome>, Status> {
         let commands: Vec<_> = changes.iter().cloned().flat_map(command_from_wire).collect();
+        if commands.iter().any(names_owner) {
+            return Err(Status::invalid_argument(
+                "x-understudy-owner is reserved in a spread vhost; declare the queue without it",
+            ));
+        }
         let outcomes = if changes.is_empty() {
             Vec::new()
         } else if self.board.with(|coordinator| coordinator.has_declared(&commands))? {
@@ -55,4 +60,10 @@ impl Group {
         };
         self.board.await_every_set().await.map(|()| outcomes)
     }
+}
+
+/// Such a queue would count as exclusive, and be deleted for lack of an owner.
+fn names_owner(command: &AdminCommand) -> bool {
+    let AdminCommand::DeclareQueue { arguments, .. } = command else { return false };
+    QueueLifetime::of(false, arguments).is_some_and(|lifetime| lifetime.is_exclusive)
 }

@@ -47,6 +47,7 @@ impl Group {
             |spec: &QueueSpec| QueueLifetime::of(false, &spec.arguments).is_some_and(|it| it.is_exclusive);
         let exclusive: BTreeSet<_> =
             queues.extract_if(.., |(_, spec)| is_exclusive(spec)).map(|(vhost, spec)| (vhost, spec.name)).collect();
+        let queues = queues.into_iter().map(|(vhost, spec)| (vhost, QueueLifetime::as_declared(spec))).collect();
         bindings.retain(|it| !(it.to_queue && exclusive.contains(&(it.vhost.clone(), it.destination.clone()))));
         let topology = Some(joined(Definitions { exchanges, queues, bindings, ..Definitions::default() }));
         Ok(wire::SetTopology { vhosts, topology })

@@ -136,12 +136,10 @@ impl Core {
 
     pub fn describe_queue(&self, id: QueueId) -> Option<QueueDescription> {
         let queue = self.visible_queue(id)?;
-        let mut spec = queue.spec.clone();
-        if queue.rules.has_owner && self.state().vhost(queue.vhost).is_spread() {
-            let mut table = crate::arguments::decode(&spec.arguments)?;
-            table.remove(crate::arguments::OWNER);
-            (spec.exclusive, spec.arguments) = (true, crate::arguments::encode(&table));
-        }
+        let is_marked =
+            queue.rules.has_auto_delete_mark || queue.rules.has_owner && self.state().vhost(queue.vhost).is_spread();
+        let spec =
+            if is_marked { crate::spread::QueueLifetime::as_declared(queue.spec.clone()) } else { queue.spec.clone() };
         Some(QueueDescription {
             figures: self.queue_figures(id)?,
             spec,

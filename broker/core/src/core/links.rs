@@ -119,7 +119,7 @@ impl Core {
         Some(FragmentCounts {
             ready: queue.ready() as u64,
             consumers: primary.consumers().count(queue.id) as u64,
-            is_unconsumed: queue.spec.auto_delete && !queue.had_consumer,
+            is_unconsumed: queue.is_auto_delete() && !queue.had_consumer,
         })
     }
 

@@ -131,7 +131,7 @@ impl State {
 
     /// Logs that an auto-delete queue has a consumer, once per queue.
     pub(super) fn write_consumed(&mut self, id: QueueId, cx: &Context, out: &mut Outputs) {
-        let is_first = |queue: &Queue| !queue.had_consumer && queue.spec.auto_delete && !queue.spec.exclusive;
+        let is_first = |queue: &Queue| !queue.had_consumer && queue.is_auto_delete() && !queue.spec.exclusive;
         if cx.cluster_version >= DELIVERY_MARKS_SINCE && self.queue(id).is_some_and(is_first) {
             self.write(Record::Consumed { queue: id }, out);
         }

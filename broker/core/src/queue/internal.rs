@@ -52,9 +52,13 @@ impl Queue {
         self.spec.exclusive || self.rules.has_owner
     }
 
+    pub(crate) fn is_auto_delete(&self) -> bool {
+        self.spec.auto_delete || self.rules.has_auto_delete_mark
+    }
+
     /// Whether the group deletes it automatically, if it is a fragment.
     pub(crate) fn is_temporary(&self) -> bool {
-        self.spec.auto_delete || self.rules.has_owner || self.rules.declares_expiry
+        self.is_auto_delete() || self.rules.has_owner || self.rules.declares_expiry
     }
 
     /// Direct replies never expire, whatever their deadlines say.

@@ -5,9 +5,9 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{QueueSpec, Replicate, ShortStr};
 
 use crate::arguments::{
-    self, AT_LEAST_ONCE, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY, DEAD_LETTER_STRATEGY,
-    DELIVERY_LIMIT, EXPIRES, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW, OWNER, Overflow,
-    REPLICATE, SINGLE_ACTIVE_CONSUMER,
+    self, AT_LEAST_ONCE, AUTO_DELETE, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY,
+    DEAD_LETTER_STRATEGY, DELIVERY_LIMIT, EXPIRES, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW,
+    OWNER, Overflow, REPLICATE, SINGLE_ACTIVE_CONSUMER,
 };
 use crate::command::is_reply_queue;
 use crate::policy::keys;
@@ -37,6 +37,8 @@ pub(crate) struct QueueRules {
     pub(crate) declares_expiry: bool,
     /// In a spread virtual host, it is a fragment of an exclusive queue.
     pub(crate) has_owner: bool,
+    /// Has the argument [`AUTO_DELETE`].
+    pub(crate) has_auto_delete_mark: bool,
     /// Declared as a quorum queue.
     pub(crate) is_quorum: bool,
     /// An argument or a policy asks for full replication, which overrides the cluster's default for transient messages.
@@ -101,6 +103,7 @@ impl QueueRules {
             max_priority: number(MAX_PRIORITY).map_or(0, |most| u8::try_from(most).unwrap_or(u8::MAX)),
             expires: least(EXPIRES, keys::EXPIRES),
             declares_expiry: table.contains(EXPIRES),
+            has_auto_delete_mark: table.contains(AUTO_DELETE),
             has_owner: table.contains(OWNER),
         }
     }

@@ -203,6 +203,17 @@ fn only_clients_use_an_auto_delete_or_expiring_fragment() {
     assert_eq!(uses(story.say(1, 1, [cancel("c")])), [FragmentUse::Abandoned]);
 }
 
+/// A primary of release 0.1.1 would delete its own fragment when a link stops consuming.
+#[test]
+fn a_fragment_is_stored_without_the_auto_delete_flag() {
+    let mut story = spread(&[]);
+    declare_through_group(&mut story, declare("t", "auto-delete"));
+    assert!(story.core.definitions(true).queues.iter().all(|(_, spec)| !spec.auto_delete));
+    let id = story.core.find_queue(&short("/"), &short("t")).unwrap();
+    let shown = story.core.describe_queue(id).unwrap().spec;
+    assert!(shown.auto_delete && shown.arguments.is_empty(), "{shown:?}");
+}
+
 #[test]
 fn an_expiry_policy_deletes_no_fragment() {
     let mut story = spread(&[]);

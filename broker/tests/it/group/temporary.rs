@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use understudy_group::SetState;
 use understudy_protocol::{BasicProperties, FieldTable, basic, exchange, queue};
 
@@ -103,6 +103,21 @@ fn an_auto_delete_queue_with_a_consumer_is_declared_again_without_the_first_set(
     publisher.declare_as(replies).unwrap();
     publisher.publish_confirmed("replies", "m").unwrap();
     assert_eq!(next_body(&mut consumer), "m");
+}
+
+#[test]
+fn administrators_neither_see_nor_set_the_arguments_that_mark_fragments() {
+    let group = spread_group(&[1, 1]);
+    group.sets[1].expect(201, "PUT", "/api/queues/%2F/replies", &json!({"auto_delete": true}));
+    let exported = group.sets[1].expect(200, "GET", "/api/definitions", &Value::Null);
+    assert_eq!(
+        (&exported["queues"][0]["auto_delete"], &exported["queues"][0]["arguments"]),
+        (&json!(true), &json!({}))
+    );
+
+    let owned = json!({"arguments": {"x-understudy-owner": "me"}});
+    let (status, body) = group.sets[1].request("PUT", "/api/queues/%2F/own", &owned);
+    assert!(status >= 400 && body.to_string().contains("is reserved"), "{status}: {body}");
 }
 
 #[test]

@@ -108,7 +108,7 @@ impl Primary {
         if self.state.is_sealed() || self.is_unserved(id) {
             return false;
         }
-        let queue = self.state.queue(id).filter(|it| it.spec.auto_delete && !it.is_held());
+        let queue = self.state.queue(id).filter(|it| it.is_auto_delete() && !it.is_held());
         let Some(vhost) = queue.filter(|_| self.consumers.count(id) == 0).map(|it| self.state.vhost(it.vhost)) else {
             return false;
         };

@@ -8,7 +8,7 @@ use understudy_record::{
     ExchangeKind, ExchangeSpec, Index, OutcomeKind, QueueId, QueueSpec, QueueType, Record, ShortStr, VhostId,
 };
 
-use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE, OWNER, QUEUE_TYPE};
+use crate::arguments::{self, ALTERNATE_EXCHANGE, AUTO_DELETE, DEAD_LETTER_EXCHANGE, OWNER, QUEUE_TYPE};
 use crate::command::{RESERVED_PREFIX, bridged_name, is_reply_queue};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
@@ -159,6 +159,7 @@ impl Primary {
         // An exclusive queue is deleted with its connection, so it is never durable.
         let durable = durable && !exclusive;
         let (here, known) = (self.state.vhost(vhost), self.state.queue_named(vhost, &name));
+        let auto_delete = auto_delete || table.contains(AUTO_DELETE);
         // As in RabbitMQ, a transient, exclusive or auto-delete queue does not take the virtual host's default type.
         let takes_default = known.is_none() && durable && !auto_delete && !table.contains(QUEUE_TYPE);
         if takes_default && here.default_queue_type != QueueType::Classic {
@@ -182,7 +183,8 @@ impl Primary {
         if wants_owner != has_owner || self.is_locked(queue, by) {
             return Err(error::locked(here.name(), &wanted.name));
         }
-        assert_same_queue(&wanted, &table, &queue.spec, &object)?;
+        let current = QueueSpec { auto_delete: queue.is_auto_delete(), ..queue.spec.clone() };
+        assert_same_queue(&wanted, &table, &current, &object)?;
         Ok(queue.id)
     }
 
@@ -223,13 +225,16 @@ impl Primary {
         &mut self,
         vhost: VhostId,
         by: Option<Origin>,
-        spec: QueueSpec,
+        mut spec: QueueSpec,
         table: &FieldTable,
         object: &str,
         out: &mut Outputs,
     ) -> Result<QueueId, Failure> {
         self.check_new_queue(vhost, by, &spec.name, table, object)?;
         self.check_forwarding(by, Kind::Queue, &spec.name, table.get(DEAD_LETTER_EXCHANGE))?;
+        if spec.auto_delete && self.state.vhost(vhost).is_spread() {
+            (spec.auto_delete, spec.arguments) = (false, arguments::encode(&table.clone().with(AUTO_DELETE, true)));
+        }
         let owner = by.filter(|_| spec.exclusive);
         owner.map_or(Ok(()), |owner| self.check_session_queues(owner))?;
         // An exclusive queue becomes the session's own together with this stamp.

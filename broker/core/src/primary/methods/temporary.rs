@@ -101,9 +101,9 @@ impl Primary {
             (declares && self.use_of(queue, None).is_none()).then(|| claim(true))
         } else if self.consumers.count(queue.id) > 0 || queue.rules.has_owner && self.use_of(queue, None).is_some() {
             None
-        } else if queue.spec.auto_delete && declares && !may_expire && !queue.rules.has_owner {
+        } else if queue.is_auto_delete() && declares && !may_expire && !queue.rules.has_owner {
             Some(SpreadStep::Probe(self.object_of(queue)))
-        } else if queue.spec.auto_delete && !matches!(command, Command::BasicGet { .. }) {
+        } else if queue.is_auto_delete() && !matches!(command, Command::BasicGet { .. }) {
             Some(claim(declares))
         } else {
             may_expire.then(|| claim(false))
