@@ -112,8 +112,10 @@ impl Coordinator {
         Ok((!is_only_owner).then_some(PlacementChange::Keep { generation: (newest | MOVES).saturating_add(2) }))
     }
 
+    /// Until a new first set has heard from all sets, any of them may be serving a group that it has lost.
     pub(super) fn confirming_sets(&self) -> impl Iterator<Item = &str> {
-        let sets = self.state.sets().filter(|(set, state)| self.state.is_admitted(set) && *state != SetState::Drained);
+        let may_serve = |set: &str| self.state.is_admitted(set) || self.state.is_provisional();
+        let sets = self.state.sets().filter(move |(set, state)| may_serve(set) && *state != SetState::Drained);
         sets.map(|(set, _)| set)
     }
 }
