@@ -89,8 +89,7 @@ impl Local {
             PlacementChange::CancelMove => AdminCommand::CancelMove { vhost },
             PlacementChange::Spread => AdminCommand::SpreadVhost { vhost },
             PlacementChange::Keep { generation } => {
-                let is_stranded =
-                    |held: &Held| matches!(&held.role, Role::Elsewhere(it) if state.state_of(it).is_none());
+                let is_stranded = |held: &Held| matches!(&held.role, Role::Elsewhere(it) | Role::Receiving(it) if state.state_of(it).is_none());
                 if !self.vhost(&vhost.to_text()).is_some_and(|held| held.has_whole_copy() || is_stranded(held)) {
                     return Err(format!("set '{own}' has no complete copy of vhost '{vhost}'"));
                 }
