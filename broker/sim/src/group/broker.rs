@@ -4,12 +4,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 use tokio::sync::{Mutex, oneshot};
 use understudy_core::AdminCommand;
 use understudy_group::{
-    Applied, Configuration, Coordinator, GroupState, Local, PlacementChange, Receipt, Reply, Request, Stamp,
+    Applied, Catalog, Configuration, Coordinator, GroupState, Local, PlacementChange, Receipt, Reply, Request, Stamp,
 };
 use understudy_node::AdminOutcomes;
 
@@ -25,7 +26,8 @@ type Sender<T> = oneshot::Sender<Outcome<T>>;
 
 /// What a task asks of its surroundings.
 pub(super) enum Operation {
-    Read(Sender<Snapshot>),
+    /// With a catalog, the topology is the one that a set compares with it.
+    Read(Option<Arc<Catalog>>, Sender<Snapshot>),
     Run(Vec<AdminCommand>, Sender<AdminOutcomes>),
     Call(usize, Call, Sender<Answer>),
 }
@@ -147,7 +149,7 @@ impl Broker {
     }
 
     pub(super) async fn read(&self) -> Outcome<Snapshot> {
-        self.ask(Operation::Read).await
+        self.ask(|reply| Operation::Read(None, reply)).await
     }
 
     /// Returns the refusals.
@@ -216,7 +218,8 @@ impl Broker {
             self.run(Vec::new()).await?;
             let (mut receipt, mut refusals) = (Receipt::new(Some(request.directions.clone())), Vec::new());
             let own = loop {
-                let Snapshot { local, configuration, .. } = self.read().await?;
+                let Snapshot { local, configuration, .. } =
+                    self.ask(|reply| Operation::Read(Some(catalog.clone()), reply)).await?;
                 let step = receipt.step(catalog, &local, &configuration, refusals)?;
                 refusals = self.run(step.commands).await?;
                 if step.is_last {

@@ -10,7 +10,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot::Sender;
 use understudy_core::{AdminCommand, BindingDefinition, Core};
-use understudy_group::{Configuration, Local, Role, Tenure};
+use understudy_group::{Catalog, Configuration, Held, Local, Receipt, Role, Tenure};
 use understudy_node::{AdminOutcomes, AdminReply};
 use understudy_record::QueueSpec;
 
@@ -109,7 +109,9 @@ impl Tasks {
                 tasks.retain_mut(|task| task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
                 for operation in broker.take_operations() {
                     match operation {
-                        Operation::Read(reply) => _ = reply.send(snapshot(set, number, self.private)),
+                        Operation::Read(catalog, reply) => {
+                            _ = reply.send(snapshot(set, number, self.private, catalog.as_deref()))
+                        }
                         Operation::Run(commands, reply) => set.administer(commands, reply),
                         Operation::Call(to, call, reply) => {
                             let delay = if is_stormy && rng.random_bool(0.03) { rng.random_range(10..150) } else { 1 };
@@ -134,16 +136,20 @@ impl Tasks {
     }
 }
 
-fn snapshot(set: &impl Cluster, number: usize, private: Option<&str>) -> Outcome<Snapshot> {
+fn snapshot(set: &impl Cluster, number: usize, private: Option<&str>, catalog: Option<&Catalog>) -> Outcome<Snapshot> {
     let (_, core, tenure) = set.serving(number).ok_or("no primary")?;
     let mut local = Local::read(core, tenure)?;
     local.vhosts.retain(|held| Some(held.name.as_str()) != private);
-    Ok(Snapshot { configuration: configuration(core, &local), local, is_suspended: core.is_suspended() })
+    let is_chosen = |held: &Held| match catalog {
+        Some(catalog) => Receipt::compares_topology(catalog, &local) && catalog.hints.is_spread(&held.name),
+        None => matches!(held.role, Role::Spread | Role::Draining(_)),
+    };
+    Ok(Snapshot { configuration: configuration(core, &local, is_chosen), local, is_suspended: core.is_suspended() })
 }
 
 /// Has the kinds of definition that the scenarios create.
-fn configuration(core: &Core, local: &Local) -> Configuration {
-    let spread = local.vhosts.iter().filter(|held| matches!(held.role, Role::Spread | Role::Draining(_)));
+fn configuration(core: &Core, local: &Local, is_chosen: impl Fn(&Held) -> bool) -> Configuration {
+    let spread = local.vhosts.iter().filter(|held| is_chosen(held));
     let spread: BTreeSet<_> = spread.map(|held| held.name.as_bytes()).collect();
     let all = core.definitions(!spread.is_empty());
     let vhosts = all.vhosts.into_iter().filter(|vhost| local.vhost(&vhost.spec.name.to_text()).is_some());
