@@ -76,7 +76,9 @@ pub(crate) fn run_all(from: u64, to: u64) -> ExitCode {
 
 fn scenario_for(variant: Variant) -> Scenario {
     match variant {
-        Variant::CompleteSnapshotEarly | Variant::TruncateIntoSnapshot => Scenario::Elections,
+        Variant::CompleteSnapshotEarly | Variant::TruncateIntoSnapshot | Variant::SnapshotAheadOfLog => {
+            Scenario::Elections
+        }
         Variant::RaiseVersionEarly | Variant::LowerVersion | Variant::ForgetVersion | Variant::AcceptUnknownVersion => {
             Scenario::Upgrade
         }
