@@ -328,17 +328,23 @@ pub enum LeaseEvent {
 }
 
 /// A function that runs on the core thread. It delays all clients, so it must take no more than a few milliseconds.
-pub struct Inspection(Box<dyn FnOnce(&Core) + Send>);
+pub struct Inspection(pub(crate) Question);
+
+pub(crate) enum Question {
+    Read(Box<dyn FnOnce(&Core) + Send>),
+    IsStillPrimary(AdminReply<AdminOutcomes>),
+}
 
 impl Inspection {
     /// Also returns the receiver of the function's result.
     pub fn new<T: Send + 'static>(read: impl FnOnce(&Core) -> T + Send + 'static) -> (Self, oneshot::Receiver<T>) {
         let (reply, answer) = oneshot::channel();
-        (Self(Box::new(|core| _ = reply.send(read(core)))), answer)
+        (Self(Question::Read(Box::new(|core| _ = reply.send(read(core))))), answer)
     }
 
-    pub(crate) fn run(self, core: &Core) {
-        self.0(core);
+    /// Asks whether this replica is still the only primary. The answer waits for the commit of a record without effect (rule 5).
+    pub fn barrier(reply: AdminReply<AdminOutcomes>) -> Self {
+        Self(Question::IsStillPrimary(reply))
     }
 }
 

@@ -84,6 +84,12 @@ impl Core {
         self.state_mut().write(record, out)
     }
 
+    /// Returns a record that no backup has been sent yet, and writes one without effect if there is none. Its commit proves
+    /// that every member has followed this primary until now (rule 5).
+    pub fn write_barrier(&mut self, out: &mut Outputs) -> Index {
+        self.state_mut().write_barrier(out)
+    }
+
     /// The log is committed up to `committed`, and confirms may be sent up to `confirmable`, which is not beyond it. Both
     /// only grow. Releases the replies and confirms that waited; deliveries follow with [`Self::deliver`].
     pub fn handle_committed(&mut self, committed: Index, confirmable: Index, out: &mut Outputs) {

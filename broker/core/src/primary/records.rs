@@ -94,7 +94,7 @@ impl State {
 
     /// Returns a record that no backup has been sent yet, and writes one without effect if there is none. Its commit proves
     /// that no later primary had changed anything by now (rule 5).
-    pub(super) fn write_barrier(&mut self, out: &mut Outputs) -> Index {
+    pub(crate) fn write_barrier(&mut self, out: &mut Outputs) -> Index {
         match out.records.last() {
             Some((index, _)) => *index,
             // Unlike a session's barrier, every cluster version has this record.

@@ -18,6 +18,7 @@ use understudy_replication::LeaseAnswer;
 use crate::checkpoint::Checkpoints;
 use crate::context::{Context, Failure};
 use crate::divergence::{DamagedReads, Divergences};
+use crate::event::Question;
 use crate::lease_view::LeaseView;
 use crate::restart::Restart;
 use crate::role::Role;
@@ -227,7 +228,10 @@ impl Node {
             (ControlEvent::ReadDefinitions { topology, reply }, Role::Primary(_)) => {
                 _ = reply.send(Ok(cx.core.definitions(topology)));
             }
-            (ControlEvent::Inspect(inspection), Role::Primary(_)) => inspection.run(&cx.core),
+            (ControlEvent::Inspect(inspection), Role::Primary(role)) => match inspection.0 {
+                Question::Read(read) => read(&cx.core),
+                Question::IsStillPrimary(reply) => role.commit_barrier(reply, cx),
+            },
             (ControlEvent::Inspect(_), _) => {}
             (ControlEvent::HandOver { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),

@@ -37,6 +37,10 @@ impl Node {
                 role.close_clients(SHUTTING_DOWN);
             }
             Role::Primary(role) => {
+                // Only its commit shows that the backups still run, so that this replica may leave the set.
+                if cx.config.replicated_only {
+                    role.commit_barrier(tokio::sync::oneshot::channel().0, cx);
+                }
                 let Err(reason) = role.begin_switchover(None, cx) else {
                     return tracing::info!("stopping after a switchover");
                 };

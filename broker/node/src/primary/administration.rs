@@ -23,13 +23,25 @@ impl AdminReplies {
 pub(super) struct AdminJob {
     commands: VecDeque<AdminCommand>,
     is_amid_command: bool,
+    is_barrier: bool,
     outcomes: AdminOutcomes,
     reply: Option<AdminReply<AdminOutcomes>>,
 }
 
 impl AdminJob {
     pub(super) fn new(commands: Vec<AdminCommand>, reply: AdminReply<AdminOutcomes>) -> Self {
-        Self { commands: commands.into(), is_amid_command: false, outcomes: Vec::new(), reply: Some(reply) }
+        Self {
+            commands: commands.into(),
+            is_amid_command: false,
+            is_barrier: false,
+            outcomes: Vec::new(),
+            reply: Some(reply),
+        }
+    }
+
+    /// A request that changes nothing, but waits for a new record.
+    pub(super) fn barrier(reply: AdminReply<AdminOutcomes>) -> Self {
+        Self { is_barrier: true, ..Self::new(Vec::new(), reply) }
     }
 
     /// Runs the next command, or a slice of the last one. Returns whether the request is done.
@@ -43,7 +55,8 @@ impl AdminJob {
         let Some(reply) = self.reply.take_if(|_| !self.is_amid_command && self.commands.is_empty()) else {
             return false;
         };
-        replies.0.push_back((core.last_index(), std::mem::take(&mut self.outcomes), reply));
+        let gate = if self.is_barrier { core.write_barrier(out) } else { core.last_index() };
+        replies.0.push_back((gate, std::mem::take(&mut self.outcomes), reply));
         replies.release(core.confirmable());
         true
     }

@@ -152,10 +152,12 @@ impl PrimaryRole {
         // it stays in the set only if `minInSync` needs it, or with `durability: Replicated`, where no member would hold
         // everything if the successor's process ended before taking the role.
         let is_needed = cx.config.replicated_only || reachable.len() < cx.config.settings.min_in_sync;
-        // A process that stops gracefully passes its place on, so it also stays rather than leave the successor as the only member.
+        // A process that stops gracefully passes its place on, so it also stays rather than leave the successor as the only member,
+        // or leave only members that have not answered and may have lost their memory.
         let is_unsynced = cx.config.replicated_only || cx.transient.confirm_from_memory && !is_drained;
         let is_last_other = is_unsynced && reachable.len() < 2;
-        if !cx.shutdown.is_requested() && is_needed || is_last_other {
+        let may_be_last = cx.config.replicated_only && !is_drained;
+        if !cx.shutdown.is_requested() && is_needed || is_last_other || may_be_last {
             reachable.insert(cx.me.clone());
         }
         tracing::info!(%successor, paused_ms = paused_for.as_millis(), is_drained, "switchover: updating the Lease");

@@ -27,6 +27,7 @@ pub(crate) struct Scene {
     pub(crate) shared: Arc<Shared>,
     now: Duration,
     revision: u64,
+    replicated_only: bool,
     /// What backups are sent is dropped with these.
     streams: Vec<mpsc::UnboundedReceiver<understudy_replication::PrimaryMessage>>,
 }
@@ -39,7 +40,7 @@ fn log_to(last: u64) -> History {
     History::new(vec![Position::new(Epoch(1), Index(1))], Index(last)).expect("a log")
 }
 
-fn config() -> NodeConfig {
+fn config(replicated_only: bool) -> NodeConfig {
     NodeConfig {
         settings: Settings {
             replicas: [1, 2, 3].map(|n| id(n).name).into(),
@@ -47,7 +48,7 @@ fn config() -> NodeConfig {
             consumer_timeout: Duration::ZERO,
         },
         seed: 0,
-        replicated_only: false,
+        replicated_only,
         lease_duration: Duration::from_secs(5),
         automatic_promotion: true,
         backup_timeout: Duration::from_secs(2),
@@ -73,6 +74,10 @@ impl Scene {
 
     /// Replica 1 has just seen the Lease.
     pub(crate) fn with_holder(holder: u64, epoch: Epoch, set: &[u64]) -> Self {
+        Self::with_durability(false, holder, epoch, set)
+    }
+
+    pub(crate) fn with_durability(replicated_only: bool, holder: u64, epoch: Epoch, set: &[u64]) -> Self {
         let mut core = Core::new(0);
         (1..=LOG_END).for_each(|index| {
             core.apply(Index(index), &Record::InSyncSet { members: Vec::new() }).expect("it changes nothing");
@@ -90,8 +95,17 @@ impl Scene {
         let recovered = Recovered { core, log, recorded_sets: RecordedSets::default(), inconsistency: None };
         let io = RecordingIo::default();
         let shared = Arc::new(Shared::new(id(1)));
-        let node = Node::new(Duration::ZERO, config(), id(1), Box::new(io.clone()), shared.clone(), recovered, 0);
-        let mut scene = Self { node, io, shared, now: Duration::ZERO, revision: 0, streams: Vec::new() };
+        let node = Node::new(
+            Duration::ZERO,
+            config(replicated_only),
+            id(1),
+            Box::new(io.clone()),
+            shared.clone(),
+            recovered,
+            0,
+        );
+        let mut scene =
+            Self { node, io, shared, now: Duration::ZERO, revision: 0, replicated_only, streams: Vec::new() };
         scene.see_lease(holder, epoch, set);
         scene
     }
@@ -101,7 +115,7 @@ impl Scene {
             holder: Some(id(holder)),
             epoch,
             given: None,
-            in_sync: set.iter().map(|n| id(*n).member(false)).collect(),
+            in_sync: set.iter().map(|n| id(*n).member(self.replicated_only)).collect(),
             duration: Duration::from_secs(5),
             cluster_version: ClusterVersion::FIRST,
             renewed: None,

@@ -60,3 +60,27 @@ fn a_replica_that_is_elected_while_it_stops_does_not_shrink_the_set() {
     }
     assert_eq!(written.iter().map(|lease| lease.in_sync().len()).min(), Some(2));
 }
+
+/// Backups that have lost power are silent, and no later process inherits their membership.
+#[test]
+fn a_stopping_primary_without_fsync_leaves_the_set_only_if_its_backups_answer() {
+    for backups_answer in [true, false] {
+        let mut scene = Scene::with_durability(true, 1, EPOCH, &[1, 2, 3]);
+        scene.journal_completes();
+        scene.answer_lease();
+        [2, 3].into_iter().for_each(|backup| scene.connect_backup(backup, LOG_END));
+        scene.journal_completes();
+        [2, 3].into_iter().for_each(|backup| scene.acknowledges(backup, scene.node.core().last_index()));
+
+        scene.turn(Event::Control(ControlEvent::Shutdown));
+        scene.journal_completes();
+        for backup in [2, 3].into_iter().filter(|_| backups_answer) {
+            scene.acknowledges(backup, scene.node.core().last_index());
+        }
+        scene.wait(200);
+
+        let lease = scene.answer_lease().pop().unwrap();
+        assert!(lease.epoch() > EPOCH);
+        assert_eq!(lease.entry_of(&id(1)).is_none(), backups_answer);
+    }
+}
