@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "proto/catalog.proto",
             "proto/transfers.proto",
             "proto/fragments.proto",
+            "proto/backups.proto",
         ],
         ["proto"],
     )?;

@@ -12,9 +12,10 @@ use understudy_proto::hibernation_server::HibernationServer;
 use understudy_proto::observation_server::ObservationServer;
 use understudy_proto::relays_server::RelaysServer;
 use understudy_proto::replica_server::ReplicaServer;
+use understudy_proto::set_backups_server::SetBackupsServer;
 use understudy_proto::spread_commands_server::SpreadCommandsServer;
 
-use crate::control::{ControlService, DisasterRecoveryService, HibernationService};
+use crate::control::{ControlService, DisasterRecoveryService, HibernationService, SetBackupService};
 use crate::group::{CatalogService, TransferService};
 use crate::links::{self, BacklogService, FragmentService};
 use crate::management::{Management, ViaGroupPort};
@@ -37,6 +38,7 @@ pub(crate) fn serve_cluster(
         .add_service(BacklogsServer::new(replica.clone()))
         .add_service(RelaysServer::new(replica.clone()))
         .add_service(ObservationServer::new(replica))
+        .add_service(SetBackupsServer::new(SetBackupService::new(recovery.clone())))
         .add_service(DisasterRecoveryServer::new(recovery))
         .add_service(HibernationServer::new(HibernationService(control.core.clone())))
         .add_service(management.into_service())

@@ -64,6 +64,11 @@ impl CoreHandle {
         answer.await.ok()
     }
 
+    /// Succeeds only if no later primary had changed anything when it was called (rule 5).
+    pub(crate) async fn commit_barrier(&self) -> Result<(), RequestError> {
+        self.ask(|reply| ControlEvent::Inspect(Inspection::barrier(reply))).await.map(drop)
+    }
+
     /// Applies the commands without validation or an audit entry, and waits for their commit.
     pub(crate) async fn administer(&self, commands: Vec<AdminCommand>) -> Result<AdminOutcomes, RequestError> {
         self.ask(|reply| ControlEvent::Administer(commands, reply)).await

@@ -12,6 +12,6 @@ mod restore;
 
 pub use blocks::{Trailer, Writer};
 pub use error::Error;
-pub use group::{Backup, GroupReader, GroupWriter};
+pub use group::{Backup, GroupReader, GroupWriter, SetFile};
 pub use replay::{Contents, Summary, inspect, verify};
 pub use restore::{PendingStore, restore};

@@ -190,32 +190,41 @@ fn a_power_loss_never_leaves_a_partial_store_that_could_be_served() {
 
 /// A group's backup that lists the sets `a` and `b`, and has files of these.
 fn group_file(sets: &[&str]) -> Vec<u8> {
-    let (mut writer, start) = GroupWriter::begin(&["a".into(), "b".into()]);
+    let (mut writer, start) = GroupWriter::begin(&["a".into(), "b".into()], true);
     let mut blocks = vec![start];
-    for set in sets {
-        blocks.push(writer.set(set));
-        blocks.extend(file().chunks(400).flat_map(|part| writer.data(part)));
+    for part in file().chunks(400) {
+        blocks.extend(sets.iter().flat_map(|set| writer.data(set, part)));
     }
     blocks.push(writer.finish());
     blocks.concat()
 }
 
-/// Verifies the files of `a`, and skips the others. Returns the sets in the order of their files.
-fn read_group(bytes: &[u8]) -> Result<String, Error> {
+/// Verifies the files of these sets, and returns their sizes.
+fn read_sets(bytes: &[u8], sets: &[&str]) -> Result<Vec<u64>, Error> {
     let Backup::Group(mut group) = Backup::open(bytes)? else { return Err(Error::NotABackup) };
-    let mut sets = String::new();
-    while let Some(set) = group.next_set()? {
-        if set == "a" {
-            assert_eq!(group.read_set(|input| verify(input, &mut |_| {}))?.file_bytes, file().len() as u64);
-        }
-        sets += &set;
-    }
-    Ok(sets)
+    group.read_sets(sets.iter().map(|set| (*set, |input| Ok(verify(input, &mut |_| {})?.file_bytes))))
+}
+
+fn read_group(bytes: &[u8]) -> Result<Vec<u64>, Error> {
+    read_sets(bytes, &["a"])
+}
+
+#[test]
+fn the_consumer_that_fails_first_gives_the_error() {
+    let (mut writer, start) = GroupWriter::begin(&["a".into(), "b".into()], true);
+    let mut damaged = file();
+    damaged[20] ^= 1;
+    let mut blocks = vec![start];
+    blocks.extend((0..20).flat_map(|_| writer.data("b", &damaged)));
+    blocks.extend(writer.data("a", &file()));
+    blocks.push(writer.finish());
+    let error = read_sets(&blocks.concat(), &["a", "b"]).unwrap_err();
+    assert!(error.to_string().contains("checksum mismatch"), "{error}");
 }
 
 #[test]
 fn a_group_needs_a_file_of_each_listed_set_and_no_other() {
-    assert_eq!(read_group(&group_file(&["b", "a", "b"])).unwrap(), "bab");
+    assert_eq!(read_sets(&group_file(&["b", "a"]), &["a", "b"]).unwrap(), [file().len() as u64; 2]);
     let error = |sets| read_group(&group_file(sets)).unwrap_err().to_string();
     assert!(error(&["a"]).contains("no file of set \"b\""));
     assert!(error(&["a", "b", "c"]).contains("a set that it does not list"));
@@ -236,7 +245,7 @@ fn any_damage_to_the_backup_of_a_group_is_detected() {
 
 #[test]
 fn the_bytes_of_a_group_are_the_same_in_every_release() {
-    let (mut writer, start) = GroupWriter::begin(&["a".into()]);
-    let blocks = [start, writer.set("a"), writer.data(b"file").remove(0), writer.finish()];
-    expect_test::expect![[r#"undrbkup\x02\x00\x00\x00\x01\x0e\x00\x00\x00{\"sets\":[\"a\"]}\x18\xb4\x88|\x02\x01\x00\x00\x00a\x8c\x02\x95\xc9\x03\x04\x00\x00\x00file\xe2%\xd5\xec\x04\x00\x00\x00\x00WS\xb2I"#]].assert_eq(&blocks.concat().escape_ascii().to_string());
+    let (mut writer, start) = GroupWriter::begin(&["a".into()], true);
+    let blocks = [start, writer.data("a", b"file").concat().into(), writer.finish()];
+    expect_test::expect![[r#"undrbkup\x02\x00\x00\x00\x01\"\x00\x00\x00{\"sets\":[\"a\"],\"synchronized\":true}\x994\x0f\xb8\x02\x01\x00\x00\x00aj)3\xcd\x03\x04\x00\x00\x00file=\xe6o\xd9\x04\x00\x00\x00\x00\x7f\xe1\xcf\x19"#]].assert_eq(&blocks.concat().escape_ascii().to_string());
 }

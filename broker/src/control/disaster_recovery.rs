@@ -13,17 +13,38 @@ use crate::config::Config;
 use crate::handle::CoreHandle;
 use crate::links::Links;
 use crate::metrics::ReplicationBytes;
-use crate::peers::{Dialer, Download, convert};
+use crate::peers::{Dialer, Download, FileEnd, convert};
 
 /// The number of backup file blocks buffered for the caller. Each has at most about 1 MiB.
 const WAITING_PARTS: usize = 4;
 
+#[derive(Clone)]
 pub(crate) struct DisasterRecoveryService {
     pub(crate) config: Arc<Config>,
     pub(crate) core: CoreHandle,
     pub(crate) links: Arc<Links>,
     pub(crate) dialer: Dialer,
     pub(crate) received: ReplicationBytes,
+}
+
+impl DisasterRecoveryService {
+    /// Starts to send a backup file. Without `end`, it ends with its snapshot.
+    pub(super) fn start_file<T>(
+        &self,
+        request: &Request<T>,
+        end: Option<Arc<FileEnd>>,
+    ) -> Result<ReceiverStream<Result<wire::BackupPart, Status>>, Status> {
+        let shared = self.core.shared();
+        let name = self.config.name.clone();
+        let address = self.config.address_of(&name).filter(|_| self.core.is_serving());
+        let address = address.ok_or_else(|| Status::failed_precondition(format!("{name} is not the primary")))?;
+        let epoch = shared.status.borrow().epoch;
+        log_request(request, "a backup file");
+        let (parts, stream) = mpsc::channel(WAITING_PARTS);
+        let download = Download::new(&self.config, self.dialer.clone(), self.received.clone(), parts, end);
+        tokio::spawn(download.run(Target { epoch, name, address }));
+        Ok(ReceiverStream::new(stream))
+    }
 }
 
 #[tonic::async_trait]
@@ -34,16 +55,7 @@ impl DisasterRecovery for DisasterRecoveryService {
         &self,
         request: Request<wire::CreateBackupRequest>,
     ) -> Result<Response<Self::CreateBackupStream>, Status> {
-        let shared = self.core.shared();
-        let name = self.config.name.clone();
-        let address = self.config.address_of(&name).filter(|_| self.core.is_serving());
-        let address = address.ok_or_else(|| Status::failed_precondition(format!("{name} is not the primary")))?;
-        let epoch = shared.status.borrow().epoch;
-        log_request(&request, "a backup file");
-        let (parts, stream) = mpsc::channel(WAITING_PARTS);
-        let download = Download::new(&self.config, self.dialer.clone(), self.received.clone(), parts);
-        tokio::spawn(download.run(Target { epoch, name, address }));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        self.start_file(&request, None).map(Response::new)
     }
 
     async fn seal(&self, request: Request<wire::SealRequest>) -> Result<Response<wire::SealReply>, Status> {

@@ -2,6 +2,7 @@
 
 mod disaster_recovery;
 mod hibernation;
+mod set_backups;
 
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -20,6 +21,7 @@ use understudy_record::Epoch;
 
 pub(crate) use self::disaster_recovery::DisasterRecoveryService;
 pub(crate) use self::hibernation::HibernationService;
+pub(crate) use self::set_backups::SetBackupService;
 use crate::admin::Caller;
 use crate::group::Group;
 use crate::handle::{CoreHandle, RequestError};

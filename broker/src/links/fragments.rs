@@ -3,10 +3,11 @@
 //! A queue has one link per other set, but only while local clients consume from it or that set is draining. Two
 //! inspections per interval read the demand and the free room of those queues. Unused queues cost nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use futures::FutureExt;
 use tokio::sync::watch;
 use understudy_core::{Core, FragmentDemand};
 use understudy_group::SetState;
@@ -17,6 +18,7 @@ use understudy_record::{QueueId, ShortStr, VhostRole};
 use super::Host;
 use super::LinkMetrics;
 use super::backlogs::{Fragment, Survey};
+use super::pull_gate::{PullGate, PullPause};
 use super::task::{Address, Control, Task};
 
 /// How often the demand is read. An idle consumer waits up to this long for a message from another set.
@@ -33,11 +35,14 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(3);
 
 const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
+/// The links, by local queue and source set.
+type Entries = BTreeMap<(QueueId, ShortStr), Entry>;
+
 pub(super) struct Fragments {
     host: Arc<Host>,
     metrics: LinkMetrics,
-    /// The links, by local queue and source set.
-    entries: Mutex<BTreeMap<(QueueId, ShortStr), Entry>>,
+    entries: Mutex<Entries>,
+    gate: PullGate,
 }
 
 struct Entry {
@@ -61,7 +66,7 @@ struct Pull<'a> {
 
 impl Fragments {
     pub(super) fn new(host: Arc<Host>, metrics: LinkMetrics) -> Self {
-        Self { host, metrics, entries: Mutex::default() }
+        Self { host, metrics, entries: Mutex::default(), gate: PullGate::default() }
     }
 
     pub(super) fn reports(&self) -> Vec<LinkReport> {
@@ -88,6 +93,17 @@ impl Fragments {
     /// Drops all links. The sources requeue the messages in flight.
     pub(super) fn clear(&self) {
         self.entries().clear();
+    }
+
+    /// Stops all links, and drops those that have not finished their messages in `timeout`.
+    pub(super) async fn pause(&self, timeout: Duration) -> PullPause {
+        let stop_links = async {
+            self.entries().values().for_each(Entry::stop);
+            tokio::time::sleep(timeout).await;
+            tracing::warn!("some pulls have not finished, so a backup may have their messages twice");
+            self.clear();
+        };
+        self.gate.pause(stop_links).await
     }
 
     /// Runs until this replica can no longer run links.
@@ -174,9 +190,7 @@ impl Fragments {
         let (mut entries, now) = (self.entries(), Instant::now());
         entries.retain(|_, entry| !entry.is_over(now));
         for pull in pulls {
-            let key = (pull.into.id, pull.from.clone());
-            if pull.messages > 0 || entries.contains_key(&key) {
-                let entry = entries.entry(key).or_insert_with(|| self.start_link(pull));
+            if let Some(entry) = self.link_for(&mut entries, pull, pull.messages > 0) {
                 entry.wanted_at = now;
                 entry.allow(pull.messages);
             }
@@ -193,12 +207,21 @@ impl Fragments {
     fn reconnect<'a>(&self, fragments: &[Fragment], sets: impl Iterator<Item = &'a ShortStr>) {
         let mut entries = self.entries();
         for pull in sets.flat_map(|from| fragments.iter().map(move |into| Pull { into, from, messages: 0 })) {
-            let entry = entries.entry((pull.into.id, pull.from.clone())).or_insert_with(|| self.start_link(&pull));
-            entry.wanted_at = Instant::now();
+            self.link_for(&mut entries, &pull, true).into_iter().for_each(|entry| entry.wanted_at = Instant::now());
         }
     }
 
-    fn start_link(&self, Pull { into: Fragment { vhost, name, .. }, from, .. }: &Pull<'_>) -> Entry {
+    fn link_for<'a>(&self, entries: &'a mut Entries, pull: &Pull<'_>, may_start: bool) -> Option<&'a mut Entry> {
+        match entries.entry((pull.into.id, pull.from.clone())) {
+            btree_map::Entry::Occupied(entry) => Some(entry.into_mut()),
+            btree_map::Entry::Vacant(place) if may_start => Some(place.insert(self.start_link(pull)?)),
+            btree_map::Entry::Vacant(_) => None,
+        }
+    }
+
+    /// `None` during a pause.
+    fn start_link(&self, Pull { into: Fragment { vhost, name, .. }, from, .. }: &Pull<'_>) -> Option<Entry> {
+        let admission = self.gate.admit()?;
         // The name of a reply queue is the secret that addresses it.
         let is_for_replies = name.as_bytes().starts_with(REPLY_TO.as_bytes());
         let shown = if is_for_replies { ShortStr::from_static(REPLY_TO) } else { name.clone() };
@@ -209,11 +232,12 @@ impl Fragments {
             Task::new(self.host.clone(), id.clone(), LinkSpec::between_fragments(name.clone(), name.clone()), ends);
         let ((control, controlled), (reporter, status)) =
             (watch::channel(Control::default()), watch::channel(Status::default()));
-        tokio::spawn(task.run(controlled, reporter, self.metrics.clone()));
-        Entry { id, control, status, since: SystemTime::now(), wanted_at: Instant::now(), ended_at: None, forwarded: 0 }
+        tokio::spawn(task.run(controlled, reporter, self.metrics.clone()).map(|_| drop(admission)));
+        let (since, wanted_at) = (SystemTime::now(), Instant::now());
+        Some(Entry { id, control, status, since, wanted_at, ended_at: None, forwarded: 0 })
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<(QueueId, ShortStr), Entry>> {
+    fn entries(&self) -> MutexGuard<'_, Entries> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

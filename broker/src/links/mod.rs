@@ -11,6 +11,7 @@ mod fragments;
 mod group_port;
 mod metrics;
 mod orphans;
+mod pull_gate;
 mod requests;
 mod running;
 mod same_source;

@@ -21,6 +21,7 @@ use super::entry::Entry;
 use super::federated_queues::{FederatedQueues, Puller};
 use super::fragments::Fragments;
 use super::orphans::{self, Removing};
+use super::pull_gate::PullPause;
 use super::requests::send;
 use super::running::Running;
 use understudy_link_plan::bridges::{self, Tidying};
@@ -84,6 +85,11 @@ impl Links {
     pub(crate) async fn pause(&self) -> tokio::sync::MutexGuard<'_, ()> {
         // Queue for the lock before notifying, so that the supervisor cannot take the lock again first.
         futures::future::join(self.turn.lock(), async { self.pause_requested.notify_waiters() }).await.0
+    }
+
+    /// Like [`Self::pause`], for the links between fragments alone.
+    pub(crate) async fn pause_pulls(&self) -> PullPause {
+        self.fragments.pause(PAUSE_TIMEOUT).await
     }
 
     async fn stop_all(&self) {

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use tokio::sync::mpsc;
 use tonic::Status;
 use understudy_backup_file::{Trailer, Writer};
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
 use understudy_proto as wire;
 use understudy_record::version::{ClusterVersion, VersionRange};
-use understudy_record::{Alarms, Epoch, Identity, Index, ProcessId, ReplicaName, StoreId};
+use understudy_record::{Alarms, Epoch, Identity, Index, Position, ProcessId, ReplicaName, StoreId};
 use understudy_replication::{Acknowledge, Backup, BackupConfig, BackupOutput, History, PrimaryMessage, RecoveredLog};
 
-use super::{Dialer, Route, Upstream, convert};
+use super::{Dialer, FileEnd, Route, Upstream, convert};
 use crate::config::Config;
 use crate::metrics::ReplicationBytes;
 
@@ -42,10 +43,20 @@ pub(crate) struct Download {
     heartbeat: Duration,
     parts: Parts,
     started: Instant,
+    /// `None` if the file ends with its snapshot.
+    end: Option<Arc<FileEnd>>,
+    /// The position of the file's last record, once the snapshot is complete.
+    last: Option<Position>,
 }
 
 impl Download {
-    pub(crate) fn new(config: &Arc<Config>, dialer: Dialer, received: ReplicationBytes, parts: Parts) -> Self {
+    pub(crate) fn new(
+        config: &Arc<Config>,
+        dialer: Dialer,
+        received: ReplicationBytes,
+        parts: Parts,
+        end: Option<Arc<FileEnd>>,
+    ) -> Self {
         let me = Identity {
             name: ReplicaName::new(NAME),
             store: StoreId(rand::random()),
@@ -82,6 +93,8 @@ impl Download {
             heartbeat,
             parts,
             started,
+            end,
+            last: None,
         }
     }
 
@@ -89,7 +102,7 @@ impl Download {
     pub(crate) async fn run(mut self, primary: Target) {
         self.upstream.dial(primary);
         match self.send_file().await {
-            Ok(()) => tracing::info!(last = %self.backup.history().last(), "sent a backup file"),
+            Ok(last) => tracing::info!(%last, "sent a backup file"),
             Err(status) => {
                 tracing::warn!("a backup file was not completed: {}", status.message());
                 self.send(ToPrimary::Leaving("the backup was cancelled".into(), None));
@@ -106,35 +119,42 @@ impl Download {
         upstream.close();
     }
 
-    async fn send_file(&mut self) -> Result<(), Status> {
+    /// Returns the position of its last record.
+    async fn send_file(&mut self) -> Result<Position, Status> {
         let (started_ms, (mut writer, header)) = (wall_ms(), Writer::begin());
         self.emit(header).await?;
-        loop {
+        let last = loop {
             let mut outputs = Vec::new();
             let mut next_chunk = None;
-            let event = tokio::time::timeout(self.heartbeat, self.events.recv()).await;
+            let event = tokio::select! {
+                event = tokio::time::timeout(self.heartbeat, self.events.recv()) => event.ok(),
+                Some(()) = OptionFuture::from(self.end.as_deref().map(FileEnd::fixed)) => None,
+            };
             let now = self.started.elapsed();
             match event {
-                Err(_) => self.backup.handle_timeout(now, &mut outputs),
-                Ok(Some(Event::Upstream(_, UpstreamEvent::Connected(sender)))) => {
+                None => self.backup.handle_timeout(now, &mut outputs),
+                Some(Some(Event::Upstream(_, UpstreamEvent::Connected(sender)))) => {
                     _ = sender.send(ToPrimary::Hello(Box::new(self.backup.handle_connected(now)), None));
                     self.to_primary = Some(sender);
                 }
-                Ok(Some(Event::Upstream(_, UpstreamEvent::Message(message)))) => {
+                Some(Some(Event::Upstream(_, UpstreamEvent::Message(message)))) => {
                     if let PrimaryMessage::Refusal(refusal) = &message {
                         return Err(Status::failed_precondition(&refusal.reason));
                     }
                     self.backup.handle_message(now, message, &mut outputs).map_err(interrupted)?;
                 }
-                Ok(Some(Event::Upstream(_, UpstreamEvent::Backlog(backlog, taken)))) => {
+                Some(Some(Event::Upstream(_, UpstreamEvent::Backlog(backlog, taken)))) => {
                     self.backup.handle_backlog(now, backlog, &mut outputs).map_err(interrupted)?;
                     next_chunk = Some(taken);
                 }
-                Ok(Some(Event::Upstream(_, UpstreamEvent::Closed { reason, .. }))) => return Err(interrupted(reason)),
-                Ok(_) => return Err(interrupted("the broker is shutting down")),
+                Some(Some(Event::Upstream(_, UpstreamEvent::Closed { reason, .. }))) => {
+                    return Err(interrupted(reason));
+                }
+                Some(_) => return Err(interrupted("the broker is shutting down")),
             }
-            if self.carry_out(outputs, &mut writer).await? {
-                break;
+            self.carry_out(outputs, &mut writer).await?;
+            if let Some(last) = self.last.filter(|_| self.end.as_deref().is_none_or(FileEnd::is_reached)) {
+                break last;
             }
             // Request the next chunk only now, so that the caller's pace limits the fetches.
             if let Some(next_chunk) = next_chunk {
@@ -144,9 +164,9 @@ impl Download {
             if self.emitted.elapsed() >= self.heartbeat {
                 self.emit(Bytes::new()).await?;
             }
-        }
+        };
         self.send(ToPrimary::Leaving("the backup is complete".into(), None));
-        let (last, cluster_version) = (self.backup.history().last(), self.backup.cluster_version().0);
+        let cluster_version = self.backup.cluster_version().0;
         let (cluster, epoch, index) = (self.cluster.clone(), last.epoch.0, last.index.0);
         self.emit(writer.finish(&Trailer {
             cluster,
@@ -156,22 +176,37 @@ impl Download {
             started_ms,
             finished_ms: wall_ms(),
         }))
-        .await
+        .await?;
+        Ok(last)
     }
 
-    /// Writes or forwards the outputs. Returns whether the snapshot is complete.
-    async fn carry_out(&mut self, outputs: Vec<BackupOutput>, writer: &mut Writer) -> Result<bool, Status> {
+    /// Writes or forwards the outputs.
+    async fn carry_out(&mut self, outputs: Vec<BackupOutput>, writer: &mut Writer) -> Result<(), Status> {
         let mut outputs = VecDeque::from(outputs);
         while let Some(output) = outputs.pop_front() {
             let written = match output {
                 BackupOutput::Append(session, frames) => {
-                    for block in writer.frames(&frames) {
+                    let frames = self.end.as_ref().map_or(&frames[..], |end| end.admit(&frames));
+                    self.last = self.last.map(|last| frames.last().map_or(last, |frame| frame.position));
+                    for block in writer.frames(frames) {
                         self.emit(block).await?;
                     }
                     session
                 }
                 BackupOutput::Barrier(session) => session,
-                BackupOutput::CompleteBase(_) => return Ok(true),
+                BackupOutput::CompleteBase(session) => {
+                    let last = *self.last.insert(self.backup.history().last());
+                    let Some(end) = &self.end else { break };
+                    end.note_snapshot_complete(last.index);
+                    let mut more = Vec::new();
+                    self.backup.handle_base_completed(session, &mut more);
+                    outputs.extend(more);
+                    self.emit(Bytes::new()).await?; // tells the caller at once that the file can end
+                    session
+                }
+                BackupOutput::BeginBase if self.last.is_some() => {
+                    return Err(interrupted("the backup has fallen too far behind the log"));
+                }
                 BackupOutput::Close(reason) => return Err(interrupted(reason)),
                 other => {
                     self.pass_on(other);
@@ -182,7 +217,7 @@ impl Download {
             self.backup.handle_durable(written, self.backup.history().last().index, &mut more);
             outputs.extend(more);
         }
-        Ok(false)
+        Ok(())
     }
 
     /// Forwards an output to the primary. The other outputs concern a store and a state, which a file does not have.
@@ -192,6 +227,7 @@ impl Download {
                 self.acknowledged = Some((ack, Instant::now()));
                 self.send(ToPrimary::Acknowledge(ack, Alarms::default()));
             }
+            BackupOutput::CaughtUp(floor) => self.send(ToPrimary::CaughtUp(floor)),
             BackupOutput::Fetch { epoch, sync_id, queue, from } => {
                 self.send(ToPrimary::Fetch { epoch, sync_id, queue, from })
             }

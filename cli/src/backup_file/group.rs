@@ -15,11 +15,12 @@ use understudy_text::escape;
 use super::{describe, moment, placements, to_json};
 use crate::output::mebibytes;
 
-/// The latest file of each set.
+/// The file of each set.
 pub(crate) struct GroupFiles {
     /// The first set comes first.
     sets: Vec<String>,
     files: BTreeMap<String, SetFile>,
+    is_synchronized: bool,
 }
 
 struct SetFile {
@@ -36,18 +37,20 @@ pub(crate) struct GroupSummary {
     /// The first set comes first.
     sets: Vec<(String, Summary)>,
     queues: u64,
-    /// The spread virtual hosts that have queues.
+    /// The spread virtual hosts that have queues, unless the files end at one moment.
     fragmented: BTreeSet<String>,
     file_bytes: u64,
 }
 
 impl GroupFiles {
-    pub(crate) fn new(sets: &[String]) -> Self {
-        Self { sets: sets.to_vec(), files: BTreeMap::new() }
+    /// Takes the contents in the order of `sets`.
+    pub(crate) fn new(sets: &[String], contents: Vec<Contents>, is_synchronized: bool) -> anyhow::Result<Self> {
+        let mut files = Self { sets: sets.to_vec(), files: BTreeMap::new(), is_synchronized };
+        sets.iter().zip(contents).try_for_each(|(set, contents)| files.insert(set, contents))?;
+        Ok(files)
     }
 
-    /// Replaces an earlier file of the set.
-    pub(crate) fn insert(&mut self, set: &str, contents: Contents) -> anyhow::Result<()> {
+    fn insert(&mut self, set: &str, contents: Contents) -> anyhow::Result<()> {
         let state = contents.group.as_deref().map(GroupState::parse).transpose().map_err(anyhow::Error::msg)?;
         if let Some(other) = state.as_ref().map(GroupState::own_set).filter(|own| *own != set) {
             bail!("set {set} has the data of set {other}");
@@ -57,8 +60,8 @@ impl GroupFiles {
         Ok(())
     }
 
-    /// The sets that must be read again, each with the reason. Fails if that would not help.
-    pub(crate) fn outdated(&self) -> anyhow::Result<BTreeMap<String, String>> {
+    /// Why the files do not fit together, if another attempt may do better. Fails if that would not help.
+    pub(crate) fn disagreement(&self) -> anyhow::Result<Option<String>> {
         let (_, state) = self.first()?;
         if let Some((set, _)) = state.sets().find(|(set, _)| state.is_admitted(set) && !self.files.contains_key(*set)) {
             bail!("set {set} belongs to the group, but is not in the backup; repeat the backup with all sets");
@@ -68,21 +71,21 @@ impl GroupFiles {
             bail!("set {set} belongs to another group than the first set");
         }
         let vhosts = Vec::from_iter(self.files.iter().map(|(set, file)| (set.as_str(), file.vhosts.as_slice())));
-        let moved = placements::outdated_sets(&vhosts).into_iter();
         let reason =
-            |set, vhost| format!("the files of {set} and another set disagree on who owns virtual host '{vhost}'");
-        Ok(moved.map(|(set, vhost)| (set.to_owned(), reason(set, vhost))).collect())
+            |(set, vhost)| format!("the files of {set} and another set disagree on who owns virtual host '{vhost}'");
+        Ok(placements::outdated_sets(&vhosts).pop_first().map(reason))
     }
 
     /// Fails unless the files can be restored together.
     pub(crate) fn finish(self, file_bytes: u64) -> anyhow::Result<GroupSummary> {
-        if let Some(reason) = self.outdated()?.into_values().next() {
+        if let Some(reason) = self.disagreement()? {
             bail!("{reason}");
         }
         let (first, state) = self.first()?;
         let is_spread = |held: &&Held| matches!(held.role, Role::Spread | Role::Draining(_));
         let all = || self.files.values().flat_map(|file| &file.vhosts);
-        let fragmented = all().filter(is_spread).filter(|held| held.queues > 0 && self.files.len() > 1);
+        let may_differ = self.files.len() > 1 && !self.is_synchronized;
+        let fragmented = all().filter(is_spread).filter(|held| held.queues > 0 && may_differ);
         // A fragmented queue counts once, and the copies of a move do not count.
         let owned = all().filter(|held| matches!(held.role, Role::Owned | Role::Sending(_) | Role::Received(_)));
         let mut queues = BTreeMap::new();
@@ -159,7 +162,8 @@ impl GroupSummary {
         };
         Some(format!(
             "the backup may lack or repeat messages that were pulled between fragments while it was written, in the \
-             spread virtual host '{}'{others}. It is exact if they had no consumers and no set was draining",
+             spread virtual host '{}'{others}. A set ran 0.1.1, so the sets were read one after the other; \
+             upgrade every set",
             escape(self.fragmented.first()?)
         ))
     }
@@ -178,14 +182,18 @@ impl GroupSummary {
     }
 }
 
-/// Fills a store from the file that `reader` has reached. The store gets none of the sets' addresses, so its brokers dial
-/// no set of the original group. They learn the new addresses from the next spec or catalog.
-pub(crate) fn fill_store(
+/// Fills each store from the file of its set. The stores get none of the sets' addresses, so their brokers dial no set of
+/// the original group. They learn the new addresses from the next spec or catalog.
+pub(crate) fn fill_stores<'a>(
     reader: &mut GroupReader<impl Read>,
-    storage: Arc<DirStorage>,
-) -> anyhow::Result<PendingStore> {
-    let mut store =
-        reader.read_set(|input| PendingStore::fill(input, storage, StoreId(rand::random()), &mut |_| {}))?;
+    stores: impl IntoIterator<Item = (&'a str, Arc<DirStorage>)>,
+) -> anyhow::Result<Vec<PendingStore>> {
+    let fill = |storage| move |input| PendingStore::fill(input, storage, StoreId(rand::random()), &mut |_| {});
+    let filled = reader.read_sets(stores.into_iter().map(|(set, storage)| (set, fill(storage))))?;
+    filled.into_iter().map(without_addresses).collect()
+}
+
+fn without_addresses(mut store: PendingStore) -> anyhow::Result<PendingStore> {
     if let Some(state) = &store.contents().group {
         // Edited as JSON, so that the fields of a later release remain.
         let mut state: Value = serde_json::from_str(state).context("the state of its group is not JSON")?;

@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use understudy_backup_file::{Backup, Contents, Summary, inspect};
 
-pub(crate) use self::group::{GroupFiles, GroupSummary, fill_store};
+pub(crate) use self::group::{GroupFiles, GroupSummary, fill_stores};
 use crate::object_storage::{Location, Purpose, Url};
 use crate::output::mebibytes;
 
@@ -101,10 +101,9 @@ impl Source {
         self.read(|backup| match backup {
             Backup::Cluster(input) => Ok(Verified::Cluster(inspect(input, &mut |_| {})?)),
             Backup::Group(mut reader) => {
-                let mut files = GroupFiles::new(reader.sets());
-                while let Some(set) = reader.next_set()? {
-                    files.insert(&set, reader.read_set(|input| inspect(input, &mut |_| {}))?)?;
-                }
+                let (sets, read) = (reader.sets().to_vec(), |input| inspect(input, &mut |_| {}));
+                let contents = reader.read_sets(sets.iter().map(|set| (set.as_str(), read)))?;
+                let files = GroupFiles::new(&sets, contents, reader.is_synchronized())?;
                 files.finish(reader.position()).map(Verified::Group)
             }
         })

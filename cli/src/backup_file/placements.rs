@@ -9,7 +9,7 @@ fn has_never_moved(generation: u64) -> bool {
     generation & u64::from(u32::MAX) == 1
 }
 
-/// Takes the virtual hosts in each set's file. Returns the sets that must be read again, each with a virtual host that
+/// Takes the virtual hosts in each set's file. Returns the sets whose files are outdated, each with a virtual host that
 /// would otherwise be lost, unavailable or restored twice.
 pub(super) fn outdated_sets<'a>(files: &[(&'a str, &'a [Held])]) -> BTreeMap<&'a str, &'a str> {
     let (mut newest, mut copies) = (Hints::default(), BTreeMap::new());

@@ -13,7 +13,7 @@ use understudy_record::StoreId;
 use super::group::count_sets;
 use super::{Config, SetConfig};
 use crate::arguments::DevOptions;
-use crate::backup_file::{GroupFiles, GroupSummary, Source, Verified, fill_store, membership};
+use crate::backup_file::{GroupFiles, GroupSummary, Source, Verified, fill_stores, membership};
 use crate::object_storage::Purpose;
 
 /// Creates the store of each set's first broker. The stores appear under their names only when all are complete.
@@ -81,13 +81,14 @@ fn with_sets(options: &DevOptions, sets: &[String]) -> anyhow::Result<DevOptions
 }
 
 fn restore_group(config: &mut Config, mut reader: GroupReader<impl Read>) -> anyhow::Result<GroupSummary> {
-    let (staging, mut files) = (Staging::new(config)?, GroupFiles::new(reader.sets()));
-    while let Some(name) = reader.next_set()? {
-        let set = sets(config).find(|set| set.member.as_ref().is_some_and(|member| member.set == name));
+    let (staging, names, mut stores) = (Staging::new(config)?, reader.sets().to_vec(), Vec::new());
+    for name in &names {
+        let set = sets(config).find(|set| set.member.as_ref().is_some_and(|member| member.set == *name));
         let set = set.with_context(|| format!("the local group has no set {name}"))?;
-        files.insert(&name, fill_store(&mut reader, staging.open(set)?)?.finish()?)?;
+        stores.push((name.as_str(), staging.open(set)?));
     }
-    let summary = files.finish(reader.position())?;
+    let contents = fill_stores(&mut reader, stores)?.into_iter().map(PendingStore::finish).collect::<Result<_, _>>()?;
+    let summary = GroupFiles::new(&names, contents, reader.is_synchronized())?.finish(reader.position())?;
     if let Some(layout) = &mut config.layout {
         layout.adopt_id(config.first.dir.path(), summary.id())?;
     }
@@ -105,10 +106,9 @@ impl Staging {
         Ok(staging)
     }
 
-    /// Discards an earlier store of the set.
     fn open(&self, set: &SetConfig) -> anyhow::Result<Arc<DirStorage>> {
         let path = self.0.join(&set.cluster);
-        remove(&path).and_then(|()| fs::create_dir_all(&self.0)).map_err(cannot_write(&path))?;
+        fs::create_dir_all(&self.0).map_err(cannot_write(&path))?;
         Ok(Arc::new(DirStorage::open(&path)?))
     }
 

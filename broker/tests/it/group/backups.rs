@@ -1,13 +1,19 @@
 //! Backups of a whole group, and their restore.
 
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
+use understudy_proto::set_backups_client::SetBackupsClient;
+use understudy_proto::{CutRequest, CutStep, SetBackupRequest};
 use understudy_protocol::ClientConfig;
 
 use super::Group;
-use crate::harness::{Bucket, Client, Dev, Places, await_some, loopback, understudy};
+use crate::harness::{Broker, Bucket, Client, Dev, PATIENCE, Places, await_some, loopback, understudy};
 
 fn fill(client: Client, count: u32) {
     let mut client = client.publishing_to("q");
@@ -100,14 +106,19 @@ fn direct(group: &Group, first: SocketAddr) -> [String; 2] {
     [format!("--brokers={}", entries.join(",")), format!("--tls-dir={}", group.tls.path().display())]
 }
 
-/// Forwards connections until the test's process ends.
-fn forward(listener: TcpListener, to: SocketAddr) {
+/// Forwards connections until the test's process ends. What a client sends takes `latency`.
+fn forward(listener: TcpListener, to: SocketAddr, latency: Duration) {
     std::thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
             let server = TcpStream::connect(to).unwrap();
-            for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
+            let sending = (client.try_clone().unwrap(), server.try_clone().unwrap(), latency);
+            for (mut from, mut to, latency) in [sending, (server, client, Duration::ZERO)] {
                 std::thread::spawn(move || {
-                    _ = std::io::copy(&mut from, &mut to);
+                    let mut buffer = vec![0; 1 << 16];
+                    while let Ok(count @ 1..) = from.read(&mut buffer) {
+                        std::thread::sleep(latency);
+                        _ = to.write_all(&buffer[..count]);
+                    }
                     to.shutdown(Shutdown::Both)
                 });
             }
@@ -120,18 +131,18 @@ fn a_virtual_host_that_moves_during_the_backup_is_in_it_once() {
     let (group, root) = (Group::start(&[1, 1]), tempfile::tempdir().unwrap());
     let path = |name: String| root.path().join(name).to_str().unwrap().to_owned();
     fill(group.client("/"), 30);
-    // Without reading a set again, the first backup would lack the virtual host, and the second would have it twice.
+    // If a set's file ended before the move, the first backup would lack the virtual host, and the second would have it twice.
     for (to, expected) in [(1, [0, 30]), (0, [30, 0])] {
         let (gate, file) = (TcpListener::bind(loopback(0)).unwrap(), path(format!("to-{to}")));
         let [brokers, tls] = direct(&group, gate.local_addr().unwrap());
         let created = std::thread::scope(|scope| {
             let created = scope.spawn(|| understudy(&["backup", "create", &file, "--json", &brokers, &tls]));
-            // The command dials the first set when it has read the other, and dials again after this refusal.
+            // The command dials again after this refusal. The other set is answering meanwhile.
             gate.set_nonblocking(true).unwrap();
             drop(await_some("the first set is dialled", || gate.accept().ok()));
             gate.set_nonblocking(false).unwrap();
             group.move_vhost("/", to);
-            forward(gate, loopback(group.sets[0].primary().settings.grpc));
+            forward(gate, loopback(group.sets[0].primary().settings.grpc), Duration::ZERO);
             parse(created.join().unwrap())
         });
         assert_eq!(messages_by_set(&created), json!([["shop-0", expected[0]], ["shop-1", expected[1]]]));
@@ -159,9 +170,95 @@ fn an_object_store_keeps_the_newest_backups_of_a_whole_group() {
     let error = create(brokers.split_once(',').unwrap().0).unwrap_err();
     assert!(error.contains("set shop-1 belongs to the group, but is not in the backup"), "{error}");
     assert_eq!(bucket.backups(), [newest["url"].as_str().unwrap()]);
+}
 
-    let mut verify = std::process::Command::new(crate::harness::program("understudy"));
-    let output = verify.env_clear().envs(bucket.variables()).args(["backup", "verify", PREFIX]).output().unwrap();
-    let warning = String::from_utf8(output.stderr).unwrap();
-    assert!(warning.contains("pulled between fragments") && warning.contains("'jobs'"), "{warning}");
+fn spread_group(replicas: &[usize], messages: u32) -> Group {
+    let group = Group::start_with(replicas, json!([{"pattern": "^jobs$", "spread": true}]), |_| {});
+    group.add_vhost("jobs");
+    fill(group.sets[0].client("jobs"), messages);
+    group
+}
+
+/// A consumer that never acknowledges takes all messages in one set, then in the other, and so on.
+#[test]
+fn a_message_that_is_pulled_during_the_backup_is_in_it_once() {
+    const MESSAGES: u32 = 2000;
+    let (group, root) = (spread_group(&[1, 1], MESSAGES), tempfile::tempdir().unwrap());
+    // The sets pull several times between the ends of their files, unless they pause.
+    let distant = TcpListener::bind(loopback(0)).unwrap();
+    let [brokers, tls] = direct(&group, distant.local_addr().unwrap());
+    forward(distant, loopback(group.sets[0].primary().settings.grpc), Duration::from_millis(120));
+    std::thread::scope(|scope| {
+        let backups = scope.spawn(|| {
+            let mut pulled_meanwhile = 0;
+            for number in 0..4 {
+                let before = pulled(&group);
+                let file = root.path().join(number.to_string());
+                let created =
+                    parse(understudy(&["backup", "create", file.to_str().unwrap(), "--json", &brokers, &tls]));
+                assert_eq!(created["messages"], MESSAGES, "{}", messages_by_set(&created));
+                pulled_meanwhile += pulled(&group) - before;
+            }
+            assert!(pulled_meanwhile > 0);
+        });
+        for set in [1, 0].into_iter().cycle().take_while(|_| !backups.is_finished()) {
+            let (mut client, mut taken) = (group.sets[set].client("jobs"), BTreeSet::new());
+            for _ in 0..MESSAGES / 50 {
+                client.consume("q", 50).unwrap();
+                let mut next = || client.next_delivery(Instant::now() + PATIENCE).expect("a delivery");
+                (0..50).for_each(|_| assert!(taken.insert(next().body.to_contiguous()), "a pause repeats none"));
+            }
+            client.close();
+        }
+    });
+}
+
+fn pulled(group: &Group) -> u64 {
+    group.sets.iter().map(|set| set.primary().metric("link_messages_total").unwrap()).sum()
+}
+
+/// Starts the set's file, takes these steps of its cut, runs `meanwhile`, and then takes the last step.
+fn cut(primary: &Broker, steps: &[CutStep], meanwhile: impl FnOnce()) -> Result<(), tonic::Status> {
+    primary.over_grpc(async |channel| {
+        let mut client = SetBackupsClient::new(channel);
+        let mut parts = client.create(SetBackupRequest { id: 7 }).await?.into_inner();
+        while !parts.message().await?.unwrap().can_end {}
+        let (requests, stream) = futures::channel::mpsc::unbounded();
+        let mut replies = client.cut(stream).await?.into_inner();
+        let mut take = async |step: CutStep| {
+            _ = requests.unbounded_send(CutRequest { id: 7, step: step.into() });
+            replies.message().await.map(|reply| assert!(reply.is_some()))
+        };
+        for step in steps {
+            take(*step).await?;
+        }
+        meanwhile();
+        take(CutStep::Resume).await.map(tonic::Response::new)
+    })
+}
+
+#[test]
+fn a_command_that_hangs_pauses_the_pulls_only_briefly_and_then_fails() {
+    let group = spread_group(&[1, 1], 1);
+    let began = Instant::now();
+    let outcome = cut(group.sets[1].primary(), &[CutStep::Pause, CutStep::End], || {
+        let mut consumer = group.sets[1].client("jobs");
+        consumer.consume("q", 1).unwrap();
+        consumer.next_delivery(Instant::now() + PATIENCE).expect("a delivery");
+        assert!(began.elapsed() >= Duration::from_secs(5), "a message was pulled during the pause");
+    });
+    assert_eq!(outcome.unwrap_err().code(), tonic::Code::DeadlineExceeded);
+    let skipped = cut(group.sets[1].primary(), &[CutStep::Pause], || {});
+    assert_eq!(skipped.unwrap_err().message(), "expected the step CUT_STEP_END");
+}
+
+#[test]
+fn a_primary_that_may_have_been_replaced_does_not_complete_a_cut() {
+    let group = spread_group(&[1, 3], 1);
+    let (set, steps) = (&group.sets[1], [CutStep::Pause, CutStep::End]);
+    let (primary, at) = (set.primary(), set.primary_at());
+    cut(primary, &steps, || {}).unwrap();
+    let backups = set.brokers().iter().enumerate().filter(|(other, _)| *other != at);
+    let outcome = cut(primary, &steps, || backups.for_each(|(_, backup)| backup.signal(Signal::STOP)));
+    assert_eq!(outcome.unwrap_err().code(), tonic::Code::Unavailable);
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use bytes::{Buf, Bytes};
+use futures::{Stream, TryStreamExt};
 use tokio::sync::mpsc;
+use tonic::transport::Channel;
 use understudy_backup_file::{Contents, Error, inspect};
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 use understudy_proto::{self as proto, BackupPart};
@@ -26,6 +28,10 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 const WAITING_PARTS: usize = 4;
 
 const OUTDATED: &str = "the primary's release cannot create backups; upgrade the cluster";
+
+pub(super) trait Parts: Stream<Item = Result<BackupPart, tonic::Status>> + Unpin {}
+
+impl<T: Stream<Item = Result<BackupPart, tonic::Status>> + Unpin> Parts for T {}
 
 pub(super) enum Failure {
     /// The transfer broke off, for example in a failover.
@@ -74,20 +80,46 @@ pub(super) async fn download(
     series: Option<Series>,
     destination: impl Write + Send + 'static,
 ) -> Result<Contents, Failure> {
-    let start = async |primary: Primary| {
-        if series.is_some() && series != series_of(&primary.status().await?) {
-            return Ok(None);
-        }
+    let create = async |channel| {
         let request = proto::with_caller(proto::CreateBackupRequest {}, &administrator());
-        match DisasterRecoveryClient::new(primary.channel.clone()).create_backup(request).await {
-            Ok(parts) => Ok(Some((primary, parts.into_inner()))),
-            Err(status) if status.code() == tonic::Code::Unimplemented => Err(tonic::Status::unimplemented(OUTDATED)),
+        DisasterRecoveryClient::new(channel).create_backup(request).await
+    };
+    let started = start(target, series, create).await?;
+    let (_connection, parts) = started.ok_or_else(|| Failure::Permanent(anyhow!(OUTDATED)))?;
+    let mut progress = Progress::new();
+    copy(parts.inspect_ok(|part| progress.update(|| describe_progress([part.progress]))), destination).await
+}
+
+/// Makes the call that starts a backup on the primary. `None` if its release does not have the call.
+pub(super) async fn start<T>(
+    target: &Target,
+    series: Option<Series>,
+    create: impl AsyncFn(Channel) -> Result<tonic::Response<T>, tonic::Status>,
+) -> Result<Option<(Primary, T)>, Failure> {
+    let call = async |primary: Primary| {
+        if series.is_some() && series != series_of(&primary.status().await?) {
+            return Ok(Err(Failure::Interrupted(anyhow!("the cluster's log was replaced as the backup began"))));
+        }
+        match create(primary.channel.clone()).await {
+            Ok(parts) => Ok(Ok(Some((primary, parts.into_inner())))),
+            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Ok(None)),
             Err(status) => Err(status),
         }
     };
-    let started = read_from_primary(|| target.primary(), start).await.map_err(Failure::Permanent)?;
-    let (_connection, parts) =
-        started.ok_or_else(|| Failure::Interrupted(anyhow!("the cluster's log was replaced as the backup began")))?;
+    read_from_primary(|| target.primary(), call).await.map_err(Failure::Permanent)?
+}
+
+/// Takes the last report of each snapshot.
+pub(super) fn describe_progress(snapshots: impl IntoIterator<Item = Option<proto::CatchUp>>) -> String {
+    let running = snapshots.into_iter().flatten().filter(|copy| copy.place == 0).map(|it| (it.bytes_done, it.bytes));
+    match running.reduce(|sum, copy| (sum.0.saturating_add(copy.0), sum.1.saturating_add(copy.1))) {
+        Some((done, total)) => format!("copied {}", backup_file::fraction(done, total)),
+        None => "waiting for the primary to start the snapshot".into(),
+    }
+}
+
+/// Writes a file's parts to `destination`, and verifies it on the way.
+pub(super) async fn copy(parts: impl Parts, destination: impl Write + Send + 'static) -> Result<Contents, Failure> {
     let (sender, receiver) = mpsc::channel(WAITING_PARTS);
     let verified = tokio::task::spawn_blocking(move || {
         let mut tee = Tee { parts: receiver, current: Bytes::new(), destination };
@@ -105,18 +137,13 @@ pub(super) async fn download(
     }
 }
 
-async fn receive(mut parts: tonic::Streaming<BackupPart>, sender: mpsc::Sender<Bytes>) -> anyhow::Result<()> {
-    let mut progress = Progress::new();
+async fn receive(mut parts: impl Parts, sender: mpsc::Sender<Bytes>) -> anyhow::Result<()> {
     loop {
-        let part = tokio::time::timeout(SILENCE_TIMEOUT, parts.message()).await;
+        let part = tokio::time::timeout(SILENCE_TIMEOUT, parts.try_next()).await;
         let part = part.map_err(|_| anyhow!("no response from the primary for {} s", SILENCE_TIMEOUT.as_secs()))?;
         let Some(part) = part.map_err(|status| anyhow!("the backup was interrupted: {}", status.message()))? else {
             return Ok(());
         };
-        progress.update(|| match part.progress {
-            Some(copy) if copy.place == 0 => format!("copied {}", backup_file::fraction(copy.bytes_done, copy.bytes)),
-            _ => "waiting for the primary to start the snapshot".into(),
-        });
         if sender.send(part.data).await.is_err() {
             return Ok(()); // the reader has failed, and has the reason
         }

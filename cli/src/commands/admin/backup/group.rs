@@ -1,19 +1,27 @@
-//! Receives the backup of a group: one set after the other, and then again those whose files do not fit the others.
+//! Receives the backup of a group: all sets at once, up to one moment. See "Backups of a group" in `docs/replication.md`.
 
-use std::io::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::io::Write;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use understudy_backup_file::GroupWriter;
-use understudy_text::escape;
+use futures::channel::mpsc;
+use futures::future::{try_join, try_join_all};
+use futures::{TryFutureExt, TryStreamExt};
+use tokio::sync::watch;
+use tonic::Streaming;
+use understudy_backup_file::Contents;
+use understudy_proto::set_backups_client::SetBackupsClient;
+use understudy_proto::{self as proto, CutReply, CutRequest, CutStep, SetBackupPart};
 
-use super::download::{Failure, current_series, download};
-use crate::backup_file::{GroupFiles, GroupSummary};
-use crate::commands::admin::client::Target;
+use super::archive::Archive;
+use super::download::{Failure, copy, current_series, describe_progress, download, start};
+use crate::backup_file::{GroupFiles, GroupSummary, Progress};
+use crate::commands::admin::client::{Primary, Target, administrator};
 use crate::object_storage::Series;
 
-/// One move can outdate its source and then its target. The rest is for moves that begin meanwhile.
-const ROUNDS: usize = 5;
+/// Longer than the brokers' own limits, whose errors say more.
+const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn series_of_sets(sets: &[(String, Target)]) -> anyhow::Result<Vec<Series>> {
     let mut all = Vec::new();
@@ -23,7 +31,7 @@ pub(super) async fn series_of_sets(sets: &[(String, Target)]) -> anyhow::Result<
     Ok(all)
 }
 
-/// `sets` starts with the first set, which is read last in every round. No other set then has a newer catalog.
+/// `sets` starts with the first set. Its file ends last, so that no other set has a newer catalog.
 pub(super) async fn download_sets(
     sets: &[(String, Target)],
     series: Option<Series>,
@@ -36,99 +44,117 @@ pub(super) async fn download_sets(
     if series.is_some_and(|series| series != Series::of_group(own_series.clone())) {
         return Err(Failure::Interrupted(anyhow!("a set's log was replaced as the backup began")));
     }
-    let names = Vec::from_iter(sets.iter().map(|(set, _)| set.clone()));
-    let (archive, mut files) = (Archive::begin(&names, destination).await?, GroupFiles::new(&names));
-    let mut due = names;
-    for round in 1..=ROUNDS {
-        for (at, (set, target)) in sets.iter().enumerate().rev().filter(|(at, (set, _))| *at == 0 || due.contains(set))
-        {
-            let file = archive.begin_set(set).await?;
-            let contents = download(target, own_series.get(at).copied(), file).await;
-            files.insert(set, contents.map_err(|failure| failure.in_set(set))?).map_err(Failure::Permanent)?;
-        }
-        let outdated = files.outdated().map_err(Failure::Permanent)?;
-        match outdated.values().next() {
-            None => break,
-            Some(reason) if round < ROUNDS => eprintln!("{}; reading the outdated sets again", escape(reason)),
-            Some(reason) => {
-                return Err(Failure::Permanent(anyhow!(
-                    "after {ROUNDS} rounds, {reason}. Repeat the backup when `understudy group status` shows no move and \
-                     no problem, or back up each set with --set"
-                )));
+    let (id, names) = (rand::random(), Vec::from_iter(sets.iter().map(|(set, _)| set.clone())));
+    let create = async |channel| {
+        SetBackupsClient::new(channel)
+            .create(proto::with_caller(proto::SetBackupRequest { id }, &administrator()))
+            .await
+    };
+    let starts = sets.iter().enumerate().map(|(at, (set, target))| {
+        start(target, own_series.get(at).copied(), &create).map_err(|failure| failure.in_set(set))
+    });
+    let started: Option<Vec<_>> = try_join_all(starts).await?.into_iter().collect();
+    let is_synchronized = started.is_some();
+    let archive = Archive::begin(&names, is_synchronized, destination).await?;
+    let contents = match started {
+        Some(started) => copy_together(id, &names, started, &archive).await?,
+        // A set's release cannot end its file at a chosen moment.
+        None => {
+            let mut contents = Vec::new();
+            for (at, (set, target)) in sets.iter().enumerate().rev() {
+                let file = download(target, own_series.get(at).copied(), archive.writer(set)).await;
+                contents.insert(0, file.map_err(|failure| failure.in_set(set))?);
             }
+            contents
         }
-        due = outdated.into_keys().collect();
+    };
+    let files = GroupFiles::new(&names, contents, is_synchronized).map_err(Failure::Permanent)?;
+    if let Some(reason) = files.disagreement().map_err(Failure::Permanent)? {
+        return Err(Failure::Interrupted(anyhow!(
+            "{reason}. If that recurs, wait until `understudy group status` shows no move and no problem, or back up each \
+             set with --set"
+        )));
     }
     files.finish(archive.finish().await?).map_err(Failure::Permanent)
 }
 
-/// The backup that is being written. As a writer, it takes the bytes of the current set's file.
-struct Archive<W>(Arc<Mutex<Output<W>>>);
-
-struct Output<W> {
-    /// `None` once the backup has ended.
-    writer: Option<GroupWriter>,
-    destination: W,
-    bytes: u64,
+async fn copy_together(
+    id: u64,
+    sets: &[String],
+    started: Vec<(Primary, Streaming<SetBackupPart>)>,
+    archive: &Archive<impl Write + Send + 'static>,
+) -> Result<Vec<Contents>, Failure> {
+    let (primaries, streams): (Vec<_>, Vec<_>) = started.into_iter().unzip();
+    let (can_end, progress) = (watch::Sender::new(vec![false; sets.len()]), GroupProgress::new(sets.len()));
+    let copies = sets.iter().zip(streams).enumerate().map(|(at, (set, parts))| {
+        let (can_end, progress) = (&can_end, &progress);
+        let parts = parts.map_ok(move |SetBackupPart { part, can_end: is_ready }| {
+            can_end.send_if_modified(|sets| std::mem::replace(&mut sets[at], is_ready) != is_ready);
+            let part = part.unwrap_or_default();
+            progress.update(at, part.progress);
+            part
+        });
+        copy(parts, archive.writer(set)).map_err(|failure| failure.in_set(set))
+    });
+    let end = async {
+        _ = can_end.subscribe().wait_for(|sets| sets.iter().all(|can_end| *can_end)).await;
+        end_files(id, sets, &primaries).await.map_err(Failure::Interrupted)
+    };
+    Ok(try_join(try_join_all(copies), end).await?.0)
 }
 
-impl<W: Write + Send + 'static> Archive<W> {
-    async fn begin(sets: &[String], destination: W) -> Result<Self, Failure> {
-        let (writer, start) = GroupWriter::begin(sets);
-        let archive = Self(Arc::new(Mutex::new(Output { writer: Some(writer), destination, bytes: 0 })));
-        archive.blocking(move |output| output.put(Some(start))).await?;
-        Ok(archive)
+/// Ends every file while no set pulls messages from another.
+async fn end_files(id: u64, sets: &[String], primaries: &[Primary]) -> anyhow::Result<()> {
+    let mut cuts = try_join_all(sets.iter().zip(primaries).map(|(set, primary)| Cut::open(id, set, primary))).await?;
+    let (all, others, first) = (0..cuts.len(), 1..cuts.len(), 0..1);
+    for (step, range) in
+        [(CutStep::Pause, all.clone()), (CutStep::End, others), (CutStep::End, first), (CutStep::Resume, all)]
+    {
+        try_join_all(cuts[range].iter_mut().map(|cut| cut.take(step))).await?;
+    }
+    Ok(())
+}
+
+/// One set's `Cut` call. The set pulls again when this is dropped.
+struct Cut<'a> {
+    id: u64,
+    set: &'a str,
+    steps: mpsc::UnboundedSender<CutRequest>,
+    replies: Streaming<CutReply>,
+}
+
+impl<'a> Cut<'a> {
+    async fn open(id: u64, set: &'a str, primary: &Primary) -> anyhow::Result<Self> {
+        let (steps, requests) = mpsc::unbounded();
+        let replies = answer(set, SetBackupsClient::new(primary.channel.clone()).cut(requests)).await?.into_inner();
+        Ok(Self { id, set, steps, replies })
     }
 
-    /// Returns the writer for the set's file.
-    async fn begin_set(&self, set: &str) -> Result<Self, Failure> {
-        let block = self.output().writer.as_mut().map(|writer| writer.set(set));
-        self.blocking(move |output| output.put(block)).await?;
-        Ok(Self(self.0.clone()))
-    }
-
-    /// Returns the backup's size.
-    async fn finish(self) -> Result<u64, Failure> {
-        let block = self.output().writer.take().map(GroupWriter::finish);
-        self.blocking(move |output| output.put(block).and_then(|()| output.destination.flush())).await?;
-        Ok(self.output().bytes)
-    }
-
-    /// Writing to the destination blocks.
-    async fn blocking(
-        &self,
-        write: impl FnOnce(&mut Output<W>) -> io::Result<()> + Send + 'static,
-    ) -> Result<(), Failure> {
-        let archive = Self(self.0.clone());
-        let written = tokio::task::spawn_blocking(move || write(&mut archive.output())).await;
-        let written = written.map_err(|error| Failure::Permanent(error.into()))?;
-        written.map_err(|error| Failure::Permanent(anyhow!("cannot write the backup: {error}")))
+    async fn take(&mut self, step: CutStep) -> anyhow::Result<()> {
+        _ = self.steps.unbounded_send(CutRequest { id: self.id, step: step.into() }); // the reply has the reason
+        let reply = async { self.replies.message().await?.ok_or_else(|| tonic::Status::unavailable("the call ended")) };
+        answer(self.set, reply).await.map(drop)
     }
 }
 
-impl<W> Archive<W> {
-    fn output(&self) -> MutexGuard<'_, Output<W>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+async fn answer<T>(set: &str, call: impl Future<Output = Result<T, tonic::Status>>) -> anyhow::Result<T> {
+    let silent = |_| Err(tonic::Status::deadline_exceeded(format!("no response for {} s", STEP_TIMEOUT.as_secs())));
+    let answer = tokio::time::timeout(STEP_TIMEOUT, call).await.unwrap_or_else(silent);
+    answer.map_err(|status| anyhow!("set {set}: cannot end the backup: {}", status.message()))
 }
 
-impl<W: Write> Output<W> {
-    fn put(&mut self, blocks: impl IntoIterator<Item = bytes::Bytes>) -> io::Result<()> {
-        blocks.into_iter().try_for_each(|block| {
-            self.bytes += block.len() as u64;
-            self.destination.write_all(&block)
-        })
-    }
-}
+/// One line for all sets, with the last report of each snapshot.
+struct GroupProgress(Mutex<(Progress, Vec<Option<proto::CatchUp>>)>);
 
-impl<W: Write> Write for Archive<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut output = self.output();
-        let blocks = output.writer.as_mut().ok_or(io::ErrorKind::BrokenPipe)?.data(bytes);
-        output.put(blocks).map(|()| bytes.len())
+impl GroupProgress {
+    fn new(sets: usize) -> Self {
+        Self(Mutex::new((Progress::new(), vec![None; sets])))
     }
 
-    fn flush(&mut self) -> io::Result<()> {
-        self.output().destination.flush()
+    /// A snapshot that is complete has no more reports.
+    fn update(&self, set: usize, report: Option<proto::CatchUp>) {
+        let (line, reports) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        reports[set] = report.or(reports[set].map(|last| proto::CatchUp { bytes_done: last.bytes, ..last }));
+        line.update(|| describe_progress(reports.iter().copied()));
     }
 }

@@ -1,5 +1,6 @@
 //! `understudy backup create`, `backup verify` and `backup restore`.
 
+mod archive;
 mod download;
 mod group;
 mod restore;

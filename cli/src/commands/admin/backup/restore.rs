@@ -13,7 +13,7 @@ use understudy_backup_file::{Backup, Contents, GroupReader, PendingStore};
 use understudy_journal::{DirStorage, Mark, StandbyState};
 use understudy_record::StoreId;
 
-use crate::backup_file::{Source, fill_store};
+use crate::backup_file::{Source, fill_stores};
 use crate::object_storage::Purpose;
 
 /// A store ignores hidden files.
@@ -60,7 +60,7 @@ pub(super) async fn restore(
     let restored = source.read(|backup| {
         let store = match backup {
             Backup::Cluster(input) => PendingStore::fill(input, storage.clone(), StoreId(rand::random()), &mut |_| {})?,
-            Backup::Group(reader) => fill_from_group(reader, set, dir, &storage)?,
+            Backup::Group(reader) => fill_from_group(reader, set, &storage)?,
         };
         Ok(store.finish()?)
     });
@@ -73,26 +73,16 @@ pub(super) async fn restore(
     Ok(Some((source, summary)))
 }
 
-/// Reads the backup to its end, because a later file of the set replaces an earlier one.
 fn fill_from_group(
     mut reader: GroupReader<impl Read>,
     set: Option<&str>,
-    dir: &Path,
     storage: &Arc<DirStorage>,
 ) -> anyhow::Result<PendingStore> {
     let sets = reader.sets().join(", ");
     let set = set.with_context(|| format!("it is the backup of a group; choose one of its sets with --set: {sets}"))?;
     let missing = || format!("it is the backup of a group without a set {set}; its sets are {sets}");
     ensure!(reader.sets().iter().any(|listed| listed == set), missing());
-    let mut store = None;
-    while let Some(found) = reader.next_set()? {
-        if found == set {
-            drop(store.take());
-            discard(dir)?;
-            store = Some(fill_store(&mut reader, storage.clone())?);
-        }
-    }
-    store.with_context(missing)
+    fill_stores(&mut reader, [(set, storage.clone())])?.pop().with_context(missing)
 }
 
 fn record_source(dir: &Path, source: &Path) -> io::Result<()> {
