@@ -371,8 +371,15 @@ impl Broker {
             grpc_ports::serve_group(listener, &link_host, management.clone());
         }
         let (cluster, received) = (config.cluster.clone(), metrics.received_bytes());
-        let replica =
-            ReplicaService::new(cluster, core.clone(), amqp.clone(), metrics.clone(), catch_ups, addresses.clone());
+        let replica = ReplicaService::new(
+            cluster,
+            core.clone(),
+            amqp.clone(),
+            metrics.clone(),
+            catch_ups,
+            addresses.clone(),
+            link_host.group.older_backups(),
+        );
         if let Some((listener, tls)) = ports.standby.zip(self.standby_tls.as_ref()) {
             serve_standbys(&replica, tls, listener);
         }

@@ -59,6 +59,8 @@ pub struct Standing {
     pub(crate) state: Option<GroupState>,
     /// `None` from a set that knows neither temporary queues nor removals.
     pub(crate) uses: Option<Uses>,
+    /// See [`crate::Local::has_older_backup`].
+    pub(crate) has_older_backup: bool,
 }
 
 impl Directions {

@@ -33,6 +33,8 @@ pub struct Local {
     pub vhosts: Vec<Held>,
     /// The virtual host that it is sending.
     pub moving: Option<(String, MoveProgress)>,
+    /// A backup runs 0.1.1, and could become the primary. [`Self::read`] cannot know that, so its caller sets it.
+    pub has_older_backup: bool,
     pub(crate) uses: Uses,
 }
 
@@ -100,6 +102,7 @@ impl Local {
             cluster_version: core.cluster_version(),
             vhosts: core.holdings().into_iter().map(Held::from).collect(),
             moving: core.move_status().map(Report::progress),
+            has_older_backup: false,
             uses: Uses::read(core),
             tenure,
         })

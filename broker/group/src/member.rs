@@ -194,7 +194,7 @@ impl Applied {
     /// `local` must be committed, and must have been read after this result.
     pub fn report(&self, local: Local, primary: String, directions: &Directions) -> (Report, Standing) {
         let (is_stale, nothing) = (local.is_stale(), Self::default());
-        let Local { tenure, state, mut vhosts, moving, uses, .. } = local;
+        let Local { tenure, state, mut vhosts, moving, uses, has_older_backup, .. } = local;
         let applied = if self.epoch == tenure.epoch() { self } else { &nothing };
         if !directions.wants_copy {
             vhosts.retain(|held| held.is_reported(&applied.hints));
@@ -217,6 +217,7 @@ impl Applied {
             completed: state.as_ref().and_then(GroupState::completed_stamp),
             state: state.filter(|_| directions.wants_state),
             uses: Some(uses),
+            has_older_backup,
         };
         (report, standing)
     }

@@ -42,7 +42,7 @@ pub(crate) use self::transfer::TransferService;
 pub(crate) use self::view::View;
 use crate::admin::LocalNode;
 use crate::handle::RequestError;
-use crate::peers::Tls;
+use crate::peers::{OlderBackups, Tls};
 
 /// Exists in every broker, and is inert without `--group-set`.
 pub(crate) struct Group {
@@ -60,6 +60,7 @@ pub(crate) struct Group {
     policy_changes: Mutex<()>,
     applied: watch::Sender<Arc<Applied>>,
     board: Board,
+    older_backups: OlderBackups,
 }
 
 /// The parts that exist only with the group flags.
@@ -82,6 +83,7 @@ impl Group {
             policy_changes: Mutex::default(),
             applied: watch::Sender::default(),
             board: Board::default(),
+            older_backups: OlderBackups::default(),
         })
     }
 
@@ -97,6 +99,10 @@ impl Group {
     /// The certificates of the group port. `None` outside a group.
     pub(crate) fn tls(&self) -> Option<&Tls> {
         self.membership.as_ref().map(|membership| &membership.tls)
+    }
+
+    pub(crate) fn older_backups(&self) -> OlderBackups {
+        self.older_backups.clone()
     }
 
     pub(crate) fn own_set(&self) -> Option<&str> {
@@ -139,7 +145,8 @@ impl Group {
         read: impl FnOnce(&Core, &Local) -> T + Send + 'static,
     ) -> Result<(Local, T), Status> {
         let read = |core: &Core, tenure| Local::read(core, tenure).map(|local| (read(core, &local), local));
-        let (value, local) = self.inspect(read).await?.map_err(Status::aborted)?;
+        let (value, mut local) = self.inspect(read).await?.map_err(Status::aborted)?;
+        local.has_older_backup = self.older_backups.exist();
         Ok((local, value))
     }
 

@@ -13,7 +13,7 @@ use understudy_record::{Alarms, Epoch, Frame, Index, QueueId, ReplicaName};
 use understudy_replication::{PrimaryMessage, StreamId, SyncId};
 
 use super::relayed::RelayedCalls;
-use super::{AddressBook, Bandwidth, RelayTarget, convert};
+use super::{AddressBook, Bandwidth, OlderBackups, RelayTarget, convert};
 use crate::handle::CoreHandle;
 use crate::metrics::{Metrics, ReplicationBytes};
 use understudy_node::{BacklogReply, BacklogRequest, Event, FollowerEvent};
@@ -32,6 +32,7 @@ pub(crate) struct ReplicaService {
     /// A separate budget for observers, so that they do not slow a backup's resync (rule 10).
     observer_catch_ups: Arc<Bandwidth>,
     addresses: AddressBook,
+    older_backups: OlderBackups,
     relayed: RelayedCalls,
     next_stream: Arc<AtomicU64>,
     /// Set on the standby port, whose clients may only read.
@@ -46,6 +47,7 @@ impl ReplicaService {
         metrics: Arc<Metrics>,
         catch_ups: Arc<Bandwidth>,
         addresses: AddressBook,
+        older_backups: OlderBackups,
     ) -> Self {
         let observer_catch_ups = Arc::new(catch_ups.separate());
         let (relayed, next_stream) = (RelayedCalls::default(), Arc::new(AtomicU64::new(1)));
@@ -57,6 +59,7 @@ impl ReplicaService {
             catch_ups,
             observer_catch_ups,
             addresses,
+            older_backups,
             relayed,
             next_stream,
             is_read_only: false,
@@ -105,6 +108,7 @@ impl wire::replica_server::Replica for ReplicaService {
         request: Request<Streaming<wire::FollowerMessage>>,
     ) -> Result<Response<Self::FollowStream>, Status> {
         self.check_member()?;
+        let counted = self.older_backups.note(&request);
         let mut incoming = request.into_inner();
         let hello = read_hello(&mut incoming).await?;
         let (inconsistent_at, address) = (hello.inconsistent_at, hello.grpc_address.clone());
@@ -125,7 +129,7 @@ impl wire::replica_server::Replica for ReplicaService {
         }
         send(&events, stream, FollowerEvent::Hello(Box::new(hello), sender)).await?;
         tokio::spawn(async move {
-            let mut alarms = Alarms::default();
+            let (_counted, mut alarms) = (counted, Alarms::default());
             while let Ok(Some(received)) = incoming.message().await {
                 use wire::follower_message::Message;
                 if let Some(Message::Acknowledge(_)) = &received.message {

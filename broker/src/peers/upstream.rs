@@ -21,6 +21,7 @@ use understudy_replication::{Backlog, SyncId};
 
 use super::convert;
 use super::donors::Donors;
+use super::older_backups::with_release;
 use super::{Dialer, MAX_MESSAGE_BYTES, Source, Tls};
 use crate::config::{Config, SnapshotSource};
 use crate::journal_thread::Queued;
@@ -170,7 +171,10 @@ impl UpstreamShared {
         });
         let response = match self.route {
             Route::Backup(_) => {
-                ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).follow(outgoing).await
+                ReplicaClient::new(channel)
+                    .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                    .follow(with_release(outgoing))
+                    .await
             }
             Route::Observer(_) | Route::Standby(_) => {
                 let mut client = ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);

@@ -41,15 +41,18 @@ impl Coordinator {
         self.sequence
     }
 
-    /// The reason to refuse temporary objects and removals, if a set runs a release without them.
+    /// The reason to refuse temporary objects and removals, if a replica of any set runs a release without them.
     ///
     /// # Errors
     /// If a set has not answered yet.
     pub fn check_releases(&self) -> Result<Option<String>, String> {
+        if self.has_older_backup {
+            return Ok(Some(Self::outdated(self.state.own_set())));
+        }
         for set in self.confirming_sets().filter(|set| *set != self.state.own_set()) {
             let contact = self.contacts.get(set).filter(|contact| contact.answered > 0);
             let contact = contact.ok_or_else(|| format!("set '{set}' has not answered the first set yet"))?;
-            if contact.standing.as_ref().is_none_or(|standing| standing.uses.is_none()) {
+            if contact.standing.as_ref().is_none_or(|standing| standing.uses.is_none() || standing.has_older_backup) {
                 return Ok(Some(Self::outdated(set)));
             }
         }
@@ -59,8 +62,8 @@ impl Coordinator {
     /// The refusal of [`Self::check_releases`].
     pub fn outdated(set: &str) -> String {
         format!(
-            "set '{set}' runs a release without temporary queues, deletions and purges in spread vhosts; upgrade every set, \
-             or use a vhost that is not spread"
+            "set '{set}' runs a release without temporary queues, deletions and purges in spread vhosts; upgrade every \
+             replica, or use a vhost that is not spread"
         )
     }
 

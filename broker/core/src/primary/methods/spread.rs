@@ -27,6 +27,7 @@ use crate::primary::session::origin::{Caller, Origin};
 use crate::primary::session::spread_request::SpreadRequest;
 use crate::queue::Queue;
 use crate::routing::delay::routing_kind;
+use crate::routing::exchange::FAILOVER;
 use crate::spread::SpreadStep;
 
 const ELSEWHERE: &str = "use a vhost that is not spread";
@@ -205,6 +206,8 @@ impl Primary {
             Command::ExchangeDeclare { passive: false, name, .. } if !here.exchanges.contains_key(name) => {
                 self.new_exchange(vhost, command)?
             }
+            // Each set announces its own replicas, and the catalog has no such bindings.
+            Command::QueueBind { exchange, .. } if exchange.as_bytes() == FAILOVER.as_bytes() => None,
             Command::QueueBind { queue, exchange, routing_key, arguments, .. } => {
                 let channel = self.sessions.get(origin.connection).and_then(|it| it.channels().get(&origin.channel));
                 let last_queue = last_queue.or(channel.map(|channel| &channel.last_queue)).filter(|it| !it.is_empty());

@@ -13,6 +13,7 @@ use crate::primary::methods::lookup::refuse_default_exchange;
 use crate::primary::session::admission;
 use crate::primary::session::origin::{Caller, Origin};
 use crate::queue::Queue;
+use crate::routing::exchange::FAILOVER;
 use crate::spread::{SpreadObject, SpreadStep};
 
 impl Primary {
@@ -65,6 +66,7 @@ impl Primary {
                     exchange => exchange.map(|_| remove(SpreadObject::Exchange { vhost, name })),
                 }
             }
+            Command::QueueUnbind { exchange, .. } if exchange.as_bytes() == FAILOVER.as_bytes() => None,
             Command::QueueUnbind { queue: destination, exchange: source, routing_key, arguments } => {
                 let binding = BindingDefinition { vhost, source, destination, to_queue: true, routing_key, arguments };
                 self.bound_object(caller, binding)?.map(remove)
