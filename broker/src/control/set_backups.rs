@@ -8,7 +8,8 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
+use understudy_core::Core;
 use understudy_proto::set_backups_server::SetBackups;
 use understudy_proto::{self as wire, CutStep};
 
@@ -66,7 +67,7 @@ impl SetBackups for SetBackupService {
         let (core, links) = (self.recovery.core.clone(), self.recovery.links.clone());
         let mut cut = Cut { core, links, files: self.files.clone(), steps: request.into_inner(), replies };
         tokio::spawn(async move {
-            if let Err(status) = cut.run().await {
+            if let Some(status) = cut.run().await.err().filter(|status| status.code() != Code::Cancelled) {
                 tracing::warn!("the backup of the group was not completed: {}", status.message());
                 _ = cut.replies.try_send(Err(status));
             }
@@ -87,25 +88,30 @@ impl Cut {
     async fn run(&mut self) -> Result<(), Status> {
         let epoch = self.core.shared().status.borrow().epoch;
         let late = |_| Status::deadline_exceeded(format!("the sets did not end their files within {PAUSE_LIMIT:?}"));
-        tokio::time::timeout(PAUSE_LIMIT, self.end_while_paused()).await.map_err(late)??;
+        let id = tokio::time::timeout(PAUSE_LIMIT, self.expect(CutStep::Pause)).await.map_err(late)??;
+        let end = self.files.lock().get(&id).and_then(Weak::upgrade).filter(|end| end.is_possible());
+        let end = end.ok_or_else(|| Status::not_found("this broker has no such file with a complete snapshot"))?;
+        let pause = self.links.pause_pulls().await;
+        // Another backup may have begun the pause.
+        tokio::time::timeout_at(pause.began() + PAUSE_LIMIT, self.end_file(&end)).await.map_err(late)??;
+        drop(pause);
         let uncommitted = |_| Status::unavailable(format!("no record was committed within {COMMIT_TIMEOUT:?}"));
         tokio::time::timeout(COMMIT_TIMEOUT, self.core.commit_barrier()).await.map_err(uncommitted)??;
         if self.core.shared().status.borrow().epoch != epoch {
             return Err(RequestError::PrimaryChanged.into());
         }
-        self.reply();
+        self.reply(wire::CutReply::default());
         Ok(())
     }
 
-    async fn end_while_paused(&mut self) -> Result<(), Status> {
-        let id = self.expect(CutStep::Pause).await?;
-        let end = self.files.lock().get(&id).and_then(Weak::upgrade).filter(|end| end.is_possible());
-        let end = end.ok_or_else(|| Status::not_found("this broker has no such file with a complete snapshot"))?;
-        let _pause = self.links.pause_pulls().await;
-        self.reply();
+    /// Answers the first step, and takes the others. Pulls must be paused.
+    async fn end_file(&mut self, end: &FileEnd) -> Result<(), Status> {
+        let has_unfinished_pulls =
+            self.core.inspect(Core::has_pull_receipts).await.ok_or(RequestError::PrimaryChanged)?;
+        self.reply(wire::CutReply { has_unfinished_pulls });
         self.expect(CutStep::End).await?;
-        end.fix(self.core.inspect(|core| core.last_index()).await.ok_or(RequestError::PrimaryChanged)?);
-        self.reply();
+        end.fix(self.core.inspect(Core::last_index).await.ok_or(RequestError::PrimaryChanged)?);
+        self.reply(wire::CutReply::default());
         self.expect(CutStep::Resume).await.map(drop)
     }
 
@@ -118,7 +124,7 @@ impl Cut {
         }
     }
 
-    fn reply(&self) {
-        _ = self.replies.try_send(Ok(wire::CutReply {})); // the next step reports a caller that has gone
+    fn reply(&self, reply: wire::CutReply) {
+        _ = self.replies.try_send(Ok(reply)); // the next step reports a caller that has gone
     }
 }

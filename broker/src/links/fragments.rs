@@ -100,7 +100,7 @@ impl Fragments {
         let stop_links = async {
             self.entries().values().for_each(Entry::stop);
             tokio::time::sleep(timeout).await;
-            tracing::warn!("some pulls have not finished, so a backup may have their messages twice");
+            tracing::warn!("interrupting the pulls that have not finished, for a backup of the group");
             self.clear();
         };
         self.gate.pause(stop_links).await

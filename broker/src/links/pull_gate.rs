@@ -3,18 +3,29 @@
 use std::sync::{Arc, Weak};
 
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+use tokio::time::Instant;
 
 #[derive(Default)]
 pub(super) struct PullGate {
     /// Every running link is a reader.
     links: Arc<RwLock<()>>,
     /// Concurrent backups share one pause. Otherwise each could pause one set and wait for the other.
-    current: Mutex<Weak<OwnedRwLockWriteGuard<()>>>,
+    current: Mutex<Weak<Pause>>,
+}
+
+struct Pause {
+    began: Instant,
+    _guard: OwnedRwLockWriteGuard<()>,
 }
 
 /// No link between fragments runs while this exists.
-pub(crate) struct PullPause {
-    _guard: Arc<OwnedRwLockWriteGuard<()>>,
+pub(crate) struct PullPause(Arc<Pause>);
+
+impl PullPause {
+    /// When the first of its holders requested it.
+    pub(crate) fn began(&self) -> Instant {
+        self.0.began
+    }
 }
 
 impl PullGate {
@@ -26,18 +37,20 @@ impl PullGate {
     /// Admits no more links, and waits until the running ones have ended. `stop_links` runs meanwhile, and must end them.
     pub(super) async fn pause(&self, stop_links: impl Future<Output = ()>) -> PullPause {
         let mut current = self.current.lock().await;
-        if let Some(guard) = current.upgrade() {
-            return PullPause { _guard: guard };
+        if let Some(pause) = current.upgrade() {
+            return PullPause(pause);
         }
+        let began = Instant::now();
         // The first poll must queue the writer, and not yield to the scheduler instead.
         let mut exclusive = std::pin::pin!(tokio::task::unconstrained(self.links.clone().write_owned()));
-        let guard = Arc::new(tokio::select! {
+        let guard = tokio::select! {
             biased;
             guard = &mut exclusive => guard,
             () = stop_links => exclusive.await,
-        });
-        *current = Arc::downgrade(&guard);
-        PullPause { _guard: guard }
+        };
+        let pause = Arc::new(Pause { began, _guard: guard });
+        *current = Arc::downgrade(&pause);
+        PullPause(pause)
     }
 }
 
@@ -55,6 +68,7 @@ mod tests {
         };
         let first = gate.pause(stop).await;
         let second = gate.pause(async { unreachable!() }).await;
+        assert_eq!(second.began(), first.began());
         drop(first);
         assert!(gate.admit().is_none());
         drop(second);

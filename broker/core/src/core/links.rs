@@ -69,6 +69,11 @@ impl Core {
         self.primary().map(Primary::interrupted_pulls).unwrap_or_default()
     }
 
+    /// Whether a link has a session here as the destination. Only then can a pulled message still be in its source too.
+    pub fn has_pull_receipts(&self) -> bool {
+        self.primary().is_some_and(Primary::has_pull_receipts)
+    }
+
     /// An estimate of how many more messages the queue's length limits allow.
     pub fn fragment_room(&self, queue: QueueId) -> u64 {
         self.state().queue(queue).map_or(0, |queue| queue.room())

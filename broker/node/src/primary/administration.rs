@@ -44,6 +44,10 @@ impl AdminJob {
         Self { is_barrier: true, ..Self::new(Vec::new(), reply) }
     }
 
+    pub(super) fn is_barrier(&self) -> bool {
+        self.is_barrier
+    }
+
     /// Runs the next command, or a slice of the last one. Returns whether the request is done.
     pub(super) fn step(&mut self, replies: &mut AdminReplies, core: &mut Core, out: &mut Outputs) -> bool {
         if !self.is_amid_command

@@ -249,7 +249,7 @@ impl Jobs {
                 }
                 Job::End { id, answer } => clients.continue_end(*id, *answer, core, out),
                 // Dropping the reply tells the caller that the request may have been carried out in part.
-                Job::Administer(_) if executor.refuses_changes => true,
+                Job::Administer(job) if executor.refuses_changes && !job.is_barrier() => true,
                 Job::Administer(job) => job.step(executor.admin_replies, core, out),
             };
             work += 1 + core.take_work();

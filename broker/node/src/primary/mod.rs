@@ -304,23 +304,20 @@ impl PrimaryRole {
         reply: AdminReply<AdminOutcomes>,
         cx: &mut Context,
     ) {
-        self.submit_request(reply, |reply| AdminJob::new(commands, reply), cx);
-    }
-
-    /// Like [`Self::administer`] without commands, but the answer waits for the commit of a new record.
-    pub(crate) fn commit_barrier(&mut self, reply: AdminReply<AdminOutcomes>, cx: &mut Context) {
-        self.submit_request(reply, AdminJob::barrier, cx);
-    }
-
-    fn submit_request(
-        &mut self,
-        reply: AdminReply<AdminOutcomes>,
-        job: impl FnOnce(AdminReply<AdminOutcomes>) -> AdminJob,
-        cx: &mut Context,
-    ) {
         match self.change_obstacle().or(cx.core.is_sealed().then_some(SEALED)) {
             Some(obstacle) => _ = reply.send(Err(obstacle.into())),
-            None => self.run_jobs(cx, |jobs, executor| jobs.submit(Job::Administer(job(reply)), executor)),
+            None => self
+                .run_jobs(cx, |jobs, executor| jobs.submit(Job::Administer(AdminJob::new(commands, reply)), executor)),
+        }
+    }
+
+    /// Like [`Self::administer`] without commands, but the answer waits for the commit of a new record. A seal allows that.
+    pub(crate) fn commit_barrier(&mut self, reply: AdminReply<AdminOutcomes>, cx: &mut Context) {
+        match self.change_obstacle() {
+            Some(obstacle) => _ = reply.send(Err(obstacle.into())),
+            None => {
+                self.run_jobs(cx, |jobs, executor| jobs.submit(Job::Administer(AdminJob::barrier(reply)), executor))
+            }
         }
     }
 

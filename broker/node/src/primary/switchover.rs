@@ -146,7 +146,8 @@ impl PrimaryRole {
             return;
         }
         switchover.is_submitted = true;
-        let successor = switchover.successor.clone();
+        // A stop that follows a requested switchover writes no record for the backups to answer.
+        let (successor, have_answered) = (switchover.successor.clone(), is_drained && switchover.reply.is_none());
         let mut reachable: BTreeSet<_> = self.in_sync_backups().map(|backup| backup.identity).collect();
         // This replica must read its log again before it can follow, and the successor's first commits would wait for that. So
         // it stays in the set only if `minInSync` needs it, or with `durability: Replicated`, where no member would hold
@@ -156,7 +157,7 @@ impl PrimaryRole {
         // or leave only members that have not answered and may have lost their memory.
         let is_unsynced = cx.config.replicated_only || cx.transient.confirm_from_memory && !is_drained;
         let is_last_other = is_unsynced && reachable.len() < 2;
-        let may_be_last = cx.config.replicated_only && !is_drained;
+        let may_be_last = cx.config.replicated_only && !have_answered;
         if !cx.shutdown.is_requested() && is_needed || is_last_other || may_be_last {
             reachable.insert(cx.me.clone());
         }

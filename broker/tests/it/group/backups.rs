@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 use understudy_proto::set_backups_client::SetBackupsClient;
-use understudy_proto::{CutRequest, CutStep, SetBackupRequest};
+use understudy_proto::{CutRequest, CutStep, SealRequest, SetBackupRequest};
 use understudy_protocol::ClientConfig;
 
 use super::Group;
@@ -217,8 +218,9 @@ fn pulled(group: &Group) -> u64 {
     group.sets.iter().map(|set| set.primary().metric("link_messages_total").unwrap()).sum()
 }
 
-/// Starts the set's file, takes these steps of its cut, runs `meanwhile`, and then takes the last step.
-fn cut(primary: &Broker, steps: &[CutStep], meanwhile: impl FnOnce()) -> Result<(), tonic::Status> {
+/// Starts the set's file, takes these steps of its cut, runs `meanwhile`, and then takes the last step. Returns whether a
+/// pull was unfinished.
+fn cut(primary: &Broker, steps: &[CutStep], meanwhile: impl FnOnce()) -> Result<bool, tonic::Status> {
     primary.over_grpc(async |channel| {
         let mut client = SetBackupsClient::new(channel);
         let mut parts = client.create(SetBackupRequest { id: 7 }).await?.into_inner();
@@ -227,13 +229,14 @@ fn cut(primary: &Broker, steps: &[CutStep], meanwhile: impl FnOnce()) -> Result<
         let mut replies = client.cut(stream).await?.into_inner();
         let mut take = async |step: CutStep| {
             _ = requests.unbounded_send(CutRequest { id: 7, step: step.into() });
-            replies.message().await.map(|reply| assert!(reply.is_some()))
+            replies.message().await.map(|reply| reply.unwrap().has_unfinished_pulls)
         };
+        let mut is_unfinished = false;
         for step in steps {
-            take(*step).await?;
+            is_unfinished |= take(*step).await?;
         }
         meanwhile();
-        take(CutStep::Resume).await.map(tonic::Response::new)
+        take(CutStep::Resume).await.map(|_| tonic::Response::new(is_unfinished))
     })
 }
 
@@ -250,6 +253,32 @@ fn a_command_that_hangs_pauses_the_pulls_only_briefly_and_then_fails() {
     assert_eq!(outcome.unwrap_err().code(), tonic::Code::DeadlineExceeded);
     let skipped = cut(group.sets[1].primary(), &[CutStep::Pause], || {});
     assert_eq!(skipped.unwrap_err().message(), "expected the step CUT_STEP_END");
+}
+
+#[test]
+fn a_pause_finishes_the_pulls_and_reports_an_interrupted_one() {
+    let mut group = spread_group(&[1, 1], 0);
+    let mut consumer = group.sets[0].client("jobs");
+    for is_source_killed in [false, true] {
+        fill(group.sets[1].client("jobs"), 1);
+        consumer.consume("q", 1).unwrap();
+        consumer.next_delivery(Instant::now() + PATIENCE).expect("a delivery");
+        if is_source_killed {
+            group.kill_set(1);
+        }
+        assert_eq!(cut(group.sets[0].primary(), &[CutStep::Pause, CutStep::End], || {}).unwrap(), is_source_killed);
+    }
+}
+
+#[test]
+fn a_group_with_a_sealed_set_is_backed_up() {
+    let (group, root) = (spread_group(&[1, 1], 5), tempfile::tempdir().unwrap());
+    let seal = SealRequest { sealed: true, ..Default::default() };
+    group.sets[1].primary().over_grpc(async |channel| DisasterRecoveryClient::new(channel).seal(seal).await).unwrap();
+    let [brokers, tls] = direct(&group, loopback(group.sets[0].primary().settings.grpc));
+    let file = root.path().join("all");
+    let created = parse(understudy(&["backup", "create", file.to_str().unwrap(), "--json", &brokers, &tls]));
+    assert_eq!(created["messages"], 5);
 }
 
 #[test]

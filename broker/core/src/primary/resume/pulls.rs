@@ -27,6 +27,10 @@ impl Primary {
         absent.filter(|(_, key)| key.is_destination).map(|(_, key)| key.queue).collect()
     }
 
+    pub(crate) fn has_pull_receipts(&self) -> bool {
+        self.state.session_table().pulls().any(|(_, key)| key.is_destination)
+    }
+
     /// Whether the session belongs to a link whose fragment has been deleted. No link will resume it.
     pub(super) fn is_obsolete_pull(&self, session: SessionId) -> bool {
         let key = self.state.session_table().get(session).and_then(|stored| PullKey::of(&stored.key));

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use futures::channel::mpsc;
@@ -13,6 +13,7 @@ use tonic::Streaming;
 use understudy_backup_file::Contents;
 use understudy_proto::set_backups_client::SetBackupsClient;
 use understudy_proto::{self as proto, CutReply, CutRequest, CutStep, SetBackupPart};
+use understudy_text::escape;
 
 use super::archive::Archive;
 use super::download::{Failure, copy, current_series, describe_progress, download, start};
@@ -22,6 +23,10 @@ use crate::object_storage::Series;
 
 /// Longer than the brokers' own limits, whose errors say more.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long to wait for pulls that were interrupted, as by a failover, and how long they get between two pauses.
+const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(15);
+const PULLING_TIME: Duration = Duration::from_secs(2);
 
 pub(super) async fn series_of_sets(sets: &[(String, Target)]) -> anyhow::Result<Vec<Series>> {
     let mut all = Vec::new();
@@ -105,14 +110,34 @@ async fn copy_together(
 
 /// Ends every file while no set pulls messages from another.
 async fn end_files(id: u64, sets: &[String], primaries: &[Primary]) -> anyhow::Result<()> {
-    let mut cuts = try_join_all(sets.iter().zip(primaries).map(|(set, primary)| Cut::open(id, set, primary))).await?;
+    let mut cuts = pause(id, sets, primaries).await?;
     let (all, others, first) = (0..cuts.len(), 1..cuts.len(), 0..1);
-    for (step, range) in
-        [(CutStep::Pause, all.clone()), (CutStep::End, others), (CutStep::End, first), (CutStep::Resume, all)]
-    {
+    for (step, range) in [(CutStep::End, others), (CutStep::End, first), (CutStep::Resume, all)] {
         try_join_all(cuts[range].iter_mut().map(|cut| cut.take(step))).await?;
     }
     Ok(())
+}
+
+/// Pauses the pulls of every set, if possible at a moment when none is unfinished.
+async fn pause<'a>(id: u64, sets: &'a [String], primaries: &[Primary]) -> anyhow::Result<Vec<Cut<'a>>> {
+    let deadline = Instant::now() + UNFINISHED_TIMEOUT;
+    loop {
+        let opened = sets.iter().zip(primaries).map(|(set, primary)| Cut::open(id, set, primary));
+        let mut cuts = try_join_all(opened).await?;
+        let replies = try_join_all(cuts.iter_mut().map(|cut| cut.take(CutStep::Pause))).await?;
+        let Some((set, _)) = sets.iter().zip(replies).find(|(_, reply)| reply.has_unfinished_pulls) else {
+            return Ok(cuts);
+        };
+        if Instant::now() >= deadline {
+            eprintln!(
+                "warning: set {} cannot finish a pull, so the backup may have some messages twice; see `understudy link list`",
+                escape(set)
+            );
+            return Ok(cuts);
+        }
+        drop(cuts);
+        tokio::time::sleep(PULLING_TIME).await;
+    }
 }
 
 /// One set's `Cut` call. The set pulls again when this is dropped.
@@ -130,10 +155,10 @@ impl<'a> Cut<'a> {
         Ok(Self { id, set, steps, replies })
     }
 
-    async fn take(&mut self, step: CutStep) -> anyhow::Result<()> {
+    async fn take(&mut self, step: CutStep) -> anyhow::Result<CutReply> {
         _ = self.steps.unbounded_send(CutRequest { id: self.id, step: step.into() }); // the reply has the reason
         let reply = async { self.replies.message().await?.ok_or_else(|| tonic::Status::unavailable("the call ended")) };
-        answer(self.set, reply).await.map(drop)
+        answer(self.set, reply).await
     }
 }
 
