@@ -193,11 +193,14 @@ impl Coordinator {
     }
 
     /// The group that the first set continues. If the sets are of several, a healthy set decides, and then the newest catalog. An
-    /// established group gives way only to one that a set of its own has joined since.
+    /// established group gives way only to one that a set of its own has joined since. A set that was still joining counts only
+    /// if the group has no healthy member.
     fn lost_origin(&self) -> Option<&str> {
         let known = self.contacts.iter().filter_map(|(set, contact)| Some((set, contact.standing.as_ref()?)));
+        let has_healthy_member = self.members().any(|(_, standing)| !standing.is_stale);
         let counts = |(set, standing): &(&String, &Standing)| {
-            let has_moved_on = self.state.is_admitted(set) && !standing.is_stale;
+            let is_own = self.state.is_admitted(set) || !(has_healthy_member || standing.is_drained);
+            let has_moved_on = is_own && !standing.is_stale;
             standing.origin.is_some() && (self.state.is_provisional() || self.is_member(standing) || has_moved_on)
         };
         let (_, newest) =
