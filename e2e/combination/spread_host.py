@@ -16,6 +16,8 @@ from model import REPLY_QUEUE, Copies, Delivery, Queue
 from client import Channel, Client, Consumer, Notebook
 
 VHOST = "spread"
+# An auto-delete queue whose last consumer leaves just before a failover stays this long (docs/fragmented-queues.md).
+AUTO_DELETE_GRACE_SECONDS = 60
 EXCHANGE = "amq.fanout"
 SIDES = 2
 # Pulls take time, so only this share of the steps without an event has an operation.
@@ -162,7 +164,7 @@ class SpreadHost:
         return [delivery for channel in self.channels() for delivery in channel.held.values()]
 
     def _settle(self) -> None:
-        wait_for(self._unrest, self._deployment.timeout, 0.01)
+        wait_for(self._unrest, self._deployment.timeout + AUTO_DELETE_GRACE_SECONDS, 0.01)
 
     def _unrest(self) -> str | None:
         self._await_answers()
