@@ -39,6 +39,7 @@ pub mod failover {
 }
 
 use anyhow::Context as _;
+use futures::FutureExt;
 
 use crate::clients::Clients;
 
@@ -61,19 +62,21 @@ async fn lead(connection: &kube::Config, config: &config::Config) -> anyhow::Res
     let clients = |limit| Clients::new(connection, limit).context("cannot create the Kubernetes client");
     // Only the active operator's work counts towards --stop-after-writes.
     let (working, standing) = (clients(config.stop_after_writes)?, clients(None)?);
+    // One listener for both phases, so that a signal between them is not lost.
+    let ending = told_to_end().boxed().shared();
     let (Some(namespace), Some(me)) = (&config.own_namespace, &config.own_name) else {
-        controller::run(working, config).await;
+        controller::run(working, config, ending).await;
         return Ok(());
     };
     let mut leadership = tokio::select! {
         leadership = leader::stand(standing.direct.clone(), namespace, me) => leadership,
         () = controller::standby::run(standing, config) => anyhow::bail!("the watch of BrokerClusters has ended"),
-        () = told_to_end() => return Ok(()),
+        () = ending.clone() => return Ok(()),
     };
     metrics::LEADS.set(1);
     tokio::select! {
         why = leadership.lost() => anyhow::bail!("{why}; exiting so that another operator can take over"),
-        () = controller::run(working, config) => {}
+        () = controller::run(working, config, ending) => {}
     }
     leadership.release().await;
     Ok(())

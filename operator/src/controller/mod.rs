@@ -60,8 +60,12 @@ impl Context {
     }
 }
 
-/// Runs until the process is told to end.
-pub(crate) async fn run(Clients { retrying: client, direct }: Clients, config: &Config) {
+/// Runs until `ending` completes, or a signal arrives. A second signal abandons the reconciliations in progress.
+pub(crate) async fn run(
+    Clients { retrying: client, direct }: Clients,
+    config: &Config,
+    ending: impl Future<Output = ()> + Send + Sync + 'static,
+) {
     let namespace = config.namespace.as_deref();
     let (supervisors, changed) = Supervisors::new(direct, namespace);
     let context = Context::new(client.clone(), config, supervisors);
@@ -69,6 +73,7 @@ pub(crate) async fn run(Clients { retrying: client, direct }: Clients, config: &
     let clusters = controller.store();
     let reconciliations = controller
         .with_config(kube::runtime::controller::Config::default().debounce(DEBOUNCE).concurrency(CONCURRENCY))
+        .graceful_shutdown_on(ending)
         .shutdown_on_signal()
         .run(reconcile, retry, context.clone())
         .for_each(|result| async move {
