@@ -317,10 +317,12 @@ impl Ledger {
         }
     }
 
-    /// A consumer of the second work queue does not want it.
-    pub(crate) fn reject(&mut self, id: MessageId) {
+    /// A consumer of the second work queue does not want it, and tells the primary of `epoch`. That has no effect if a later
+    /// primary has delivered the message, and may have removed it.
+    pub(crate) fn reject(&mut self, id: MessageId, epoch: Epoch) {
         if let Some(sent) = self.sent.get_mut(&id) {
-            (sent.rejected, sent.once_rejected) = (true, true);
+            sent.rejected |= sent.epochs.get(WORK[1]).is_none_or(|newest| epoch >= *newest);
+            sent.once_rejected = true;
             sent.released.insert(WORK[1]);
         }
     }

@@ -42,7 +42,7 @@ impl World {
             self.ledger.return_it(message, queue);
             self.say(key, vec![Command::BasicReject { delivery_tag, requeue: true }]);
         } else if rejects {
-            self.ledger.reject(message);
+            self.ledger.reject(message, self.epoch_of(key.client));
             self.say(key, vec![Command::BasicReject { delivery_tag, requeue: false }]);
         } else {
             session.acked.push(message);
