@@ -47,6 +47,8 @@ class SpreadHost:
         self._sides: dict[int, Channel] = {}
         self._running: Iterator[str] | None = None
         self._names = 0
+        # The auto-delete queues that have lost their last consumer, and may still exist.
+        self._abandoned: set[str] = set()
         cluster = deployment.cluster
         cluster.write("PUT", f"vhosts/{VHOST}", {})
         if cluster.sets > 1:
@@ -164,7 +166,14 @@ class SpreadHost:
         return [delivery for channel in self.channels() for delivery in channel.held.values()]
 
     def _settle(self) -> None:
-        wait_for(self._unrest, self._deployment.timeout + AUTO_DELETE_GRACE_SECONDS, 0.01)
+        wait_for(self._unrest, self._deployment.timeout, 0.01)
+        if self._abandoned:
+            wait_for(self._undeleted, self._deployment.timeout + AUTO_DELETE_GRACE_SECONDS, 0.01)
+            self._abandoned.clear()
+
+    def _undeleted(self) -> str | None:
+        left = self._abandoned & set(self._deployment.cluster.queues(VHOST))
+        return f"in {VHOST}, the auto-delete queues {sorted(left)} remain without consumers" if left else None
 
     def _unrest(self) -> str | None:
         self._await_answers()
@@ -173,8 +182,11 @@ class SpreadHost:
         self.copies.check([*self.notebook.consumed, *self._held()])
         owners = {None} | {channel.client.name for channel in self.channels()}
         for queue in list(self.queues):
-            if queue.owner not in owners or (queue.auto_delete and queue.had_consumer and not self.consumers(queue)):
+            if queue.owner not in owners:
                 self.remove(queue)
+            elif queue.auto_delete and queue.had_consumer and not self.consumers(queue):
+                self.remove(queue)
+                self._abandoned.add(queue.name)
         for name in (REPLY_QUEUE, *(queue.name for queue in self.queues if self.consumers(queue))):
             if waiting := self.copies.waiting(name):
                 return f"in {VHOST}, {name} has not delivered {waiting}"
@@ -188,7 +200,7 @@ class SpreadHost:
         found = {
             name: (row["messages_ready"], row["messages_unacknowledged"], row["consumers"])
             for name, row in cluster.queues(VHOST).items()
-            if name != "barrier"
+            if name != "barrier" and name not in self._abandoned
         }
         expected = {
             queue.name: (
