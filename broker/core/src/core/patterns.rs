@@ -8,12 +8,12 @@ use crate::arguments;
 use crate::bounds::MAX_TEXT_BYTES;
 use crate::core::Core;
 use crate::definitions::Definitions;
-use crate::policy::case_folding::check_case_folding;
 use crate::policy::keys::UPSTREAM_PATTERN;
 use crate::policy::name_pattern::invalid_policy_pattern;
 use crate::policy::pattern::check_new_pattern;
 use crate::policy::pcre::PatternKind;
 use crate::policy::selection::{PolicyChange, PolicyChangeCost};
+use crate::policy::unicode_classes::check_unicode_classes;
 use crate::primary::session::access::{invalid_permission_pattern, with_sample_names};
 use crate::state::vhost::Vhost;
 
@@ -43,7 +43,7 @@ impl AdminCommand {
             Self::SetPolicy { policy, .. } => {
                 let definition = arguments::decode(&policy.definition).unwrap_or_default();
                 if let Some(text) = definition.get(UPSTREAM_PATTERN).and_then(FieldValue::as_str) {
-                    check_case_folding(text, true).map_err(|why| format!("{UPSTREAM_PATTERN}: {why}"))?;
+                    check_unicode_classes(text).map_err(|why| format!("{UPSTREAM_PATTERN}: {why}"))?;
                 }
                 store(PatternKind::Name, &mut policy.pattern, &|_, why| invalid_policy_pattern(why))
             }

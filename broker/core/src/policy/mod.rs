@@ -1,6 +1,5 @@
 //! Policies: their keys, their patterns, and the choice of policy for a queue or an exchange.
 
-pub(crate) mod case_folding;
 pub(crate) mod keys;
 pub(crate) mod name_pattern;
 pub(crate) mod name_prefix;
@@ -9,3 +8,4 @@ pub(crate) mod pattern_cache;
 mod pattern_cost;
 pub(crate) mod pcre;
 pub(crate) mod selection;
+pub(crate) mod unicode_classes;

@@ -12,8 +12,8 @@ use fancy_regex::{BytesMode, Expr};
 use understudy_record::ShortStr;
 
 use crate::bounds::{LOOK_AROUND_SINCE, MAX_MATCH_MICROSECONDS, MAX_TEXT_BYTES};
-use crate::policy::case_folding::{check_case_folding, may_be_unicode};
 use crate::policy::pattern_cost::{Cost, STATE_CACHE_BYTES, delegates, expands_beyond};
+use crate::policy::unicode_classes::{check_unicode_classes, may_be_unicode};
 use crate::work::Work;
 
 /// The engines report neither their size nor their steps, so both are measured by raising a limit until it suffices.
@@ -121,8 +121,8 @@ impl Regex {
 
     fn compile(text: &str, is_new: bool) -> Result<Self, String> {
         let tree = Expr::parse_tree(text).map(|tree| tree.expr).map_err(|error| error.to_string());
-        if is_new {
-            check_case_folding(text, may_be_unicode(text))?;
+        if is_new && may_be_unicode(text) {
+            check_unicode_classes(text)?;
         }
         let linear = build_linear(text, false).or_else(|error| match error {
             regex::Error::CompiledTooBig(_) => Err(error),
@@ -304,6 +304,8 @@ mod tests {
             r"^([\w-]+\.?)+(?<=\.dlq)$",
             r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}",
             r"(?i)^[é\w]+$",
+            &format!(r"(?u)[a{}]", r"\W".repeat(127)),
+            &(0..200).map(|number| format!("^é[ab]{number}$")).collect::<Vec<_>>().join("|"),
             &(0..400).map(|number| format!("^q{number}$")).collect::<Vec<_>>().join("|"),
         ] {
             assert_eq!(check_new_pattern(text), Ok(()), "{text}");
@@ -318,6 +320,11 @@ mod tests {
             (format!("(?i)é[a{}]", r"~~\S".repeat(670)), "ignores case"),
             (format!("(?x)( ?iu){}", r"[\s\S]".repeat(20)), "ignores case"),
             (format!(r"(?i){}\pL", r"[\s\S]".repeat(20)), "ignores case"),
+            (format!(r"(?u)[a{}]\w", r"\W".repeat(2000)), "the limit is 128"),
+            (format!(r"(?u)(?=a)[a{}]", r"\W".repeat(128)), "the limit is 128"),
+            (format!("[a{}]", r"\PL".repeat(500)), "the limit is 128"),
+            (format!(r"(?u)[\w{}]", "[a]".repeat(1300)), "the limit is 128"),
+            (format!(r"(?u){}\w", r"\W|".repeat(1300)), "the limit is 128"),
             ("a".repeat(5000), "longer than 4096 bytes"),
         ] {
             let error = check_new_pattern(&text).unwrap_err();
