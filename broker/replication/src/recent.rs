@@ -8,6 +8,10 @@ use understudy_record::{Frame, Index};
 /// the page cache still has the journal. A large message passes through without being held as a whole.
 const MAX_DURABLE_BYTES: usize = 8 << 20;
 
+/// The same for records that every stream has been sent. Memory that is freed early is still in the CPU's cache when it
+/// is reused.
+const MAX_SENT_BYTES: usize = 256 << 10;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Recent {
     frames: VecDeque<Frame>,
@@ -34,8 +38,10 @@ impl Recent {
 
     /// Drops the oldest records above the size limit, but none after `settled`, the last locally durable and committed
     /// one. Later records cannot be read from the journal yet, or their sizes are needed when they are committed.
-    pub(crate) fn trim(&mut self, settled: Index) {
-        while self.bytes > MAX_DURABLE_BYTES && self.first <= settled {
+    /// `unsent` is the first record that a connected backup or any observer may still need.
+    pub(crate) fn trim(&mut self, settled: Index, unsent: Index) {
+        while self.first <= settled && self.bytes > if self.first < unsent { MAX_SENT_BYTES } else { MAX_DURABLE_BYTES }
+        {
             let Some(frame) = self.frames.pop_front() else { break };
             self.bytes -= frame.len();
             self.first = self.first.next();
@@ -55,7 +61,9 @@ impl Recent {
             room = room.saturating_sub(frame.len());
             fits
         };
-        self.frames.range(skip.min(self.frames.len())..).take_while(fits).cloned().collect()
+        let frames = self.frames.range(skip.min(self.frames.len())..);
+        let count = frames.clone().take_while(fits).count(); // so that the result is allocated once
+        frames.take(count).cloned().collect()
     }
 
     /// The size of the held records after `from`, up to and including `to`.
@@ -63,5 +71,28 @@ impl Recent {
         let place = |index: Index| usize::try_from(index.next().0.saturating_sub(self.first.0)).unwrap_or(usize::MAX);
         let end = place(to).min(self.frames.len());
         self.frames.range(place(from).min(end)..end).map(Frame::len).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::{Bytes, BytesMut};
+    use understudy_record::{Epoch, Position, Record};
+
+    use super::*;
+
+    #[test]
+    fn records_stay_while_they_are_unsettled_and_for_a_while_if_they_are_unsent() {
+        // 200 frames of just over 64 KiB, of which 3 fit the smaller limit and 127 the larger.
+        let record = Record::Part { body: Bytes::from(vec![0; 64 << 10]).into() };
+        let mut full = Recent::starting_at(Index(1));
+        for index in (1..=200).map(Index) {
+            full.push(&Frame::record(Position::new(Epoch(1), index), Index(0), &record, &mut BytesMut::new()));
+        }
+        for (settled, unsent, first) in [(200, 201, 198), (200, 150, 150), (200, 1, 74), (20, 201, 21), (20, 1, 21)] {
+            let mut recent = full.clone();
+            recent.trim(Index(settled), Index(unsent));
+            assert_eq!(recent.first, Index(first), "settled {settled}, unsent {unsent}");
+        }
     }
 }

@@ -528,7 +528,9 @@ impl Primary {
             self.observers.note_committed(settled);
         }
         // Uncommitted records stay in memory: a backup may lack them, and their sizes are needed above.
-        self.recent.trim(self.own_durable.min(self.commit.committed()));
+        let unsent = self.followers.values().map(|follower| follower.next).chain(self.observers.missing_from()).min();
+        let unsent = unsent.unwrap_or(self.recent.next());
+        self.recent.trim(self.own_durable.min(self.commit.committed()), unsent);
         let committed = self.commit.committed();
         let mut confirmable = if self.is_below_min_in_sync() { self.confirmable } else { committed };
         if is_broken(Variant::WaitForObserver) && self.observers.is_any_behind(self.confirmable) {
