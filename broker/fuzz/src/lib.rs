@@ -2,7 +2,7 @@
 //!
 //! The small ones read one thing and write it again. `connection` is a client's whole connection to the protocol's state
 //! machine; `session` is two of them with the broker's core behind, a replica that applies what the core writes, and clients that
-//! obey no rule. `record` and `journal` are what a peer or a disk may hold.
+//! obey no rule. `record`, `packet` and `journal` are what a peer or a disk may hold.
 
 // Included as a file, because the node's crate would bring an asynchronous runtime into the instrumented build.
 #[path = "../../node/src/wire.rs"]
@@ -16,7 +16,7 @@ mod script;
 mod seeds;
 mod session;
 
-pub use log::{journal, record};
+pub use log::{journal, packet, record};
 pub use parts::{connection, method, properties, sasl, table};
 pub use seeds::write_seeds;
 pub use session::session;

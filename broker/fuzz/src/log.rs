@@ -1,5 +1,6 @@
 //! What a peer sends or a disk holds: frames, records, a whole log.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
@@ -7,7 +8,7 @@ use understudy_core::Core;
 use understudy_journal::sim::SimStorage;
 use understudy_journal::{Journal, Options, Storage};
 use understudy_record::{
-    BasePiece, Body, Epoch, Frame, Index, Message, Position, QueueId, Record, Rope, ShortStr, StoreId,
+    BasePiece, Body, Epoch, Frame, Index, Message, Packet, Position, QueueId, Record, Rope, ShortStr, StoreId,
 };
 
 use crate::input::Input;
@@ -75,6 +76,35 @@ fn frames(mut input: Input<'_>) {
         }
     }
     assert!(frames <= octets.len() / understudy_record::FRAME_HEADER_BYTES);
+}
+
+/// A replication stream in pieces of any size. Each packet that is read must encode to the bytes that it came from.
+pub fn packet(octets: &[u8]) {
+    /// The header, the epoch and the commit index.
+    const FIRST_FRAME: usize = 24;
+    let mut input = Input::new(octets);
+    let (mode, step) = (input.octet(), usize::from(input.octet()).max(1));
+    let mut octets = input.rest().to_vec();
+    if mode & 1 == 1 {
+        right_checksums(&mut octets, FIRST_FRAME);
+    }
+    let (mut received, mut encoded) = (BytesMut::new(), VecDeque::new());
+    'stream: for piece in octets.chunks(step) {
+        received.extend_from_slice(piece);
+        loop {
+            let missing = Packet::missing_bytes(&received);
+            assert!(missing <= understudy_record::MAX_PACKET_BYTES);
+            match Packet::take(&mut received) {
+                Ok(Some(packet)) => {
+                    assert_eq!(missing, 0);
+                    packet.encode(&mut encoded).expect("what was read can be written");
+                }
+                Ok(None) => break,
+                Err(_) => break 'stream,
+            }
+        }
+    }
+    assert!(octets.starts_with(&Vec::from(encoded).concat()));
 }
 
 /// Of the frames that follow one another from `at` on, as far as they are whole.

@@ -8,7 +8,7 @@ use understudy_protocol::{
     BasicProperties, Claim, DeliveryId, DeliveryTag, FieldTable, Method, basic, channel, confirm, exchange, queue,
     session as resumable, tx,
 };
-use understudy_record::{BasePiece, Epoch, Frame, Index, Position, QueueId, Record, ShortStr};
+use understudy_record::{BasePiece, Epoch, Frame, Index, Packet, Position, QueueId, Record, ShortStr};
 
 use crate::script::{self, BODY, HEADER, METHOD, METHODS, SPECIAL};
 use crate::session;
@@ -297,6 +297,22 @@ fn scripts() -> Vec<Vec<u8>> {
 }
 
 /// What the core writes when it is told the scripts, as records and as frames.
+/// For each script, its records in one packet, and a control message.
+fn packets(scripts: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let stream = |script: &Vec<u8>| {
+        let frame = |(index, record): &(Index, Record)| {
+            Frame::record(Position::new(Epoch(1), *index), Index(0), record, &mut BytesMut::new())
+        };
+        let frames = session::records_of(script).iter().map(frame).collect();
+        let mut pieces = std::collections::VecDeque::from([b"\x01\xff"[..].into()]);
+        for packet in [Packet::Records { epoch: Epoch(1), committed: Index(0), frames }, Packet::Control("x".into())] {
+            packet.encode(&mut pieces).expect("a small packet");
+        }
+        Vec::from(pieces).concat()
+    };
+    scripts.iter().map(stream).collect()
+}
+
 fn records(scripts: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut seeds: Vec<Vec<u8>> = Vec::new();
     for script in scripts {
@@ -362,7 +378,7 @@ pub fn write_seeds(to: &Path) -> io::Result<()> {
     let with = |mode: u8| scripts.iter().map(move |script| [&[mode, 255][..], script].concat());
     let raw = [&[0, 9][..], &script::handshake()].concat();
     let login = table.clone().with("LOGIN", "guest").with("PASSWORD", "guest").to_bytes().slice(4..);
-    let seeds: [(&str, Vec<Vec<u8>>); 8] = [
+    let seeds: [(&str, Vec<Vec<u8>>); 9] = [
         ("method", methods),
         ("properties", vec![properties.encode().as_bytes().to_vec()]),
         ("table", vec![table.to_bytes().to_vec()]),
@@ -370,6 +386,7 @@ pub fn write_seeds(to: &Path) -> io::Result<()> {
         ("connection", with(3).chain(with(11)).chain(with(19)).chain([raw]).collect()),
         ("session", scripts.clone()),
         ("record", records(&scripts)),
+        ("packet", packets(&scripts)),
         ("journal", vec![b"\0\0\0\x30\x01".to_vec(), b"\x01\x01\0\x80".to_vec(), b"\x02\x02\0\x40\x07".to_vec()]),
     ];
     for (target, seeds) in seeds {

@@ -52,6 +52,14 @@ impl Body {
         whole.freeze()
     }
 
+    /// Appends the pieces to `out` without updating their reference counts.
+    pub(crate) fn move_pieces_to(self, out: &mut VecDeque<Bytes>) {
+        if !self.first.is_empty() {
+            out.push_back(self.first);
+            out.extend(self.rest);
+        }
+    }
+
     /// Like [`Self::to_contiguous`], but avoids updating a reference count.
     pub(crate) fn into_contiguous(self) -> Bytes {
         if self.rest.is_empty() { self.first } else { self.to_contiguous() }

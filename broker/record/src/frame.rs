@@ -15,6 +15,8 @@
 //!
 //! The commit index never decreases. It tells a restarted replica which records it may apply.
 
+use std::collections::VecDeque;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::version::ClusterVersion;
@@ -120,6 +122,11 @@ impl Frame {
     /// The frame's bytes in order, for a vectored write or a stream.
     pub fn pieces(&self) -> impl Iterator<Item = &Bytes> + Clone {
         std::iter::once(&self.head).chain(self.body.pieces())
+    }
+
+    pub(crate) fn move_pieces_to(self, out: &mut VecDeque<Bytes>) {
+        out.push_back(self.head);
+        self.body.move_pieces_to(out);
     }
 
     /// Takes the next frame from `stream`, or returns `None` if it is incomplete. An invalid header leaves the stream

@@ -16,6 +16,7 @@ mod frame;
 mod ids;
 mod keys;
 mod marks;
+mod packet;
 mod placement;
 mod record;
 mod rejections;
@@ -42,6 +43,7 @@ pub use ids::{
 };
 pub use keys::{MessageKey, SeenKey};
 pub use marks::DeliveryMark;
+pub use packet::{MAX_PACKET_BYTES, Packet, PacketError};
 pub use placement::{VhostPlacement, VhostRole};
 pub use record::{Message, PartRef, Record, RecordError, Settled};
 pub use rejections::Rejection;
