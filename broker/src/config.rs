@@ -100,6 +100,8 @@ pub struct Config {
     pub seed: u64,
     pub(crate) auto_delete_grace: AutoDeleteGrace,
     pub(crate) transient: TransientOptions,
+    /// With 0, the core thread serves the clients and the backups.
+    pub(crate) io_threads: usize,
     /// The gRPC address that this replica gives to the others, if it knows its IP address.
     pub(crate) own_address: Option<SocketAddr>,
     pub(crate) tokens: TokenSettings,
@@ -259,6 +261,7 @@ impl TryFrom<Arguments> for Config {
             max_catch_ups: given.max_catch_ups,
             snapshot_source: given.snapshot_source,
             promotion: given.promotion,
+            io_threads: given.io_threads.map_or_else(default_io_threads, usize::from),
             exit_with_parent: given.exit_with_parent,
             seed: given.seed.unwrap_or_else(rand::random),
             own_address: own_ip.map(|ip| SocketAddr::new(ip, given.grpc_listen.port())),
@@ -273,6 +276,11 @@ impl TryFrom<Arguments> for Config {
             },
         })
     }
+}
+
+/// With few CPUs, passing work between threads costs more than the threads gain. The count follows the cgroup's quota.
+fn default_io_threads() -> usize {
+    std::thread::available_parallelism().map(usize::from).ok().filter(|cpus| *cpus > 2).unwrap_or(0)
 }
 
 impl Config {

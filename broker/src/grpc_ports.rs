@@ -19,13 +19,14 @@ use crate::control::{ControlService, DisasterRecoveryService, HibernationService
 use crate::group::{CatalogService, TransferService};
 use crate::links::{self, BacklogService, FragmentService};
 use crate::management::{Management, ViaGroupPort};
-use crate::peers::{MAX_MESSAGE_BYTES, ReplicaService, Tls, server_builder};
+use crate::peers::{MAX_MESSAGE_BYTES, PacketService, ReplicaService, Tls, server_builder};
 
 /// Serves the other replicas, the operator and the CLI.
 pub(crate) fn serve_cluster(
     listener: TcpListener,
     tls: &Tls,
     replica: ReplicaService,
+    packets: PacketService,
     control: ControlService,
     recovery: DisasterRecoveryService,
     management: Arc<Management>,
@@ -43,7 +44,7 @@ pub(crate) fn serve_cluster(
         .add_service(HibernationServer::new(HibernationService(control.core.clone())))
         .add_service(management.into_service())
         .add_service(ControlServer::new(control));
-    let incoming = tls.incoming(listener);
+    let incoming = tls.incoming_with(listener, packets);
     tokio::spawn(async move {
         if let Err(error) = router.serve_with_incoming(incoming).await {
             tracing::error!(

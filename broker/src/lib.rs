@@ -3,7 +3,8 @@
 //! [`Config`] validates the [`Arguments`]. [`run()`] then opens the log, starts the threads, and serves until shutdown:
 //!
 //! 1. Tokio tasks turn input into events, and send them to the core thread through two bounded inboxes: one for
-//!    clients' commands, and one for everything that must not wait behind them.
+//!    clients' commands, and one for everything that must not wait behind them. Replication streams and clients'
+//!    connections may run on the core thread themselves (`event_loop`).
 //! 2. The core thread (`core_thread`) passes the events to the node, which owns all queue and replication state.
 //! 3. The node starts its I/O through [`NodeIo`](understudy_node::NodeIo) (`node_io`). The journal thread, the
 //!    checkpoint thread, the other replicas and the Lease answer with further events.
@@ -12,8 +13,7 @@
 //! `config`, `metrics`, `handle` (requests to the core thread), `auth`, `peers` (replication and proxying), `admin`,
 //! `group`, `links`, `control` (gRPC for the operator and the CLI), `amqp`, `management`, `http` and `run`.
 //!
-//! Other crates decide what a queue does, what is committed and who is elected. The group coordinator's decisions are
-//! still in this crate: `group` decides when to publish, import and retry, and the simulator does not run that code.
+//! Other crates decide what a queue does, what is committed, who is elected and which set owns a virtual host.
 
 mod admin;
 mod amqp;
@@ -23,6 +23,7 @@ mod config;
 mod control;
 mod core_thread;
 mod elector;
+mod event_loop;
 mod group;
 mod grpc_ports;
 mod handle;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use understudy_journal::{Journal, LogReader, Mark, OpenError};
@@ -22,8 +23,9 @@ use crate::auth::Authenticator;
 use crate::checkpoint_thread::CheckpointHandle;
 use crate::config::{Config, LeasePlace};
 use crate::control::{ControlService, DisasterRecoveryService};
-use crate::core_thread::CoreThread;
+use crate::core_thread::{self, CoreThread};
 use crate::elector::BackupElector;
+use crate::event_loop::EventLoop;
 use crate::group::{Group, GroupMetrics, Membership};
 use crate::grpc_ports;
 use crate::handle::CoreHandle;
@@ -38,7 +40,8 @@ use crate::metrics::Metrics;
 use crate::node_io::{LogReads, ProcessIo};
 use crate::open_log;
 use crate::peers::{
-    AddressBook, Bandwidth, Dialer, RelayPool, ReplicaService, Route, Source, Tls, Upstream, serve_standbys,
+    AddressBook, Bandwidth, Dialer, PacketService, RelayPool, ReplicaService, Route, Source, Tls, Upstream,
+    serve_standbys,
 };
 use crate::resources::Sampler;
 
@@ -71,16 +74,23 @@ pub fn run(config: Config) -> anyhow::Result<()> {
     }
     allow_many_files();
     let _turn = config.wait_for_store.then(|| crate::shared_store::wait(&config)).transpose()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let outcome = runtime.block_on(serve(Arc::new(config)));
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if config.io_threads > 0 {
+        runtime.worker_threads(config.io_threads);
+    }
+    let runtime = runtime.enable_all().build()?;
+    let core_runtime = Arc::new(core_thread::runtime()?);
+    let outcome = runtime.block_on(serve(Arc::new(config), core_runtime.clone()));
+    Arc::into_inner(core_runtime).into_iter().for_each(Runtime::shutdown_background);
     runtime.shutdown_timeout(Duration::from_secs(1));
     outcome
 }
 
-async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
+async fn serve(config: Arc<Config>, core_runtime: Arc<Runtime>) -> anyhow::Result<()> {
     let (events, event_inbox) = mpsc::channel(EVENT_INBOX);
     let (clients, client_inbox) = mpsc::channel(CLIENT_INBOX);
-    let (broker, amqps) = Broker::new(config.clone(), events)?;
+    let (event_loop, new_streams) = EventLoop::new(core_runtime.handle().clone());
+    let (broker, amqps) = Broker::new(config.clone(), events, event_loop)?;
     broker.serve_health()?;
     let ports = GrpcListeners::bind(&config)?;
     // Report a port conflict before the data directory is touched.
@@ -107,12 +117,13 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         started: broker.started,
         events: event_inbox,
         clients: client_inbox,
+        new_streams,
         heartbeat: broker.heartbeat.clone(),
         damage_noted,
         ended: ended_sender,
     };
     let (shared, is_standby) = (broker.shared.clone(), config.standby.is_standby());
-    core_thread.spawn(move |now| {
+    let _running = core_thread.spawn(core_runtime, move |now| {
         let mut node = Node::new(now, config.node(), me, Box::new(io), shared, recovered, log_bytes);
         node.set_auto_delete_grace(config.auto_delete_grace);
         node.set_transient_options(config.transient);
@@ -154,6 +165,7 @@ struct Broker {
     shared: Arc<Shared>,
     heartbeat: Arc<AtomicU64>,
     events: mpsc::Sender<Event>,
+    event_loop: EventLoop,
     addresses: AddressBook,
     dialer: Dialer,
     group: Arc<Group>,
@@ -163,7 +175,11 @@ struct Broker {
 
 impl Broker {
     /// Reads the certificates and the users file. It binds no port and does not touch the data directory.
-    fn new(config: Arc<Config>, events: mpsc::Sender<Event>) -> anyhow::Result<(Self, Option<Amqps>)> {
+    fn new(
+        config: Arc<Config>,
+        events: mpsc::Sender<Event>,
+        event_loop: EventLoop,
+    ) -> anyhow::Result<(Self, Option<Amqps>)> {
         let started = Instant::now();
         let tls = watch_tls(&config.tls_dir, "tls-dir")?;
         let standby_tls = config.standby.tls_dir.as_deref().map(|dir| watch_tls(dir, "standby-tls-dir")).transpose()?;
@@ -203,6 +219,7 @@ impl Broker {
             shared,
             heartbeat,
             events,
+            event_loop,
             addresses,
             dialer,
             group,
@@ -274,6 +291,11 @@ impl Broker {
         CoreHandle::new(self.shared.clone(), self.events.clone())
     }
 
+    /// The core thread's event loop, if it also serves the clients and the backups.
+    fn shared_loop(&self) -> Option<EventLoop> {
+        (self.config.io_threads == 0).then(|| self.event_loop.clone())
+    }
+
     fn control(&self, lease: Arc<dyn LeaseStore>) -> ControlService {
         ControlService {
             is_partial_standby: self.config.standby.filter().is_some(),
@@ -305,7 +327,7 @@ impl Broker {
             Some(tls) => {
                 Route::Standby(Source::new(config.standby.replica_of.clone(), config.standby.filter(), tls.clone()))
             }
-            None => Route::Backup(self.dialer.clone()),
+            None => Route::Backup(self.dialer.clone(), self.event_loop.clone()),
         };
         let upstream = Upstream::new(
             config.clone(),
@@ -385,7 +407,8 @@ impl Broker {
         }
         let recovery =
             DisasterRecoveryService { config: config.clone(), core, links, dialer: dialer.clone(), received };
-        grpc_ports::serve_cluster(ports.cluster, &self.tls, replica, control, recovery, management.clone());
+        let packets = PacketService::new(replica.clone(), config.namespace(), self.shared_loop());
+        grpc_ports::serve_cluster(ports.cluster, &self.tls, replica, packets, control, recovery, management.clone());
         Ok((amqp, management))
     }
 
@@ -437,7 +460,7 @@ impl Broker {
         if let (Some(listener), Some((certificate, _))) = (listeners.management_tls, &amqps) {
             tokio::spawn(management.listen(listener, Some(certificate.acceptor())));
         }
-        let clients = ClientListener::new(amqp, RelayPool::new(self.dialer.clone()));
+        let clients = ClientListener::new(amqp, RelayPool::new(self.dialer.clone()), self.shared_loop());
         if let Some(listener) = listeners.plain {
             tokio::spawn(clients.clone().listen(listener, None));
         }

@@ -233,8 +233,16 @@ class Deployment:
     """
 
     def __init__(
-        self, home: Path, stack: contextlib.ExitStack, replicated: bool, sets: int, program: Path, timeout: float
+        self,
+        home: Path,
+        stack: contextlib.ExitStack,
+        replicated: bool,
+        sets: int,
+        program: Path,
+        timeout: float,
+        io_threads: int | None = None,
     ) -> None:
+        self._io_threads = io_threads
         self.home, self.timeout, self._stack, self._replicated = home, timeout, stack, replicated
         self._clusters: list[Cluster] = []
         self._upstream: tuple[Cluster, Relay] | None = None
@@ -260,6 +268,7 @@ class Deployment:
         replicas = brokers.REPLICAS if self._replicated else 1
         # With the default lag, a replica without data would replay these short logs instead of copying a snapshot.
         options = ["--standby-port", "0", "--broker-arg=--resume-records=20"] if self._replicated else []
+        options += [] if self._io_threads is None else [f"--broker-arg=--io-threads={self._io_threads}"]
         # A standby is upgraded before its source (docs/standby.md).
         options += [] if "--replica-of" in arguments else ["--broker-bin", str(self._program)]
         return self.start(name, replicas, self._replicated, *options, *arguments)

@@ -51,7 +51,10 @@ class Run:
         with contextlib.ExitStack() as stack:
             self._journal = stack.enter_context((directory / f"{self.name}.txt").open("w"))
             sets = self._plan.sets if has_events else 1
-            deployment = Deployment(directory / self.name, stack, has_events, sets, program, self._settings.timeout)
+            # The default depends on the machine. Earlier releases do not have the flag.
+            io_threads = None if upgrades else self._plan.seed % 2 * 2
+            home, timeout = directory / self.name, self._settings.timeout
+            deployment = Deployment(home, stack, has_events, sets, program, timeout, io_threads)
             self.version = deployment.cluster.status()["cluster_version"]
             self._workload = Workload(deployment, self._plan.features, self._plan.seed)
             stack.callback(self._workload.disconnect)

@@ -19,7 +19,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -247,7 +247,10 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// With the name in the client's certificate, if it has shown one; `None` says that none is usable.
-    pub async fn accept(&self, stream: TcpStream) -> Result<(TlsStream<TcpStream>, Option<String>), String> {
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> Result<(TlsStream<S>, Option<String>), String> {
         let Ok(_turn) = self.turns.acquire().await else { return Err("the process is shutting down".into()) };
         let acceptor = TlsAcceptor::from(self.config.borrow().clone());
         let accepted = tokio::select! {

@@ -13,6 +13,7 @@ mod resuming;
 mod spread_request;
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -22,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use understudy_core::{Account, AdminCommand, Command, ConnectionId, SessionCommand};
 use understudy_management::Registration;
+use understudy_net::timer::Timer;
 use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_record::ShortStr;
 
@@ -30,6 +32,7 @@ use self::outgoing::next_piece;
 use super::flow_control::{Admission, Conditions, Decision, FlowControl, Notice, Wake};
 use super::large::Streaming;
 use super::read_buffer::ReadBuffer;
+use super::relocation::Relocation;
 use super::socket::{Untaken, Written, await_hang_up, part, sleep_until, write_some};
 use super::traffic::Traffic;
 use super::{Amqp, Peer};
@@ -48,6 +51,9 @@ const MAX_ASSEMBLING_BYTES: usize = 64 << 20;
 
 /// The number of bytes to read between two checks of [`MAX_ASSEMBLING_BYTES`].
 const ASSEMBLING_CHECK_BYTES: usize = 256 << 10;
+
+/// The time to spend on input before other tasks run. On the core thread this also ends a batch, and small batches cost more syncs.
+const INPUT_SLICE: Duration = Duration::from_millis(1);
 
 /// The time between probes of a blocked connection. The second write to a closed socket fails; a relay adds up to two.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -82,6 +88,8 @@ pub(super) struct Connection {
     proxied: Option<ShortStr>,
     /// The connection's entry in the management API.
     listing: Option<Registration>,
+    /// Used when the connection opens.
+    relocation: Option<Relocation>,
     /// The client has sent `connection.close`, and the reply waits for a commit.
     closing: bool,
     ended: bool,
@@ -126,9 +134,14 @@ impl Connection {
             is_in_process: false,
             proxied: None,
             listing: None,
+            relocation: None,
             closing: false,
             ended: false,
         }
+    }
+
+    pub(super) fn relocating(self, relocation: Option<Relocation>) -> Self {
+        Self { relocation, ..self }
     }
 
     pub(super) async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(mut self, stream: S) {
@@ -145,16 +158,22 @@ impl Connection {
         // Bytes read since the size of incomplete messages was last checked.
         let mut unchecked_bytes = 0;
         let mut next_probe = None;
+        let mut timer = Timer::default();
+        let mut input_time = Duration::ZERO;
         while !(self.protocol.is_closed() && self.protocol.output().is_empty()) {
             if let Some(vhost) = self.proxied.take() {
                 return Box::pin(self.serve_by_proxy(Socket::new(reading.unsplit(writing), buffer), vhost)).await;
+            }
+            if input_time > INPUT_SLICE {
+                input_time = Duration::ZERO;
+                tokio::task::yield_now().await;
             }
             let is_upload_full = self.registered && upload.is_full();
             let Decision { sendable, may_read, may_encode, expects_client_to_read, probes, wake, .. } =
                 self.control_flow(is_upload_full);
             next_probe = probes.then(|| next_probe.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
             if self.flow_control.is_empty() {
-                self.declaring.start();
+                self.declaring.start(&self.amqp.background);
             }
             let (streams, declares) = (self.streaming.is_some(), self.declaring.is_waiting());
             let wanted = self.protocol.wanted_bytes(buffer.bytes());
@@ -163,6 +182,7 @@ impl Connection {
             let send_deadline = send_deadline.map(|since| since + self.amqp.config.clients.send_timeout);
             let timeout = self.protocol.poll_timeout().map(|at| self.amqp.started + at);
             let deadlines = [timeout, send_deadline, buffer.shrinks_at(), self.expires(), self.attach_deadline()];
+            let deadline = deadlines.into_iter().flatten().min();
             let output = self.protocol.output();
             tokio::select! {
                 permit = clients.reserve(), if sendable > 0 => {
@@ -195,6 +215,7 @@ impl Connection {
                     }
                 }
                 read = buffer.read(&mut reading, wanted), if may_read => {
+                    let began = self.now();
                     match read {
                         Ok(0) => self.protocol.handle_eof(),
                         Err(error) => {
@@ -202,7 +223,7 @@ impl Connection {
                             self.protocol.handle_eof();
                         }
                         Ok(count) => {
-                            self.protocol.handle_bytes(self.now(), buffer.bytes());
+                            self.protocol.handle_bytes(began, buffer.bytes());
                             unchecked_bytes += count;
                         }
                     }
@@ -211,8 +232,9 @@ impl Connection {
                         self.limit_incomplete_messages();
                     }
                     self.drain_events().await;
+                    input_time += self.now() - began;
                 }
-                () = sleep_until(deadlines.into_iter().flatten().min()) => {
+                () = poll_fn(|context| timer.poll_until(context, deadline)) => {
                     if buffer.shrink(Instant::now()) {
                         self.protocol.shrink_to_fit();
                     }

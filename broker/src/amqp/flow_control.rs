@@ -92,6 +92,8 @@ pub(super) enum Wake {
 pub(super) struct FlowControl {
     /// Commands that have been read, and not yet passed to the core.
     commands: Vec<(ChannelId, Command)>,
+    /// The size of the last batch, for which the next one reserves room.
+    last_batch: usize,
     /// The position of the first publish in `commands`.
     first_publish: Option<usize>,
     gets: Gets,
@@ -171,6 +173,9 @@ impl FlowControl {
             self.first_publish.get_or_insert(self.commands.len());
         }
         self.gets.note_read(&command);
+        if self.commands.is_empty() {
+            self.commands.reserve(self.last_batch);
+        }
         self.commands.push((channel, command));
     }
 
@@ -178,6 +183,7 @@ impl FlowControl {
     pub(super) fn take(&mut self, count: usize, admission: Admission) -> Vec<(ChannelId, Command)> {
         let rest = if count < self.commands.len() { self.commands.split_off(count) } else { Vec::new() };
         let taken = std::mem::replace(&mut self.commands, rest);
+        self.last_batch = taken.len();
         self.first_publish = self.commands.iter().position(|(_, command)| is_publish(command));
         if admission == Admission::Exempt {
             let publishes = taken.iter().filter(|(_, command)| matches!(command, Command::BasicPublish(_)));

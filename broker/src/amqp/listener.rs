@@ -13,9 +13,11 @@ use understudy_net::tls::{self, AmqpsMetrics, ClientCertificate};
 use understudy_node::ClientRoute;
 
 use super::header::Peeked;
+use super::relocation::{ClientSocket, Relocation};
 use super::{Amqp, refusal};
 use crate::auth::Peer;
 use crate::config::BackupConnections;
+use crate::event_loop::EventLoop;
 use crate::peers::{RelayPool, RelayRoute, relay};
 
 /// How long a new client waits for a primary. An election takes less, so a client that waits here reconnects once
@@ -37,6 +39,8 @@ pub(crate) struct ClientListener {
     relays: RelayPool,
     /// One permit for each socket, on all ports together.
     sockets: Arc<Semaphore>,
+    /// Where open connections run, unless there are I/O threads.
+    event_loop: Option<EventLoop>,
 }
 
 pub(crate) struct Encryption {
@@ -51,9 +55,9 @@ impl Encryption {
 }
 
 impl ClientListener {
-    pub(crate) fn new(amqp: Arc<Amqp>, relays: RelayPool) -> Arc<Self> {
+    pub(crate) fn new(amqp: Arc<Amqp>, relays: RelayPool, event_loop: Option<EventLoop>) -> Arc<Self> {
         let sockets = Arc::new(Semaphore::new(amqp.config.clients.max_connections + MAX_UNOPENED));
-        Arc::new(Self { amqp, relays, sockets })
+        Arc::new(Self { amqp, relays, sockets, event_loop })
     }
 
     /// Accepts clients, over TLS if `encryption` is given.
@@ -62,26 +66,13 @@ impl ClientListener {
         loop {
             let Ok(place) = self.sockets.clone().acquire_owned().await else { return };
             match listener.accept().await {
-                Ok((mut stream, source)) => {
-                    _ = stream.set_nodelay(true);
-                    let (this, encryption) = (self.clone(), encryption.clone());
-                    tokio::spawn(async move {
-                        let address = match this.amqp.config.clients.proxies.client(&mut stream, source).await {
-                            Ok(address) => address,
-                            Err(ProxyError::Closed) => return,
-                            Err(error) => {
-                                return this
-                                    .amqp
-                                    .early_failures
-                                    .log(&Peer::plain(canonical(source)), &error.to_string());
-                            }
-                        };
-                        match encryption {
-                            None => this.admit(stream, Peer::plain(address), place).await,
-                            // Boxed, like the other rare paths, so that an ordinary connection's task is small.
-                            Some(encryption) => Box::pin(this.encrypt(stream, address, &encryption, place)).await,
-                        }
-                    });
+                Ok((stream, source)) => {
+                    let relocation = Relocation::default();
+                    let client = self.clone().accept(stream, source, encryption.clone(), place, relocation.clone());
+                    match self.event_loop.clone() {
+                        Some(event_loop) => tokio::spawn(relocation.run(Box::pin(client), event_loop)),
+                        None => tokio::spawn(client),
+                    };
                 }
                 Err(error) => {
                     tracing::warn!("cannot accept a client connection: {error}");
@@ -91,15 +82,38 @@ impl ClientListener {
         }
     }
 
+    async fn accept(
+        self: Arc<Self>,
+        mut stream: TcpStream,
+        source: SocketAddr,
+        encryption: Option<Arc<Encryption>>,
+        place: OwnedSemaphorePermit,
+        relocation: Relocation,
+    ) {
+        _ = stream.set_nodelay(true);
+        let address = match self.amqp.config.clients.proxies.client(&mut stream, source).await {
+            Ok(address) => address,
+            Err(ProxyError::Closed) => return,
+            Err(error) => return self.amqp.early_failures.log(&Peer::plain(canonical(source)), &error.to_string()),
+        };
+        let stream = ClientSocket::new(stream, relocation.clone());
+        match encryption {
+            None => self.admit(stream, Peer::plain(address), place, relocation).await,
+            // Boxed, like the other rare paths, so that an ordinary connection's task is small.
+            Some(encryption) => Box::pin(self.encrypt(stream, address, &encryption, place, relocation)).await,
+        }
+    }
+
     async fn encrypt(
         &self,
-        stream: TcpStream,
+        stream: ClientSocket,
         address: SocketAddr,
         encryption: &Encryption,
         place: OwnedSemaphorePermit,
+        relocation: Relocation,
     ) {
         match encryption.acceptor.accept(stream).await {
-            Ok((stream, name)) => self.admit(Box::new(stream), Peer::encrypted(address, name), place).await,
+            Ok((stream, name)) => self.admit(Box::new(stream), Peer::encrypted(address, name), place, relocation).await,
             Err(reason) => {
                 encryption.metrics.failed_handshakes.inc();
                 let peer = Peer::encrypted(address, None);
@@ -109,7 +123,7 @@ impl ClientListener {
     }
 
     /// Serves a watcher or an AMQP client, according to its protocol header.
-    async fn admit<S>(&self, stream: S, peer: Peer, place: OwnedSemaphorePermit)
+    async fn admit<S>(&self, stream: S, peer: Peer, place: OwnedSemaphorePermit, relocation: Relocation)
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
@@ -117,12 +131,12 @@ impl ClientListener {
         if stream.is_watcher() {
             Box::pin(self.amqp.discovery.serve(stream.into_inner(), peer.tls, place)).await;
         } else {
-            self.receive(stream, peer).await;
+            self.receive(stream, peer, relocation).await;
         }
     }
 
     /// Serves, proxies or refuses the client. Waits for up to [`PRIMARY_TIMEOUT`] while no primary is reachable.
-    async fn receive<S>(&self, mut stream: S, peer: Peer)
+    async fn receive<S>(&self, mut stream: S, peer: Peer, relocation: Relocation)
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
@@ -135,7 +149,9 @@ impl ClientListener {
                 return;
             };
             match (open, self.amqp.config.backup_connections) {
-                (ClientRoute::Here, _) => return Box::pin(self.amqp.clone().serve(stream, peer)).await,
+                (ClientRoute::Here, _) => {
+                    return Box::pin(self.amqp.clone().serve(stream, peer, Some(relocation))).await;
+                }
                 (ClientRoute::At { name, .. }, BackupConnections::Refuse) | (ClientRoute::Elsewhere(name), _) => {
                     let text = format!("{} is a backup; the primary is {name}", self.amqp.config.name);
                     let server = self.amqp.server_for(&peer);

@@ -11,6 +11,7 @@ mod listener;
 mod properties;
 mod proxy;
 mod refusal;
+mod relocation;
 mod traffic;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use std::time::Instant;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use understudy_journal::LogReader;
 use understudy_management::Connections;
@@ -30,6 +32,7 @@ use understudy_protocol::ServerConfig;
 use self::discovery::Discovery;
 pub(crate) use self::listener::{ACCEPT_PAUSE, ClientListener, Encryption, PRIMARY_TIMEOUT, RELAY_PAUSE};
 pub(crate) use self::properties::BEHAVES_AS;
+use self::relocation::Relocation;
 use crate::auth::{Authenticator, FailureLog, Peer};
 use crate::config::{Config, Mechanism};
 use crate::group::Group;
@@ -74,6 +77,8 @@ pub(crate) struct Amqp {
     /// The uncommitted bytes of large messages, on all connections together.
     uploads: Arc<AtomicUsize>,
     unbinds: Arc<Unbinds>,
+    /// For work that a connection must not do on the core thread.
+    background: Handle,
 }
 
 impl Amqp {
@@ -88,6 +93,7 @@ impl Amqp {
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
             unbinds: Arc::default(),
+            background: Handle::current(),
             config,
             started,
             core,
@@ -119,15 +125,20 @@ impl Amqp {
     }
 
     /// Serves one client until its connection ends.
-    async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer) {
+    async fn serve(
+        self: Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        peer: Peer,
+        relocation: Option<Relocation>,
+    ) {
         if self.group.await_view().await {
-            connection::Connection::new(self, peer).run(stream).await;
+            connection::Connection::new(self, peer).relocating(relocation).run(stream).await;
         }
     }
 }
 
 impl RelayTarget for Amqp {
     fn serve_relayed(self: Arc<Self>, stream: Box<Relayed>, client: Peer) -> BoxFuture<'static, ()> {
-        self.serve(stream, client).boxed()
+        self.serve(stream, client, None).boxed()
     }
 }

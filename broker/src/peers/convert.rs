@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use prost::Message as _;
 use tonic::Status as RpcStatus;
 use understudy_core::QueueFilter;
 use understudy_journal::StandbyFilter;
 use understudy_proto::{self as wire, wire_identity};
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{
-    BacklogCursor, Epoch, Frame, Identity, Index, LogId, Member, Position, QueueId, ReplicaName, Rope,
+    BacklogCursor, Epoch, Frame, Identity, Index, LogId, Member, Packet, Position, QueueId, ReplicaName, Rope,
 };
 use understudy_replication::{
     Acknowledge, BacklogQueue, Base, CatchUpProgress, FollowerCatchUp, HalfBase, Hello, History, Lag, PrimaryMessage,
@@ -28,6 +29,8 @@ pub(crate) enum ConvertError {
     Field { field: &'static str, value: String },
     #[error("a frame on the stream is damaged: {0}")]
     Frame(#[from] understudy_record::FrameError),
+    #[error("invalid control message: {0}")]
+    Control(#[from] prost::DecodeError),
     #[error("{bytes} bytes after the last complete frame")]
     PartialFrame { bytes: usize },
 }
@@ -234,6 +237,23 @@ pub(super) fn primary_message_to_wire(message: PrimaryMessage) -> wire::PrimaryM
         }
     };
     wire::PrimaryMessage { message: Some(message) }
+}
+
+pub(super) fn primary_message_to_packet(message: PrimaryMessage) -> Packet {
+    match message {
+        PrimaryMessage::Records(Records { epoch, committed, frames }) => Packet::Records { epoch, committed, frames },
+        message => Packet::Control(primary_message_to_wire(message).encode_to_vec().into()),
+    }
+}
+
+pub(super) fn primary_message_in(packet: Packet) -> Result<PrimaryMessage, ConvertError> {
+    match packet {
+        Packet::Records { epoch, committed, frames } => {
+            Ok(PrimaryMessage::Records(Records { epoch, committed, frames }))
+        }
+        Packet::Control(message) => primary_message(wire::PrimaryMessage::decode(message)?),
+        _ => Err(ConvertError::Missing("message")),
+    }
 }
 
 pub(super) fn primary_message(from: wire::PrimaryMessage) -> Result<PrimaryMessage, ConvertError> {

@@ -16,6 +16,7 @@ use understudy_proto as wire;
 use understudy_proto::control_client::ControlClient;
 use understudy_record::ReplicaName;
 
+use super::tls::DialedStream;
 use super::{AddressBook, Tls};
 
 /// How soon IP addresses that failed are tried again while DNS has not answered.
@@ -41,6 +42,12 @@ pub(crate) struct Connection {
     pub(crate) status: wire::Status,
 }
 
+/// What carries a replication stream.
+pub(super) enum Transport {
+    Packets(Box<DialedStream>),
+    Grpc(Channel),
+}
+
 impl Dialer {
     pub(crate) fn new(cluster: String, namespace: String, tls: Tls, book: AddressBook) -> Self {
         Self { cluster, namespace, tls, book, lookups: Lookups::default() }
@@ -59,15 +66,26 @@ impl Dialer {
     /// # Errors
     /// Once every address has failed, with the reason for each.
     pub(crate) async fn connect(&self, name: &ReplicaName, configured: &str) -> Result<Connection, String> {
-        self.race(name, configured, self.lookups.resolve(configured)).await
+        self.race(name, configured, self.lookups.resolve(configured), |address| self.attempt(name, address)).await
     }
 
-    async fn race(
+    /// Like [`Self::connect`], for a backup's replication stream.
+    pub(super) async fn connect_stream(
+        &self,
+        name: &ReplicaName,
+        configured: &str,
+    ) -> Result<(Transport, SocketAddr), String> {
+        self.race(name, configured, self.lookups.resolve(configured), |address| self.attempt_stream(name, address))
+            .await
+    }
+
+    async fn race<T, A: Future<Output = Result<T, String>>>(
         &self,
         name: &ReplicaName,
         configured: &str,
         lookup: impl Future<Output = Result<Vec<SocketAddr>, String>>,
-    ) -> Result<Connection, String> {
+        attempt: impl Fn(SocketAddr) -> A,
+    ) -> Result<T, String> {
         let mut lookup = pin!(lookup);
         let mut resolved: Option<Vec<SocketAddr>> = None;
         let mut attempts = FuturesUnordered::new();
@@ -76,7 +94,7 @@ impl Dialer {
             let changed = self.book.changed();
             for address in self.book.of(name).into_iter().chain(resolved.iter().flatten().copied()) {
                 if tried.insert(address) {
-                    attempts.push(async move { (address, self.attempt(name, address).await) });
+                    attempts.push(attempt(address).map(move |outcome| (address, outcome)));
                 }
             }
             if resolved.is_some() && attempts.is_empty() {
@@ -107,6 +125,15 @@ impl Dialer {
         let status = statuses.message().await.map_err(refused)?.ok_or("the broker sent no status")?;
         check_identity(&status, &self.cluster, &self.namespace, name)?;
         Ok(Connection { channel, address, status })
+    }
+
+    async fn attempt_stream(&self, name: &ReplicaName, address: SocketAddr) -> Result<(Transport, SocketAddr), String> {
+        let Some(mut stream) = self.tls.connect_packets(address).await.map_err(|error| describe(&error))? else {
+            return Ok((Transport::Grpc(self.attempt(name, address).await?.channel), address));
+        };
+        let status = stream.receive_control().await.map_err(|error| describe(&error))?;
+        check_identity(&status, &self.cluster, &self.namespace, name)?;
+        Ok((Transport::Packets(Box::new(stream)), address))
     }
 }
 
@@ -196,7 +223,7 @@ mod tests {
         };
         tokio::select! {
             biased;
-            _ = dialer.race(&name, "silent:7672", std::future::pending()) => panic!("the dial gave up"),
+            _ = dialer.race(&name, "silent:7672", std::future::pending(), |at| dialer.attempt(&name, at)) => panic!("the dial gave up"),
             accepted = tokio::time::timeout(Duration::from_secs(60), peer) => accepted.unwrap(),
         }
     }

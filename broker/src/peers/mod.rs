@@ -1,12 +1,14 @@
-//! Communication with other brokers over gRPC, with mutual TLS (`tls`).
+//! Communication with other brokers over mutual TLS (`tls`). A backup's replication stream consists of `packets`, and
+//! everything else is gRPC.
 //!
 //! - A backup or observer finds its primary (`dial`, `source`) and follows it (`upstream`).
-//! - The primary serves the log (`replica`, `observation`) and a snapshot's messages, the *backlogs* (`backlogs`).
+//! - The primary serves the log (`backup_streams`, `observation`) and a snapshot's messages, the *backlogs* (`backlogs`).
 //! - A backup proxies, or *relays*, its clients to the primary (`relay`, `relayed`).
 
 mod addresses;
 mod backlogs;
 mod backup_file;
+mod backup_streams;
 mod bandwidth;
 pub(crate) mod convert;
 mod dial;
@@ -15,6 +17,7 @@ mod file_end;
 mod locator;
 mod observation;
 mod older_backups;
+mod packets;
 mod relay;
 mod relay_pool;
 mod relayed;
@@ -26,6 +29,7 @@ mod upstream;
 
 pub(crate) use addresses::AddressBook;
 pub(crate) use backup_file::Download;
+pub(crate) use backup_streams::PacketService;
 pub(crate) use bandwidth::Bandwidth;
 pub(crate) use dial::{Dialer, Lookups};
 pub(crate) use file_end::FileEnd;
@@ -41,4 +45,4 @@ pub(crate) use tls::{RELAY_STREAMS, Tls, server_builder};
 pub(crate) use upstream::{Route, Upstream};
 
 /// The largest accepted gRPC message: one frame with the largest body, plus a batch of other frames.
-pub(crate) const MAX_MESSAGE_BYTES: usize = understudy_record::MAX_BODY_BYTES + (32 << 20);
+pub(crate) const MAX_MESSAGE_BYTES: usize = understudy_record::MAX_PACKET_BYTES;

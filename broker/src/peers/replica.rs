@@ -9,9 +9,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 use understudy_proto as wire;
-use understudy_record::{Alarms, Epoch, Frame, Index, QueueId, ReplicaName};
+use understudy_record::{Epoch, Frame, Index, QueueId, ReplicaName};
 use understudy_replication::{PrimaryMessage, StreamId, SyncId};
 
+use super::backup_streams::ToBackup;
 use super::relayed::RelayedCalls;
 use super::{AddressBook, Bandwidth, OlderBackups, RelayTarget, convert};
 use crate::handle::CoreHandle;
@@ -31,7 +32,7 @@ pub(crate) struct ReplicaService {
     catch_ups: Arc<Bandwidth>,
     /// A separate budget for observers, so that they do not slow a backup's resync (rule 10).
     observer_catch_ups: Arc<Bandwidth>,
-    addresses: AddressBook,
+    pub(super) addresses: AddressBook,
     older_backups: OlderBackups,
     relayed: RelayedCalls,
     next_stream: Arc<AtomicU64>,
@@ -111,53 +112,13 @@ impl wire::replica_server::Replica for ReplicaService {
         let counted = self.older_backups.note(&request);
         let mut incoming = request.into_inner();
         let hello = read_hello(&mut incoming).await?;
-        let (inconsistent_at, address) = (hello.inconsistent_at, hello.grpc_address.clone());
-        let hello = convert::hello(hello, &self.cluster)?;
-        self.addresses.report(&hello.follower.name, &address);
-        let follower = hello.follower.name.clone();
-        let sent = self.sent_to(hello.follower.name.as_str());
-        let stream = self.next_stream();
-        let (sender, messages) = mpsc::unbounded_channel();
-        let events = self.core.events().clone();
-        if inconsistent_at > 0 {
-            let inconsistent = FollowerEvent::Inconsistent {
-                follower: follower.clone(),
-                at: Index(inconsistent_at),
-                reason: "the backup reconnected for a full resync".into(),
-            };
-            send(&events, stream, inconsistent).await?;
-        }
-        send(&events, stream, FollowerEvent::Hello(Box::new(hello), sender)).await?;
+        let (mut from_backup, ToBackup { messages, sent }) = self.open_stream(hello).await?;
         tokio::spawn(async move {
-            let (_counted, mut alarms) = (counted, Alarms::default());
-            while let Ok(Some(received)) = incoming.message().await {
-                use wire::follower_message::Message;
-                if let Some(Message::Acknowledge(_)) = &received.message {
-                    let reported = received.alarms.map_or_else(Alarms::default, Alarms::from);
-                    if std::mem::replace(&mut alarms, reported) != reported
-                        && send(&events, stream, FollowerEvent::Alarms(reported)).await.is_err()
-                    {
-                        return;
-                    }
-                }
-                if let Some(Message::Leaving(wire::Leaving { reason, inconsistent_at: at @ 1.. })) = &received.message {
-                    let (follower, reason) = (follower.clone(), reason.clone());
-                    let inconsistent = FollowerEvent::Inconsistent { follower, at: Index(*at), reason };
-                    if send(&events, stream, inconsistent).await.is_err() {
-                        return;
-                    }
-                }
-                let event = match received.message {
-                    Some(Message::Acknowledge(ack)) => FollowerEvent::Acknowledge(convert::acknowledge(&ack)),
-                    Some(Message::CaughtUp(caught_up)) => FollowerEvent::CaughtUp(Index(caught_up.floor)),
-                    Some(Message::Leaving(leaving)) => FollowerEvent::Leaving(leaving.reason),
-                    Some(Message::Hello(_)) | None => break,
-                };
-                if send(&events, stream, event).await.is_err() {
-                    return;
-                }
-            }
-            _ = send(&events, stream, FollowerEvent::Closed).await;
+            let _counted = counted;
+            while let Ok(Some(received)) = incoming.message().await
+                && from_backup.pass(received).await.is_ok()
+            {}
+            from_backup.close().await;
         });
         Ok(respond(messages, sent))
     }

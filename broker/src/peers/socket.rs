@@ -30,6 +30,11 @@ impl PeerSocket {
         Self { stream, buffer: Vec::new(), unread: 0..0 }
     }
 
+    /// Call it on the core thread, when the connection has moved there.
+    pub(super) fn adopt(&mut self) {
+        crate::event_loop::adopt(&mut self.stream);
+    }
+
     pub(super) async fn connect(address: SocketAddr) -> io::Result<Self> {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         connected

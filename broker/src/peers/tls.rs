@@ -9,20 +9,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use rustls::ServerConfig;
-use rustls::pki_types::PrivateKeyDer;
+use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ServerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc, watch};
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use understudy_net::tls::{certificates, roots};
 
+use super::PacketService;
+use super::packets::{PacketStream, WRITE_BYTES};
 use super::socket::PeerSocket;
+
+pub(super) type AcceptedStream = PacketStream<TlsStream<PeerSocket>>;
+pub(super) type DialedStream = PacketStream<tokio_rustls::client::TlsStream<PeerSocket>>;
+
+/// The application protocols (ALPN). A backup offers both, and a primary of 0.1.1 or earlier chooses gRPC.
+const PACKETS: &[u8] = b"understudy-packets/1";
+const GRPC: &[u8] = b"h2";
 
 /// Every certificate has this name, so a peer is authenticated by its CA, whatever its address.
 const CERTIFICATE_NAME: &str = "localhost";
@@ -58,6 +68,8 @@ const MAX_HANDSHAKES: usize = 1024;
 /// The pause after a failed accept, which usually means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+type Incoming = ReceiverStream<Result<TlsStream<PeerSocket>, std::io::Error>>;
+
 #[derive(Clone)]
 pub(crate) struct Tls {
     directory: PathBuf,
@@ -70,6 +82,9 @@ struct Material {
     authority: Certificate,
     identity: Identity,
     server: Arc<ServerConfig>,
+    /// Like `server`, but prefers packets.
+    packet_server: Arc<ServerConfig>,
+    packet_client: Arc<ClientConfig>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -116,11 +131,17 @@ impl Tls {
         Ok(true)
     }
 
-    /// Accepts connections from peers with a certificate from the CA, until the returned stream is dropped.
-    pub(crate) fn incoming(
-        &self,
-        listener: TcpListener,
-    ) -> ReceiverStream<Result<TlsStream<PeerSocket>, std::io::Error>> {
+    /// Accepts gRPC connections from peers with a certificate from the CA, until the returned stream is dropped.
+    pub(crate) fn incoming(&self, listener: TcpListener) -> Incoming {
+        self.accept(listener, None)
+    }
+
+    /// Like [`Self::incoming`], and passes the connections that ask for packets to `packets`.
+    pub(crate) fn incoming_with(&self, listener: TcpListener, packets: PacketService) -> Incoming {
+        self.accept(listener, Some(packets))
+    }
+
+    fn accept(&self, listener: TcpListener, packets: Option<PacketService>) -> Incoming {
         let (done, connections) = mpsc::channel(1);
         let tls = self.clone();
         tokio::spawn(async move {
@@ -138,12 +159,17 @@ impl Tls {
                     },
                     () = done.closed() => return,
                 };
-                let (acceptor, done) = (TlsAcceptor::from(tls.current.borrow().server.clone()), done.clone());
+                let material = tls.current.borrow().clone();
+                let config = if packets.is_some() { &material.packet_server } else { &material.server };
+                let (acceptor, done, packets) = (TlsAcceptor::from(config.clone()), done.clone(), packets.clone());
                 tokio::spawn(async move {
                     if let Ok(Ok(mut stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-                        stream.get_mut().1.set_buffer_limit(Some(2 * FRAME_BYTES as usize));
+                        stream.get_mut().1.set_buffer_limit(Some(2 * WRITE_BYTES.max(FRAME_BYTES as usize)));
                         drop(turn);
-                        _ = done.send(Ok(stream)).await; // fails only if the server has stopped
+                        match packets.filter(|_| stream.get_ref().1.alpn_protocol() == Some(PACKETS)) {
+                            Some(packets) => packets.serve(PacketStream::new(stream)).await,
+                            None => _ = done.send(Ok(stream)).await, // fails only if the server has stopped
+                        }
                     }
                 });
             }
@@ -153,6 +179,14 @@ impl Tls {
 
     pub(super) async fn connect(&self, address: SocketAddr) -> Result<Channel, tonic::transport::Error> {
         self.endpoint(address)?.connect_with_connector(tower::service_fn(move |_| dial(address))).await
+    }
+
+    /// Returns `None` if the peer serves only gRPC.
+    pub(super) async fn connect_packets(&self, address: SocketAddr) -> std::io::Result<Option<DialedStream>> {
+        let connector = TlsConnector::from(self.current.borrow().packet_client.clone());
+        let name = ServerName::try_from(CERTIFICATE_NAME).map_err(std::io::Error::other)?;
+        let stream = connector.connect(name, PeerSocket::connect(address).await?).await?;
+        Ok((stream.get_ref().1.alpn_protocol() == Some(PACKETS)).then(|| PacketStream::new(stream)))
     }
 
     fn endpoint(&self, address: SocketAddr) -> Result<Endpoint, tonic::transport::Error> {
@@ -213,23 +247,33 @@ impl Material {
             None => invalid("tls.key", format!("does not match tls.crt: {error}")),
         })?;
         let unusable = |error: &dyn std::fmt::Display| invalid("ca.crt", format!("cannot be used: {error}"));
+        let (roots, pair) = (Arc::new(roots), Arc::new(SingleCertAndKey::from(pair)));
+        let mut client = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| unusable(&error))?
+            .with_root_certificates(roots.clone())
+            .with_client_cert_resolver(pair.clone());
+        (client.alpn_protocols, client.resumption) = (vec![PACKETS.into(), GRPC.into()], Resumption::disabled());
         // Every client must present a certificate from the CA.
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build();
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&error))?
             .with_client_cert_verifier(verifier.map_err(|error| unusable(&error))?)
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
-        server.alpn_protocols = vec![b"h2".to_vec()];
+            .with_cert_resolver(pair);
+        server.alpn_protocols = vec![GRPC.into()];
         // Disable resumption: a resumed session could carry a certificate that is no longer trusted.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let (authority, identity) = (Certificate::from_pem(authority), Identity::from_pem(certificate, key));
-        Ok(Self { authority, identity, server: Arc::new(server), contents })
+        let mut packet_server = server.clone();
+        packet_server.alpn_protocols.insert(0, PACKETS.into());
+        let (server, packet_server, packet_client) = (Arc::new(server), Arc::new(packet_server), Arc::new(client));
+        Ok(Self { authority, identity, server, packet_server, packet_client, contents })
     }
 }
 
-/// The same windows on the serving side, and the same question whether anybody is there.
+/// A gRPC server with the same windows and keep-alives as the clients.
 pub(crate) fn server_builder() -> tonic::transport::Server {
     tonic::transport::Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -284,6 +328,17 @@ mod tests {
         old.write_files(dirs[0].path(), &old.certificate);
         assert!(a.reload(|| {}).unwrap());
         assert!(!is_accepted(&a, &b).await && !is_accepted(&b, &a).await);
+    }
+
+    /// As a primary of 0.1.1 does, or a fenced broker.
+    #[tokio::test]
+    async fn a_peer_that_serves_only_grpc_is_recognised() {
+        let dir = tempfile::tempdir().unwrap();
+        understudy_testkit::write_certificates(dir.path());
+        let (tls, listener) = (Tls::read(dir.path()).unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let address = listener.local_addr().unwrap();
+        let _incoming = tls.incoming(listener);
+        assert!(tls.connect_packets(address).await.unwrap().is_none());
     }
 
     #[test]

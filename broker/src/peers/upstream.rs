@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{StreamExt, TryFutureExt};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use understudy_journal::StandbyFilter;
@@ -16,14 +17,18 @@ use understudy_proto as wire;
 use understudy_proto::backlogs_client::BacklogsClient;
 use understudy_proto::observation_client::ObservationClient;
 use understudy_proto::replica_client::ReplicaClient;
-use understudy_record::{BacklogCursor, Epoch, Frame, Index, QueueId};
-use understudy_replication::{Backlog, SyncId};
+use understudy_record::{BacklogCursor, Epoch, Frame, Index, QueueId, ReplicaName};
+use understudy_replication::{Backlog, PrimaryMessage, SyncId};
 
 use super::convert;
+use super::dial::Transport;
 use super::donors::Donors;
 use super::older_backups::with_release;
+use super::packets::StreamError;
+use super::tls::DialedStream;
 use super::{Dialer, MAX_MESSAGE_BYTES, Source, Tls};
 use crate::config::{Config, SnapshotSource};
+use crate::event_loop::EventLoop;
 use crate::journal_thread::Queued;
 use crate::metrics::ReplicationBytes;
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
@@ -42,7 +47,8 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Which cluster's primary to follow, and in which role.
 pub(crate) enum Route {
-    Backup(Dialer),
+    /// The stream runs on the given loop, unless the primary serves only gRPC.
+    Backup(Dialer, EventLoop),
     /// An observer of this cluster.
     Observer(Dialer),
     /// An observer of another cluster.
@@ -51,23 +57,26 @@ pub(crate) enum Route {
 
 impl Route {
     /// An error's flag is `false` only if [`DIAL_TIMEOUT`] expired. Every other failure counts as a reset.
-    async fn connect(&self, target: &Target) -> Result<(Channel, SocketAddr), (bool, String)> {
+    async fn connect(&self, target: &Target) -> Result<(Transport, SocketAddr), (bool, String)> {
         let failed = |reset, reason| (reset, format!("{} at {}: {reason}", target.name, target.address));
-        match self {
-            Self::Standby(source) => source.connect().await.map_err(|reason| (true, reason)),
-            Self::Backup(dialer) | Self::Observer(dialer) => {
-                match tokio::time::timeout(DIAL_TIMEOUT, dialer.connect(&target.name, &target.address)).await {
-                    Ok(Ok(connection)) => Ok((connection.channel, connection.address)),
-                    Ok(Err(reason)) => Err(failed(true, reason)),
-                    Err(_) => Err(failed(false, no_answer(DIAL_TIMEOUT))),
-                }
+        let Target { name, address, .. } = target;
+        let dialed = match self {
+            Self::Standby(source) => {
+                let (channel, address) = source.connect().await.map_err(|reason| (true, reason))?;
+                return Ok((Transport::Grpc(channel), address));
             }
-        }
+            Self::Backup(dialer, _) => timeout(DIAL_TIMEOUT, dialer.connect_stream(name, address)).await,
+            Self::Observer(dialer) => {
+                let dial = dialer.connect(name, address).map_ok(|it| (Transport::Grpc(it.channel), it.address));
+                timeout(DIAL_TIMEOUT, dial).await
+            }
+        };
+        dialed.map_err(|_| failed(false, no_answer(DIAL_TIMEOUT)))?.map_err(|reason| failed(true, reason))
     }
 
     pub(super) fn tls(&self) -> &Tls {
         match self {
-            Self::Backup(dialer) | Self::Observer(dialer) => dialer.tls(),
+            Self::Backup(dialer, _) | Self::Observer(dialer) => dialer.tls(),
             Self::Standby(source) => source.tls(),
         }
     }
@@ -77,13 +86,12 @@ impl Route {
     }
 
     fn own_address(&self) -> Option<SocketAddr> {
-        if let Self::Backup(dialer) = self { dialer.own_address() } else { None }
+        if let Self::Backup(dialer, _) = self { dialer.own_address() } else { None }
     }
 }
 
 pub(crate) struct Upstream {
     shared: Arc<UpstreamShared>,
-    runtime: Handle,
     next_link: u64,
     task: Option<JoinHandle<()>>,
 }
@@ -98,6 +106,7 @@ struct UpstreamShared {
     received: ReplicationBytes,
     /// Kept across connections, so that a donor whose timeout ended one snapshot is not asked in the next.
     donors: Option<Arc<Donors>>,
+    runtime: Handle,
 }
 
 impl Upstream {
@@ -111,8 +120,8 @@ impl Upstream {
         runtime: Handle,
     ) -> Self {
         let donors = (config.snapshot_source == SnapshotSource::Backup).then(|| Arc::new(Donors::new(config.clone())));
-        let shared = Arc::new(UpstreamShared { config, me, route, events, queued, received, donors });
-        Self { shared, runtime, next_link: 1, task: None }
+        let shared = Arc::new(UpstreamShared { config, me, route, events, queued, received, donors, runtime });
+        Self { shared, next_link: 1, task: None }
     }
 
     /// Closes any earlier connection and starts a new one. Returns its number, which its events carry.
@@ -121,7 +130,7 @@ impl Upstream {
         let link = self.next_link;
         self.next_link += 1;
         let shared = self.shared.clone();
-        self.task = Some(self.runtime.spawn(async move {
+        self.task = Some(self.shared.runtime.spawn(async move {
             let closed = shared.follow(link, &target).await;
             shared.send_event(link, closed).await;
         }));
@@ -143,7 +152,7 @@ impl UpstreamShared {
     /// Runs the connection. Returns the event that says why it ended.
     async fn follow(self: &Arc<Self>, link: u64, target: &Target) -> UpstreamEvent {
         let closed = |reset, reason| UpstreamEvent::Closed { reset, reason };
-        let (channel, address) = match self.route.connect(target).await {
+        let (transport, address) = match self.route.connect(target).await {
             Ok(connection) => connection,
             Err((reset, reason)) => return closed(reset, reason),
         };
@@ -154,59 +163,16 @@ impl UpstreamShared {
         let backlogs = Arc::new(BacklogSources { primary: backlogs, donors: self.donors.clone() });
         let (sender, outgoing) = mpsc::unbounded_channel();
         self.send_event(link, UpstreamEvent::Connected(sender)).await;
-        let (me, cluster) = (self.clone(), self.config.cluster.clone());
-        let outgoing = UnboundedReceiverStream::new(outgoing).filter_map(move |item| {
-            let wire = match item {
-                ToPrimary::Fetch { epoch, sync_id, queue, from } => {
-                    tokio::spawn(me.clone().fetch(Fetch { link, epoch, sync_id }, backlogs.clone(), queue, from));
-                    None
-                }
-                ToPrimary::FetchBatch { epoch, sync_id, queues } => {
-                    tokio::spawn(me.clone().fetch_batch(Fetch { link, epoch, sync_id }, backlogs.clone(), queues));
-                    None
-                }
-                item => Some(convert::to_primary_to_wire(item, &cluster, me.route.own_address(), me.route.filter())),
-            };
-            std::future::ready(wire)
-        });
-        let response = match self.route {
-            Route::Backup(_) => {
-                ReplicaClient::new(channel)
-                    .max_decoding_message_size(MAX_MESSAGE_BYTES)
-                    .follow(with_release(outgoing))
-                    .await
+        let link = Link { upstream: self.clone(), number: link, primary: target.name.clone(), backlogs };
+        let reason = match (transport, &self.route) {
+            (Transport::Grpc(channel), _) => link.carry_grpc(channel, outgoing).await,
+            (Transport::Packets(stream), Route::Backup(_, event_loop)) => {
+                let carried = event_loop.run_stream(link.carry_packets(stream, outgoing));
+                carried.await.unwrap_or_else(|| "the broker is shutting down".into())
             }
-            Route::Observer(_) | Route::Standby(_) => {
-                let mut client = ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-                match self.route.filter() {
-                    Some(_) => client.observe_queues(outgoing).await,
-                    None => client.observe(outgoing).await,
-                }
-            }
+            (Transport::Packets(stream), _) => link.carry_packets(stream, outgoing).await,
         };
-        let mut messages = match response {
-            Ok(response) => response.into_inner(),
-            Err(status) if status.code() == tonic::Code::Unimplemented && self.route.filter().is_some() => {
-                let reason = "the source does not support --replica-queues or --replica-vhosts: upgrade it";
-                return closed(true, reason.into());
-            }
-            Err(status) => {
-                return closed(true, format!("{} refused the replication stream: {}", target.name, status.message()));
-            }
-        };
-        loop {
-            match messages.message().await {
-                Ok(Some(message)) => match convert::primary_message(message) {
-                    Ok(message) => {
-                        self.received.count(&message);
-                        self.send_event(link, UpstreamEvent::Message(message)).await;
-                    }
-                    Err(error) => return closed(true, format!("{} sent an invalid message: {error}", target.name)),
-                },
-                Ok(None) => return closed(true, format!("{} ended the stream", target.name)),
-                Err(status) => return closed(true, format!("{}: {}", target.name, status.message())),
-            }
-        }
+        closed(true, reason)
     }
 
     /// Fetches one queue's backlog. An error closes the connection, and the catch-up resumes on the next one.
@@ -259,7 +225,7 @@ impl UpstreamShared {
             from: Some(convert::cursor_to_wire(from)),
         };
         // The first call opens the connection. The primary responds before it reads any chunk, so this is quick.
-        let opened = tokio::time::timeout(DIAL_TIMEOUT, client.fetch_queue(request)).await;
+        let opened = timeout(DIAL_TIMEOUT, client.fetch_queue(request)).await;
         let opened = opened.map_err(|_| no_answer(DIAL_TIMEOUT))?;
         let mut chunks = opened.map_err(|status| status.message().to_owned())?.into_inner();
         loop {
@@ -321,7 +287,7 @@ impl UpstreamShared {
             let mut client = BacklogsClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
             Ok(client.fetch_queues(request).await?.into_inner().chunks)
         };
-        let chunks = tokio::time::timeout(BATCH_TIMEOUT, chunks).await;
+        let chunks = timeout(BATCH_TIMEOUT, chunks).await;
         chunks.map_err(|_| tonic::Status::deadline_exceeded(no_answer(BATCH_TIMEOUT)))?
     }
 
@@ -341,6 +307,108 @@ impl UpstreamShared {
         let (taken, is_taken) = oneshot::channel();
         self.send_event(fetch.link, UpstreamEvent::Backlog(backlog, taken)).await;
         Ok((is_taken, (!done).then_some(next)))
+    }
+}
+
+/// One connection to the primary. Its `carry` methods return why it ended.
+#[derive(Clone)]
+struct Link {
+    upstream: Arc<UpstreamShared>,
+    number: u64,
+    primary: ReplicaName,
+    backlogs: Arc<BacklogSources>,
+}
+
+impl Link {
+    async fn carry_packets(
+        self,
+        mut stream: Box<DialedStream>,
+        mut outgoing: mpsc::UnboundedReceiver<ToPrimary>,
+    ) -> String {
+        stream.socket().get_mut().0.adopt();
+        let error = loop {
+            tokio::select! {
+                biased; // all messages of a turn share one write
+                Some(item) = outgoing.recv() => {
+                    if let Some(Err(error)) = self.route_request(item).map(|message| stream.queue_control(&message)) {
+                        break error;
+                    }
+                }
+                packet = stream.receive() => match packet {
+                    Ok(packet) => if let Err(reason) = self.pass(convert::primary_message_in(packet)).await { return reason },
+                    Err(error) => break error,
+                },
+            }
+        };
+        match error {
+            StreamError::Closed => format!("{} ended the stream", self.primary),
+            StreamError::Io(error) => format!("{}: {error}", self.primary),
+            error => format!("{} sent an invalid message: {error}", self.primary),
+        }
+    }
+
+    async fn carry_grpc(self, channel: Channel, outgoing: mpsc::UnboundedReceiver<ToPrimary>) -> String {
+        let (link, route) = (self.clone(), &self.upstream.route);
+        let outgoing =
+            UnboundedReceiverStream::new(outgoing).filter_map(move |item| std::future::ready(link.route_request(item)));
+        let response = match route {
+            Route::Backup(..) => {
+                let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+                client.follow(with_release(outgoing)).await
+            }
+            Route::Observer(_) | Route::Standby(_) => {
+                let mut client = ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+                match route.filter() {
+                    Some(_) => client.observe_queues(outgoing).await,
+                    None => client.observe(outgoing).await,
+                }
+            }
+        };
+        let mut messages = match response {
+            Ok(response) => response.into_inner(),
+            Err(status) if status.code() == tonic::Code::Unimplemented && route.filter().is_some() => {
+                return "the source does not support --replica-queues or --replica-vhosts: upgrade it".into();
+            }
+            Err(status) => return format!("{} refused the replication stream: {}", self.primary, status.message()),
+        };
+        loop {
+            let message = match messages.message().await {
+                Ok(Some(message)) => message,
+                Ok(None) => return format!("{} ended the stream", self.primary),
+                Err(status) => return format!("{}: {}", self.primary, status.message()),
+            };
+            if let Err(reason) = self.pass(convert::primary_message(message)).await {
+                return reason;
+            }
+        }
+    }
+
+    /// Starts a fetch, which has a call of its own. Returns anything else as a message for the stream.
+    fn route_request(&self, request: ToPrimary) -> Option<wire::FollowerMessage> {
+        let Self { upstream, number: link, backlogs, .. } = self;
+        match request {
+            ToPrimary::Fetch { epoch, sync_id, queue, from } => {
+                let fetch = Fetch { link: *link, epoch, sync_id };
+                upstream.runtime.spawn(upstream.clone().fetch(fetch, backlogs.clone(), queue, from));
+                None
+            }
+            ToPrimary::FetchBatch { epoch, sync_id, queues } => {
+                let fetch = Fetch { link: *link, epoch, sync_id };
+                upstream.runtime.spawn(upstream.clone().fetch_batch(fetch, backlogs.clone(), queues));
+                None
+            }
+            message => {
+                let UpstreamShared { config, route, .. } = &**upstream;
+                Some(convert::to_primary_to_wire(message, &config.cluster, route.own_address(), route.filter()))
+            }
+        }
+    }
+
+    async fn pass(&self, message: Result<PrimaryMessage, convert::ConvertError>) -> Result<(), String> {
+        let message = message.map_err(|error| format!("{} sent an invalid message: {error}", self.primary))?;
+        self.upstream.received.count(&message);
+        self.upstream.send_event(self.number, UpstreamEvent::Message(message)).await;
+        Ok(())
     }
 }
 

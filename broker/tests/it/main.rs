@@ -16,6 +16,7 @@ mod client_library;
 mod clocks;
 mod closing;
 mod consumers;
+mod data_path;
 mod deduplication;
 mod delivery_limits;
 mod discovery;

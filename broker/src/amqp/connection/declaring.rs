@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use understudy_core::{ChannelId, Command, SessionCommand};
 use understudy_protocol::{MethodId, ReplyCode};
@@ -37,9 +38,9 @@ impl Declaring {
     }
 
     /// Starts the waiting command's request. Call it when no earlier command is left to send.
-    pub(super) fn start(&mut self) {
+    pub(super) fn start(&mut self, runtime: &Handle) {
         if let Some(Waiting { request, task, .. }) = &mut self.waiting {
-            task.get_or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(request.clone().run())));
+            task.get_or_insert_with(|| AbortOnDropHandle::new(runtime.spawn(request.clone().run())));
         }
     }
 

@@ -10,6 +10,7 @@ use understudy_protocol::{ReplyCode, connection, discovery, sasl};
 use understudy_record::ShortStr;
 
 use super::{Connection, Declaring};
+use crate::amqp::relocation::Relocation;
 use crate::auth::{Admitted, Refused};
 use understudy_node::wire;
 
@@ -92,6 +93,7 @@ impl Connection {
         match answered.await {
             Ok(Ok(())) => {
                 self.registered = true;
+                self.relocation.take().iter().for_each(Relocation::request);
                 self.listing = (!self.is_pull()).then(|| self.amqp.connections.register(self.id, self.describe()));
                 let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);

@@ -1,0 +1,127 @@
+//! Moves a client's connection from an I/O thread to the core thread once it is open. The TLS handshake and the login stay
+//! behind, so unauthenticated clients cannot occupy the core thread.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+
+use futures::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::event_loop::{EventLoop, adopt};
+
+/// Shared by one connection, its socket and the task that runs both.
+#[derive(Clone, Default)]
+pub(super) struct Relocation(Arc<Progress>);
+
+#[derive(Default)]
+struct Progress {
+    is_requested: AtomicBool,
+    is_done: AtomicBool,
+}
+
+impl Relocation {
+    /// Takes effect when the connection next waits, provided that it runs in [`Self::run`].
+    pub(super) fn request(&self) {
+        self.0.is_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// Runs the connection until it ends or has moved.
+    pub(super) async fn run(self, mut connection: BoxFuture<'static, ()>, to: EventLoop) {
+        let moves = poll_fn(|context| match connection.as_mut().poll(context) {
+            Poll::Pending if !self.0.is_requested.load(Ordering::Relaxed) => Poll::Pending,
+            polled => Poll::Ready(polled.is_pending()),
+        });
+        if moves.await {
+            self.0.is_done.store(true, Ordering::Relaxed);
+            to.spawn_client(connection);
+        }
+    }
+}
+
+/// A socket that follows its connection to the core thread.
+pub(super) struct ClientSocket {
+    stream: TcpStream,
+    /// `None` once the socket has moved.
+    relocation: Option<Relocation>,
+}
+
+impl ClientSocket {
+    pub(super) fn new(stream: TcpStream, relocation: Relocation) -> Self {
+        Self { stream, relocation: Some(relocation) }
+    }
+
+    fn stream(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
+        let Self { stream, relocation } = self.get_mut();
+        if relocation.take_if(|relocation| relocation.0.is_done.load(Ordering::Relaxed)).is_some() {
+            adopt(stream);
+        }
+        Pin::new(stream)
+    }
+}
+
+impl AsyncRead for ClientSocket {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.stream().poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for ClientSocket {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream().poll_write(context, data)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.stream().poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream().poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream().poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    /// The first runtime is gone when the second byte arrives, so only a socket that has moved can read it.
+    #[test]
+    fn the_connection_and_its_socket_move_on_request() {
+        let [first, second] = [(); 2].map(|()| Builder::new_current_thread().enable_all().build().unwrap());
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (relocation, (done, read)) = (Relocation::default(), tokio::sync::oneshot::channel());
+        let socket = first.block_on(TcpStream::connect(listener.local_addr().unwrap())).unwrap();
+        let (mut socket, own) = (ClientSocket::new(socket, relocation.clone()), relocation.clone());
+        let connection = async move {
+            socket.write_u8(1).await.unwrap();
+            own.request();
+            done.send(socket.read_u8().await.unwrap()).unwrap();
+        };
+        first.block_on(relocation.run(connection.boxed(), EventLoop::new(second.handle().clone()).0));
+        drop(first);
+        let (mut client, mut byte) = (listener.accept().unwrap().0, [0]);
+        std::io::Read::read_exact(&mut client, &mut byte).unwrap();
+        std::io::Write::write_all(&mut client, &[byte[0] + 1]).unwrap();
+        assert_eq!(second.block_on(read), Ok(2));
+    }
+}
