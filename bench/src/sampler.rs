@@ -97,6 +97,18 @@ fn cpu_time_in(stat: &str) -> Option<Duration> {
     Some(Duration::from_millis(ticks? * 10))
 }
 
+/// The context switches of a process's running threads; `None` if it is gone.
+pub(crate) fn context_switches(pid: u32) -> Option<u64> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
+    let reports = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
+    Some(reports.map(|status| context_switches_in(&status)).sum())
+}
+
+/// The voluntary and the involuntary ones together.
+fn context_switches_in(status: &str) -> u64 {
+    status.lines().filter_map(|line| line.split_once("_ctxt_switches:")?.1.trim().parse::<u64>().ok()).sum()
+}
+
 /// What a directory's files take of the disk, in bytes. Those that go while it looks count as gone.
 ///
 /// # Errors
@@ -131,6 +143,14 @@ mod tests {
         assert_eq!(resident_in("Name:\tx\nVmHWM:\t  9 kB\nVmRSS:\t    12 kB\nRssAnon:\t 1 kB\n"), Some(12 << 10));
         assert_eq!(resident_in("Name:\tzombie\n"), None);
         assert!(resident_bytes(std::process::id()).is_some_and(|bytes| bytes > 1 << 16));
+    }
+
+    #[test]
+    fn both_kinds_of_context_switch_count() {
+        assert_eq!(
+            context_switches_in("Threads:\t4\nvoluntary_ctxt_switches:\t30\nnonvoluntary_ctxt_switches:\t2\n"),
+            32
+        );
     }
 
     #[test]

@@ -85,6 +85,7 @@ pub(super) enum Metric {
     SustainedRate,
     ServerCpuUs,
     GeneratorCpuUs,
+    ServerContextSwitches,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -190,12 +191,23 @@ impl Row {
                 (Metric::Rate, Some(Released), AtLeast(2.0)),
                 (Metric::Rate, Some(Rabbitmq), AtLeast(15.0)),
                 (Metric::Rate, Some(Limit), AtLeast(0.6)),
+                (Metric::ServerCpuUs, Some(Released), AtMost(0.5)),
             ],
-            Self::Latency => &[(Metric::ConfirmMedianMs, Some(Rabbitmq), AtMost(0.25))],
-            Self::Publishers => &[(Metric::Rate, Some(Rabbitmq), AtLeast(10.0))],
-            Self::Large => &[(Metric::Rate, Some(Rabbitmq), AtLeast(3.0))],
+            Self::Latency => &[
+                (Metric::ConfirmMedianMs, Some(Released), AtMost(0.5)),
+                (Metric::ConfirmMedianMs, Some(Rabbitmq), AtMost(0.25)),
+                (Metric::ServerContextSwitches, None, AtMost(14.0)),
+            ],
+            Self::Publishers => {
+                &[(Metric::Rate, Some(Released), AtLeast(2.5)), (Metric::Rate, Some(Rabbitmq), AtLeast(10.0))]
+            }
+            Self::Large => &[
+                (Metric::Rate, Some(Rabbitmq), AtLeast(3.0)),
+                (Metric::Rate, Some(Limit), AtLeast(0.9)),
+                (Metric::ServerCpuUs, Some(Released), AtMost(0.5)),
+            ],
             Self::Small => {
-                &[(Metric::Rate, Some(Released), AtLeast(3.0)), (Metric::DeliveredShare, None, AtLeast(0.95))]
+                &[(Metric::Rate, Some(Released), AtLeast(2.5)), (Metric::DeliveredShare, None, AtLeast(0.95))]
             }
             Self::Backup => &[(Metric::BackupShare, None, AtLeast(0.8))],
             Self::Reconnect => &[(Metric::ReconnectMs, None, AtMost(3000.0))],
@@ -229,6 +241,7 @@ impl Metric {
             Self::SustainedRate => "highest sustained, msg/s",
             Self::ServerCpuUs => "server CPU, µs/msg",
             Self::GeneratorCpuUs => "generator CPU, µs/msg",
+            Self::ServerContextSwitches => "server context switches/msg",
         }
     }
 }

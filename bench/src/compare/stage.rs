@@ -14,7 +14,7 @@ use super::{CompareError, ComparePlan, Failure, Row, Selection, Side};
 use crate::gateway::faults::await_in_sync;
 use crate::gateway::{GatewayError, allow_files_for};
 use crate::peers::{DevCluster, DevPlan, NatsCluster, Peer, PeerError};
-use crate::sampler::cpu_time;
+use crate::sampler::{context_switches, cpu_time};
 
 const REPLICAS: u16 = 3;
 /// The servers count as idle if together they use at most [`IDLE_CPU`] in this time.
@@ -278,7 +278,7 @@ impl<'a> Stage<'a> {
 
     pub(super) async fn start_cpu_meter(&self, side: Side) -> Result<CpuMeter, PeerError> {
         let servers = self.pids(side).await?;
-        Ok(CpuMeter { before: CpuMeter::read(&servers), servers })
+        Ok(CpuMeter { before: CpuMeter::read(&servers), switches_before: CpuMeter::switches(&servers), servers })
     }
 }
 
@@ -293,11 +293,17 @@ enum Programs {
 pub(super) struct CpuMeter {
     servers: Vec<u32>,
     before: [Option<Duration>; 2],
+    switches_before: Option<u64>,
 }
 
 impl CpuMeter {
     fn read(servers: &[u32]) -> [Option<Duration>; 2] {
         [servers.iter().map(|pid| cpu_time(*pid)).sum(), cpu_time(std::process::id())]
+    }
+
+    /// `None` for the limit, whose threads end with the measurement.
+    fn switches(servers: &[u32]) -> Option<u64> {
+        servers.iter().map(|pid| context_switches(*pid)).sum::<Option<u64>>().filter(|_| !servers.is_empty())
     }
 
     /// Adds the time per message to `sample`. Nothing is added without `/proc`, or for servers of which one has exited.
@@ -309,6 +315,8 @@ impl CpuMeter {
         let (servers, generator) = if self.servers.is_empty() { (own, None) } else { (servers, own) };
         sample.set(Metric::ServerCpuUs, servers);
         sample.set(Metric::GeneratorCpuUs, generator);
+        let switches = Self::switches(&self.servers).and_then(|after| after.checked_sub(self.switches_before?));
+        sample.set(Metric::ServerContextSwitches, switches.map(|switches| switches as f64 / messages));
     }
 }
 
