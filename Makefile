@@ -12,7 +12,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' tools/commit)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
 .PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
@@ -44,10 +44,10 @@ push: ## Build and push the images, and write the manifests for them to target/i
 	@tools/push-images
 
 # Steps of both tiers. They have no seed, or choose and print a fresh one.
-CHECKS = fmt-check docs demo lint manifests-check interface-check dist-check test
+CHECKS = fmt-check docs demo bench-instructions lint manifests-check interface-check dist-check test
 
 check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check docs demo combination management-fuzz 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
+	@tools/run-steps fmt-check docs demo combination management-fuzz bench-instructions 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
 		lint-scripts deny manifests-check interface-check dist-check test-and-lint
 
 # The tests leave much CPU time unused. The linters have their own directory, because Cargo locks the one that it builds in.
@@ -285,6 +285,9 @@ bench-latency: release ## Plot confirm latency against offered load, as text and
 
 bench-perftest: release ## Compare throughput with RabbitMQ's PerfTest as the load generator
 	target/release/understudy-bench compare --rows perftest $(BENCH)
+
+bench-instructions: release ## Count the brokers' instructions per message under Callgrind, and fail above their budget
+	e2e/instructions/run
 
 bench-storage: release ## Measure log throughput, restart time, memory and disk use, and checkpoint overhead
 	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done

@@ -1,0 +1,139 @@
+"""Counts the user-space instructions that three brokers execute per confirmed and consumed message.
+
+The brokers run under Callgrind. The client sends one batch in one write and waits for all of its confirms and
+deliveries, so the count depends little on the machine's speed or load. It fails if a count exceeds its budget.
+"""
+
+import argparse
+import os
+import platform
+import shlex
+import subprocess
+import sys
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from behaviours import amqp
+from brokers import Understudy
+
+# That module has no type annotations.
+wire: Any = amqp
+
+TIMEOUT_SECONDS = 600
+# The budgets are for this architecture.
+MACHINE = "x86_64"
+BROKER_ARGUMENTS = ["--io-threads=0"]
+
+# Callgrind slows the brokers about fifty times, which must not cause a failover. The supervisor passes the timeouts.
+WRAPPER = """#!/bin/sh
+previous=
+for argument; do
+  shift
+  case $previous in --backup-timeout-ms | --lease-duration-ms | --stall-timeout-ms) argument=30000 ;; esac
+  set -- "$@" "$argument"
+  previous=$argument
+done
+exec {command} "$@"
+"""
+
+
+@dataclass(frozen=True)
+class Workload:
+    name: str
+    body_bytes: int
+    batch: int
+    batches: int
+    # Instructions per message on all brokers together: a tenth more than the figure in docs/benchmarks.md.
+    budget: int
+
+
+WORKLOADS = [
+    Workload("1 KiB, batches of 50", 1024, 50, 100, 57_500),
+    Workload("32 B, batches of 400", 32, 400, 25, 28_000),
+    Workload("1 KiB, one at a time", 1024, 1, 400, 265_000),
+]
+
+
+class Counter:
+    """Runs each broker under Callgrind, and reads its counts."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.dumps = directory, 0
+        self.wrapper = directory / "understudy-broker"
+        broker = Path(os.environ["BIN_DIR"]).resolve() / "understudy-broker"
+        command = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={directory}/%p", str(broker)]
+        self.wrapper.write_text(WRAPPER.format(command=shlex.join(command)))
+        self.wrapper.chmod(0o755)
+
+    def take(self, pids: dict[str, int]) -> dict[str, int]:
+        """Each broker's instructions since the last call."""
+        self.dumps += 1
+        for pid in pids.values():
+            subprocess.run(["vgdb", f"--pid={pid}", "dump"], check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
+        dumps = {name: (self.directory / f"{pid}.{self.dumps}").read_text() for name, pid in pids.items()}
+        return {name: int(dump.rsplit("\ntotals:", 1)[1].split()[0]) for name, dump in dumps.items()}
+
+
+def exchange(channel: Any, workload: Workload, batches: int) -> None:
+    """Publishes, consumes and acknowledges the batches."""
+    publish = wire.encode_method("basic.publish", exchange="", routing_key="work", mandatory=False, immediate=False)
+    message = b"".join(
+        [
+            wire.frame(wire.METHOD, channel.number, publish),
+            wire.frame(wire.HEADER, channel.number, wire.encode_header(workload.body_bytes, {"delivery_mode": 2})),
+            wire.frame(wire.BODY, channel.number, b"." * workload.body_bytes),
+        ]
+    )
+    acks = b""
+    for _ in range(batches):
+        channel.connection.send_raw(acks + message * workload.batch)
+        tags = [channel.expect("basic.deliver").delivery_tag for _ in range(workload.batch)]
+        # With one publisher and one consumer on a channel, a delivery tag is also the publish's number.
+        while channel.expect("basic.ack").delivery_tag < tags[-1]:
+            pass
+        methods = (wire.encode_method("basic.ack", delivery_tag=tag, multiple=False) for tag in tags)
+        acks = b"".join(wire.frame(wire.METHOD, channel.number, method) for method in methods)
+    channel.connection.send_raw(acks)
+
+
+def measure(cluster: Understudy, counter: Counter, workload: Workload) -> tuple[int, int]:
+    """The instructions per message on the primary, and on both backups together."""
+    address = next(broker["amqp"] for broker in cluster.brokers if broker["name"] == cluster.primary)
+    connection = wire.Connection(int(address.rsplit(":", 1)[1]), time.monotonic() + TIMEOUT_SECONDS)
+    channel = connection.channel()
+    channel.call("queue.declare", queue="work", durable=True)
+    channel.call("confirm.select")
+    channel.call("basic.consume", queue="work")
+    exchange(channel, workload, 2)
+    counter.take(cluster.pids)
+    exchange(channel, workload, workload.batches)
+    counts = counter.take(cluster.pids)
+    connection.close()
+    primary, messages = counts.pop(cluster.primary), workload.batch * workload.batches
+    return primary // messages, sum(counts.values()) // messages
+
+
+def main() -> None:
+    argparse.ArgumentParser(description=__doc__).parse_args()
+    exceeded = []
+    with tempfile.TemporaryDirectory(prefix="understudy-instructions-") as directory:
+        counter = Counter(Path(directory))
+        arguments = [f"--broker-bin={counter.wrapper}", *(f"--broker-arg={it}" for it in BROKER_ARGUMENTS)]
+        with Understudy(lambda _, brokers: brokers[0], arguments) as cluster:
+            print(f"{'instructions per message':24} {'primary':>9} {'backups':>9} {'total':>9} {'budget':>9}")
+            for workload in WORKLOADS:
+                primary, backups = measure(cluster, counter, workload)
+                print(f"{workload.name:24} {primary:9,} {backups:9,} {primary + backups:9,} {workload.budget:9,}")
+                if primary + backups > workload.budget:
+                    exceeded.append(workload.name)
+    if platform.machine() != MACHINE:
+        print(f"the budgets apply only to {MACHINE}")
+    elif exceeded:
+        sys.exit(f"over budget: {'; '.join(exceeded)}. Remove the new cost, or raise the budget and explain why")
+
+
+if __name__ == "__main__":
+    main()
