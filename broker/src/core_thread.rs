@@ -52,8 +52,7 @@ pub(crate) struct CoreThread {
     pub(crate) ended: watch::Sender<bool>,
 }
 
-/// Stops the core thread when it is dropped. Do that before the other runtime shuts down, because connections that have moved to
-/// this thread may still use its timers.
+/// Stops the core thread when it is dropped.
 pub(crate) struct Running {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -103,7 +102,7 @@ impl CoreThread {
         while !turns.node.has_ended() {
             poll_fn(|context| {
                 let ticked = tick.poll_tick(context).is_ready();
-                // Before the node checks its timeouts: otherwise a pause of this process makes its peers look silent.
+                // Before the node checks its timeouts: otherwise a long turn makes its peers look silent.
                 streams.poll(context);
                 if turns.poll_input(context).is_pending() && !ticked {
                     return Poll::Pending;

@@ -6,13 +6,11 @@ use std::os::fd::AsFd;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::net::TcpStream;
-use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 /// The core thread's event loop. Whatever runs there delays all queues, so it must not block or compute for long.
 #[derive(Clone)]
 pub(crate) struct EventLoop {
-    runtime: Handle,
     streams: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
 }
 
@@ -20,9 +18,9 @@ pub(crate) struct EventLoop {
 pub(crate) type NewStreams = mpsc::UnboundedReceiver<BoxFuture<'static, ()>>;
 
 impl EventLoop {
-    pub(crate) fn new(runtime: Handle) -> (Self, NewStreams) {
+    pub(crate) fn new() -> (Self, NewStreams) {
         let (streams, new_streams) = mpsc::unbounded_channel();
-        (Self { runtime, streams }, new_streams)
+        (Self { streams }, new_streams)
     }
 
     /// Runs a replication stream before and after each of the node's turns, so that it never waits behind clients. Dropping
@@ -42,11 +40,6 @@ impl EventLoop {
         _ = self.streams.send(stream.boxed()); // fails only if the process is exiting
         result.map(Result::ok)
     }
-
-    /// Runs a client's connection as a task between the node's turns.
-    pub(crate) fn spawn_client(&self, connection: BoxFuture<'static, ()>) {
-        self.runtime.spawn(connection);
-    }
 }
 
 /// Registers the socket with the current runtime in place of the one that opened it. If that fails, for lack of file
@@ -56,6 +49,6 @@ pub(crate) fn adopt(socket: &mut TcpStream) {
         |socket: &TcpStream| -> io::Result<_> { TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into()) };
     match copy(socket) {
         Ok(copy) => *socket = copy,
-        Err(error) => tracing::debug!("cannot move a socket to the core thread: {error}"),
+        Err(error) => tracing::debug!("cannot move a socket to another thread: {error}"),
     }
 }

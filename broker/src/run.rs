@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use tokio::net::TcpListener;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use understudy_journal::{Journal, LogReader, Mark, OpenError};
@@ -74,22 +74,23 @@ pub fn run(config: Config) -> anyhow::Result<()> {
     }
     allow_many_files();
     let _turn = config.wait_for_store.then(|| crate::shared_store::wait(&config)).transpose()?;
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if config.io_threads > 0 {
-        runtime.worker_threads(config.io_threads);
-    }
-    let runtime = runtime.enable_all().build()?;
+    let runtime = Builder::new_multi_thread().enable_all().build()?;
     let core_runtime = Arc::new(core_thread::runtime()?);
-    let outcome = runtime.block_on(serve(Arc::new(config), core_runtime.clone()));
+    let start_io =
+        || Builder::new_multi_thread().worker_threads(config.io_threads).thread_name("io").enable_all().build();
+    let io_runtime = (config.io_threads > 0).then(start_io).transpose()?;
+    let for_clients = io_runtime.as_ref().unwrap_or(&core_runtime).handle().clone();
+    let outcome = runtime.block_on(serve(Arc::new(config), core_runtime.clone(), for_clients));
+    // These two stop first, because connections that have moved to them may still use the timers of `runtime`.
     Arc::into_inner(core_runtime).into_iter().for_each(Runtime::shutdown_background);
-    runtime.shutdown_timeout(Duration::from_secs(1));
+    io_runtime.into_iter().chain([runtime]).for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(1)));
     outcome
 }
 
-async fn serve(config: Arc<Config>, core_runtime: Arc<Runtime>) -> anyhow::Result<()> {
+async fn serve(config: Arc<Config>, core_runtime: Arc<Runtime>, for_clients: Handle) -> anyhow::Result<()> {
     let (events, event_inbox) = mpsc::channel(EVENT_INBOX);
     let (clients, client_inbox) = mpsc::channel(CLIENT_INBOX);
-    let (event_loop, new_streams) = EventLoop::new(core_runtime.handle().clone());
+    let (event_loop, new_streams) = EventLoop::new();
     let (broker, amqps) = Broker::new(config.clone(), events, event_loop)?;
     broker.serve_health()?;
     let ports = GrpcListeners::bind(&config)?;
@@ -142,7 +143,7 @@ async fn serve(config: Arc<Config>, core_runtime: Arc<Runtime>) -> anyhow::Resul
         if let Some(client) = kubernetes {
             broker.announce_role(client);
         }
-        broker.serve_clients(amqp, management, listeners, amqps);
+        broker.serve_clients(amqp, management, listeners, amqps, for_clients);
     }
     tokio::spawn(pass_signals(broker.events.clone()));
     broker.wait_for_shutdown(ended, &unwritten).await
@@ -291,11 +292,6 @@ impl Broker {
         CoreHandle::new(self.shared.clone(), self.events.clone())
     }
 
-    /// The core thread's event loop, if it also serves the clients and the backups.
-    fn shared_loop(&self) -> Option<EventLoop> {
-        (self.config.io_threads == 0).then(|| self.event_loop.clone())
-    }
-
     fn control(&self, lease: Arc<dyn LeaseStore>) -> ControlService {
         ControlService {
             is_partial_standby: self.config.standby.filter().is_some(),
@@ -319,7 +315,7 @@ impl Broker {
         catch_ups: &Arc<Bandwidth>,
     ) -> anyhow::Result<(ProcessIo, std::sync::mpsc::Receiver<()>)> {
         let Self { config, events, .. } = self;
-        let runtime = tokio::runtime::Handle::current();
+        let runtime = Handle::current();
         let (reader, checkpointer, stopped) = (journal.reader(), journal.checkpointer(), journal.stopped());
         let journal = JournalHandle::start(journal, events.clone())?;
         let checkpoints = CheckpointHandle::start(checkpointer, config.checkpoint_rate, events.clone())?;
@@ -407,7 +403,8 @@ impl Broker {
         }
         let recovery =
             DisasterRecoveryService { config: config.clone(), core, links, dialer: dialer.clone(), received };
-        let packets = PacketService::new(replica.clone(), config.namespace(), self.shared_loop());
+        let event_loop = (config.io_threads == 0).then(|| self.event_loop.clone());
+        let packets = PacketService::new(replica.clone(), config.namespace(), event_loop);
         grpc_ports::serve_cluster(ports.cluster, &self.tls, replica, packets, control, recovery, management.clone());
         Ok((amqp, management))
     }
@@ -453,6 +450,7 @@ impl Broker {
         management: Arc<Management>,
         listeners: ClientListeners,
         amqps: Option<Amqps>,
+        runtime: Handle,
     ) {
         if let Some(listener) = listeners.management {
             tokio::spawn(management.clone().listen(listener, None));
@@ -460,7 +458,7 @@ impl Broker {
         if let (Some(listener), Some((certificate, _))) = (listeners.management_tls, &amqps) {
             tokio::spawn(management.listen(listener, Some(certificate.acceptor())));
         }
-        let clients = ClientListener::new(amqp, RelayPool::new(self.dialer.clone()), self.shared_loop());
+        let clients = ClientListener::new(amqp, RelayPool::new(self.dialer.clone()), runtime);
         if let Some(listener) = listeners.plain {
             tokio::spawn(clients.clone().listen(listener, None));
         }

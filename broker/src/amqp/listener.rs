@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use understudy_net::listen::canonical;
 use understudy_net::proxy_protocol::ProxyError;
@@ -17,7 +18,6 @@ use super::relocation::{ClientSocket, Relocation};
 use super::{Amqp, refusal};
 use crate::auth::Peer;
 use crate::config::BackupConnections;
-use crate::event_loop::EventLoop;
 use crate::peers::{RelayPool, RelayRoute, relay};
 
 /// How long a new client waits for a primary. An election takes less, so a client that waits here reconnects once
@@ -39,8 +39,8 @@ pub(crate) struct ClientListener {
     relays: RelayPool,
     /// One permit for each socket, on all ports together.
     sockets: Arc<Semaphore>,
-    /// Where open connections run, unless there are I/O threads.
-    event_loop: Option<EventLoop>,
+    /// Where open connections run.
+    runtime: Handle,
 }
 
 pub(crate) struct Encryption {
@@ -55,9 +55,9 @@ impl Encryption {
 }
 
 impl ClientListener {
-    pub(crate) fn new(amqp: Arc<Amqp>, relays: RelayPool, event_loop: Option<EventLoop>) -> Arc<Self> {
+    pub(crate) fn new(amqp: Arc<Amqp>, relays: RelayPool, runtime: Handle) -> Arc<Self> {
         let sockets = Arc::new(Semaphore::new(amqp.config.clients.max_connections + MAX_UNOPENED));
-        Arc::new(Self { amqp, relays, sockets, event_loop })
+        Arc::new(Self { amqp, relays, sockets, runtime })
     }
 
     /// Accepts clients, over TLS if `encryption` is given.
@@ -69,10 +69,7 @@ impl ClientListener {
                 Ok((stream, source)) => {
                     let relocation = Relocation::default();
                     let client = self.clone().accept(stream, source, encryption.clone(), place, relocation.clone());
-                    match self.event_loop.clone() {
-                        Some(event_loop) => tokio::spawn(relocation.run(Box::pin(client), event_loop)),
-                        None => tokio::spawn(client),
-                    };
+                    tokio::spawn(relocation.run(Box::pin(client), self.runtime.clone()));
                 }
                 Err(error) => {
                     tracing::warn!("cannot accept a client connection: {error}");

@@ -1,5 +1,5 @@
-//! Moves a client's connection from an I/O thread to the core thread once it is open. The TLS handshake and the login stay
-//! behind, so unauthenticated clients cannot occupy the core thread.
+//! Moves a client's connection to the core thread or the I/O threads once it is open. Unauthenticated clients therefore
+//! cannot occupy the core thread, and busy ones cannot delay the Lease's renewal, gRPC or health checks.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -11,8 +11,9 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 
-use crate::event_loop::{EventLoop, adopt};
+use crate::event_loop::adopt;
 
 /// Shared by one connection, its socket and the task that runs both.
 #[derive(Clone, Default)]
@@ -31,19 +32,19 @@ impl Relocation {
     }
 
     /// Runs the connection until it ends or has moved.
-    pub(super) async fn run(self, mut connection: BoxFuture<'static, ()>, to: EventLoop) {
+    pub(super) async fn run(self, mut connection: BoxFuture<'static, ()>, to: Handle) {
         let moves = poll_fn(|context| match connection.as_mut().poll(context) {
             Poll::Pending if !self.0.is_requested.load(Ordering::Relaxed) => Poll::Pending,
             polled => Poll::Ready(polled.is_pending()),
         });
         if moves.await {
             self.0.is_done.store(true, Ordering::Relaxed);
-            to.spawn_client(connection);
+            to.spawn(connection);
         }
     }
 }
 
-/// A socket that follows its connection to the core thread.
+/// A socket that follows its connection.
 pub(super) struct ClientSocket {
     stream: TcpStream,
     /// `None` once the socket has moved.
@@ -117,7 +118,7 @@ mod tests {
             own.request();
             done.send(socket.read_u8().await.unwrap()).unwrap();
         };
-        first.block_on(relocation.run(connection.boxed(), EventLoop::new(second.handle().clone()).0));
+        first.block_on(relocation.run(connection.boxed(), second.handle().clone()));
         drop(first);
         let (mut client, mut byte) = (listener.accept().unwrap().0, [0]);
         std::io::Read::read_exact(&mut client, &mut byte).unwrap();

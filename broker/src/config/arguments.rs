@@ -172,9 +172,9 @@ pub struct Arguments {
     /// How a lost primary is replaced when no operator does it.
     #[arg(long, value_enum, default_value_t = Promotion::Automatic)]
     pub(super) promotion: Promotion,
-    /// Number of threads that read, write and encrypt for clients and backups, at most 256. With 0, the core thread does
-    /// that too, which takes less CPU time but uses only one core. Default: 0 if the CPU limit is below 3, otherwise the
-    /// number of CPUs.
+    /// Number of threads that serve client connections, at most 256. With 0, one thread serves the queues, the
+    /// connections and the backups, which takes less CPU time but uses only one core. Default: 0 if the CPU limit is
+    /// below 3, otherwise the number of CPUs.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=256))]
     pub(super) io_threads: Option<u16>,
     /// Exit when the parent process exits.

@@ -94,7 +94,7 @@ pub(crate) struct PacketService {
     replica: ReplicaService,
     /// Empty outside Kubernetes.
     namespace: String,
-    /// `None` if I/O threads encrypt the streams, to keep that work off the core thread.
+    /// `None` if there are CPUs to spare, to keep the encryption off the core thread.
     event_loop: Option<EventLoop>,
 }
 

@@ -14,31 +14,28 @@ fn start_with_io_threads(count: usize) -> Cluster {
     Cluster::start_with(|settings| settings.extra.push(format!("--io-threads={count}")))
 }
 
-/// The bytes that the core thread has passed to `write` and `writev`.
+/// The bytes that the threads of this name have passed to `write` and `writev`.
 #[cfg(target_os = "linux")]
-fn written_by_core(broker: &Broker) -> u64 {
-    let mut threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap().map(|it| it.unwrap().path());
-    let core = threads.find(|it| std::fs::read_to_string(it.join("comm")).is_ok_and(|name| name == "core\n")).unwrap();
-    let counters = std::fs::read_to_string(core.join("io")).unwrap();
-    counters.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse().unwrap()
+fn written_by(broker: &Broker, name: &str) -> u64 {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap().map(|it| it.unwrap().path());
+    let named = threads.filter(|it| std::fs::read_to_string(it.join("comm")).is_ok_and(|comm| comm.trim() == name));
+    let counters = named.map(|thread| std::fs::read_to_string(thread.join("io")).unwrap());
+    counters.map(|it| it.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse::<u64>().unwrap()).sum()
 }
 
 #[test]
 #[cfg(target_os = "linux")]
 fn the_core_thread_writes_to_clients_and_backups_unless_there_are_io_threads() {
     const BODY_BYTES: u64 = 500_000;
-    for (io_threads, copies) in [(0, 3), (2, 0)] {
+    for (io_threads, copies) in [(0, [3, 0]), (1, [0, 1])] {
         let cluster = start_with_io_threads(io_threads);
         let mut client = cluster.client().publishing_to("work");
         client.publish_confirmed("work", vec![7; BODY_BYTES as usize]).unwrap();
         client.get("work", true).unwrap();
         // The client can have the bytes before the system call has returned. A later reply proves that it has.
         client.declare("work").unwrap();
-        assert_eq!(
-            written_by_core(&cluster.brokers[cluster.primary()]) / BODY_BYTES,
-            copies,
-            "{io_threads} I/O threads"
-        );
+        let written = ["core", "io"].map(|name| written_by(&cluster.brokers[cluster.primary()], name) / BODY_BYTES);
+        assert_eq!(written, copies, "{io_threads} I/O threads");
     }
 }
 
