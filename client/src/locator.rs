@@ -121,6 +121,16 @@ impl Locator {
         self.0.outputs.server_properties.borrow().clone()
     }
 
+    /// Whether the primary of `epoch` has itself reported this capability.
+    pub(crate) fn primary_supports(&self, epoch: u64, capability: &str) -> bool {
+        let supports = |properties: &FieldTable| {
+            let is_primary = properties.get("role")?.as_str()? == "primary"
+                && u64::try_from(properties.get("epoch")?.as_int()?) == Ok(epoch);
+            Some(is_primary && properties.get("capabilities")?.as_table()?.get(capability)?.as_bool()?)
+        };
+        self.0.outputs.server_properties.borrow().as_ref().and_then(supports) == Some(true)
+    }
+
     /// Why [`Self::connect`] is waiting, with the state of each address, for an error message. `None` if it would not wait.
     pub fn problem(&self) -> Option<String> {
         self.0.outputs.problem.borrow().clone()

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use rand::TryRngCore;
 use tokio::sync::watch;
 use understudy_net::timer::Timer;
-use understudy_protocol::{ChannelId, ClientConnection, sasl};
+use understudy_protocol::{ChannelId, ClientConnection, connection, sasl};
 use understudy_record::ShortStr;
 use understudy_session::{Request, Session, SessionConfig};
 use understudy_text::escape;
@@ -58,6 +58,8 @@ pub struct Upstream {
     virtual_host: Option<ShortStr>,
     session: Session,
     session_secret: [u8; 32],
+    /// The last link's limits. One attempt may assume them, and send its whole handshake at once.
+    last_offer: Option<connection::Tune>,
     stage: Stage,
     state: State,
     /// Completes when the locator reports a higher epoch than that of the current link or attempt.
@@ -114,6 +116,7 @@ impl Upstream {
             uses_token: sasl::is_token(config.password.as_bytes()),
             renewal: Renewal::default(),
             virtual_host: None,
+            last_offer: None,
             stage: Stage::New,
             state: State::dial(&locator),
             newer_epoch: newer_epoch(locator.primary(), epoch),

@@ -1,6 +1,8 @@
 //! The client side of one connection. Unlike the server side, it sends no reply codes for protocol violations: it ends
 //! the connection with a description. Reconnecting, failover and consumer state belong to its callers.
 
+mod handshake;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -151,6 +153,8 @@ pub struct ClientConnection {
     defers_open: bool,
     session_login: Option<Box<sasl::SessionLogin>>,
     offer: Option<connection::Tune>,
+    /// The offer that a pipelined handshake has already answered.
+    expected_offer: Option<connection::Tune>,
     close_cause: MethodId,
 }
 
@@ -176,41 +180,9 @@ impl ClientConnection {
             defers_open: false,
             session_login: None,
             offer: None,
+            expected_offer: None,
             close_cause: MethodId::NONE,
         }
-    }
-
-    /// Makes the handshake pause after the login, until [`Self::open_virtual_host`].
-    pub fn defer_open(&mut self) {
-        self.defers_open = true;
-    }
-
-    /// Names a session in the login, if the server supports that. The connection can then only resume that session.
-    pub fn set_session_login(&mut self, login: sasl::SessionLogin) {
-        self.session_login = Some(Box::new(login));
-    }
-
-    /// Whether the handshake has paused after a successful login.
-    pub fn is_authenticated(&self) -> bool {
-        self.phase == Phase::Authenticated
-    }
-
-    /// Continues a handshake that has paused. Does nothing otherwise.
-    pub fn open_virtual_host(&mut self, virtual_host: ShortStr) {
-        if self.is_authenticated() {
-            self.output.push_method(ChannelId::CONNECTION, &connection::Open { virtual_host }.into());
-            self.phase = Phase::AwaitingOpenOk;
-        }
-    }
-
-    /// The server's limits, once it has accepted the login.
-    pub fn offer(&self) -> Option<&connection::Tune> {
-        self.offer.as_ref()
-    }
-
-    /// Empty before `connection.start`.
-    pub fn server_properties(&self) -> &FieldTable {
-        &self.server_properties
     }
 
     /// The method that the server named in its `connection.close`.
@@ -432,8 +404,8 @@ impl ClientConnection {
             }
             (Phase::Closing { .. }, Method::ConnectionCloseOk(_)) => self.finish(ClientEnd::ByUs),
             (Phase::Closing { .. }, _) => {}
-            (Phase::AwaitingStart, Method::ConnectionStart(start)) => self.answer_start(start),
-            (Phase::AwaitingTune, Method::ConnectionTune(tune)) => self.answer_tune(now, &tune),
+            (Phase::AwaitingStart, Method::ConnectionStart(start)) => self.handle_start(&start)?,
+            (Phase::AwaitingTune, Method::ConnectionTune(tune)) => self.handle_tune(now, tune)?,
             (Phase::AwaitingOpenOk, Method::ConnectionOpenOk(_)) => {
                 self.phase = Phase::Open;
                 let server_properties = self.server_properties.clone();
@@ -455,44 +427,6 @@ impl ClientConnection {
             (phase, method) => return Err(format!("{} while {phase:?}", method.name())),
         }
         Ok(())
-    }
-
-    fn answer_start(&mut self, start: connection::Start) {
-        self.server_properties = start.server_properties.detached();
-        let capabilities = self.server_properties.get("capabilities").and_then(|value| value.as_table());
-        let is_supported = capabilities.is_some_and(|table| table.contains(sasl::SESSION_LOGIN_CAPABILITY));
-        let plain = sasl::plain(&self.config.user, &self.config.password);
-        let (mechanism, response) = match self.session_login.take().filter(|_| is_supported) {
-            _ if self.config.external => (sasl::EXTERNAL, Bytes::new()),
-            Some(login) => ("PLAIN", login.before(&plain)),
-            None => ("PLAIN", plain),
-        };
-        let start_ok = connection::StartOk {
-            client_properties: self.config.client_properties.clone(),
-            mechanism: ShortStr::from_static(mechanism),
-            response,
-            locale: ShortStr::from_static("en_US"),
-        };
-        self.output.push_method(ChannelId::CONNECTION, &start_ok.into());
-        self.phase = Phase::AwaitingTune;
-    }
-
-    fn answer_tune(&mut self, now: Duration, tune: &connection::Tune) {
-        /// The lower of two limits, where 0 means no limit.
-        fn lower<T: Ord + Default>(ours: T, theirs: T) -> T {
-            let none = T::default();
-            if ours == none || (theirs != none && theirs < ours) { theirs } else { ours }
-        }
-        self.channel_max = lower(self.config.channel_max, tune.channel_max);
-        self.frame_max = lower(self.config.frame_max, tune.frame_max);
-        let heartbeat = self.config.heartbeat_seconds;
-        self.heartbeat.start(now, heartbeat);
-        let tune_ok = connection::TuneOk { channel_max: self.channel_max, frame_max: self.frame_max, heartbeat };
-        self.output.push_method(ChannelId::CONNECTION, &tune_ok.into());
-        (self.offer, self.phase) = (Some(tune.clone()), Phase::Authenticated);
-        if !self.defers_open {
-            self.open_virtual_host(short_str_cut(&self.config.virtual_host));
-        }
     }
 
     fn handle_channel_method(&mut self, channel: ChannelId, method: Method) -> Result<(), String> {

@@ -7,8 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use understudy_protocol::PROTOCOL_HEADER;
 use understudy_protocol::discovery::{Announcement, KEEP_ALIVE, WATCH_HEADER};
+use understudy_protocol::{FieldValue, PROTOCOL_HEADER};
 use understudy_testkit::Authority;
 
 use super::view::{LOWER_EPOCH_DELAY, PROXY_DELAY, Report, View};
@@ -219,6 +219,21 @@ async fn a_name_is_resolved_again_after_a_loss_and_a_hanging_lookup_delays_nothi
     soon(locator.primary().wait_for(|primary| primary.as_ref().is_some_and(|it| it.epoch == 2))).await.unwrap();
     assert_eq!(connected(&locator).await, (new.address, 2));
     assert_eq!(locator.server_properties(), Some(FieldTable::new().with("node", "b")));
+}
+
+#[tokio::test]
+async fn only_the_primarys_own_report_shows_what_it_supports() {
+    for (role, expected) in [("primary", true), ("backup", false)] {
+        let server_properties = FieldTable::new()
+            .with("role", role)
+            .with("epoch", FieldValue::I64(3))
+            .with("capabilities", FieldTable::new().with("new", true));
+        let broker = Scripted::start(Some(Announcement { server_properties, ..says("a", 3, "a") })).await;
+        let locator = locate(&[broker.address]);
+        assert_eq!(connected(&locator).await, (broker.address, 3));
+        assert_eq!(locator.primary_supports(3, "new"), expected);
+        assert!(!locator.primary_supports(4, "new") && !locator.primary_supports(3, "newer"));
+    }
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use understudy_protocol::discovery::{
     LINK_CAPABILITY, SESSION_MOVES_CAPABILITY, SESSIONS_CAPABILITY, is_moving, redirected_set,
 };
-use understudy_protocol::sasl::SessionLogin;
+use understudy_protocol::sasl::{SESSION_LOGIN_CAPABILITY, SessionLogin};
 use understudy_protocol::{
     ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldTable, Method, MethodId, ReplyCode,
 };
@@ -71,7 +71,13 @@ impl Upstream {
         let mut link = Box::new(ClientConnection::new(self.origin.elapsed(), config));
         link.defer_open();
         if let (Stage::Opened, Some(virtual_host)) = (self.stage, &self.virtual_host) {
-            link.set_session_login(SessionLogin::new(self.session_secret, virtual_host.clone()));
+            let login = SessionLogin::new(self.session_secret, virtual_host.clone());
+            // Routing decides between the login and `connection.open`. An older broker would count a failed login.
+            let may_pipeline = self.routing.is_none() && self.locator.primary_supports(epoch, SESSION_LOGIN_CAPABILITY);
+            match self.last_offer.take().filter(|_| may_pipeline) {
+                Some(offer) => link.pipeline_session_login(&login, offer),
+                None => link.set_session_login(login),
+            }
         }
         self.renewal = Renewal::default();
         self.routing.iter_mut().for_each(|routing| routing.handle_new_link());
@@ -117,6 +123,7 @@ impl Upstream {
         }
         let waiting = State::Waiting { until: self.origin };
         if let State::LoggingIn { socket, link, .. } = std::mem::replace(&mut self.state, waiting) {
+            self.last_offer = link.offer().cloned();
             self.session.connect(*link);
             self.state = State::Linked(socket);
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use understudy_protocol::{
     BasicProperties, ChannelId, ClientConfig, ClientEnd, ClientEvent, DeliverRef, Delivery, End, Event, FieldTable,
-    GetOkRef, Method, PublishRef, ReplyCode, ReturnRef, ServerConfig, basic, confirm, connection, queue,
+    GetOkRef, Method, PublishRef, ReplyCode, ReturnRef, ServerConfig, basic, confirm, connection, queue, sasl,
 };
 use understudy_record::{Body, ShortStr};
 
@@ -34,6 +34,47 @@ fn the_handshake_agrees_on_the_lower_limits_and_the_clients_heartbeat() {
     assert_eq!((pair.server.channel_max(), pair.server.frame_max(), pair.server.heartbeat_seconds()), (2047, 8192, 7));
     assert!(pair.server.client_capability("consumer_cancel_notify"));
     assert!(!pair.server.client_capability("flying"));
+}
+
+/// The client expects the default limits.
+fn pipelined(server: ServerConfig, supports_session_logins: bool, password: &str) -> Pair {
+    let capabilities =
+        FieldTable::new().with(if supports_session_logins { sasl::SESSION_LOGIN_CAPABILITY } else { "other" }, true);
+    let server = ServerConfig { server_properties: FieldTable::new().with("capabilities", capabilities), ..server };
+    let mut pair = Pair::new(server, ClientConfig { password: password.into(), ..Default::default() });
+    let offer = connection::Tune { channel_max: 2047, frame_max: 131_072, heartbeat: 0 };
+    pair.client.pipeline_session_login(&sasl::SessionLogin::new([7; 32], short("/")), offer);
+    pair
+}
+
+#[test]
+fn a_pipelined_login_takes_one_round_trip() {
+    let mut pair = pipelined(ServerConfig::default(), true, "guest");
+    assert!(pair.round_trip());
+    assert!(matches!(pair.client_events[..], [ClientEvent::Connected { .. }]), "{:?}", pair.client_events);
+    assert!(!pair.round_trip());
+    assert!(pair.server.is_open() && pair.client.is_open());
+    assert_eq!((pair.client.channel_max(), pair.client.frame_max()), (2047, 131_072));
+    assert_eq!(pair.client.offer().map(|offer| offer.heartbeat), Some(ServerConfig::default().heartbeat_seconds));
+    let Event::Authenticate { response, .. } = &pair.server_events[0] else { panic!("{:?}", pair.server_events) };
+    assert_eq!(sasl::SessionLogin::split(response.clone()).0, Some(sasl::SessionLogin::new([7; 32], short("/"))));
+}
+
+#[test]
+fn a_pipelined_login_reports_a_refusal_only_if_its_assumptions_held() {
+    let with_channels = |channel_max| ServerConfig { channel_max, ..Default::default() };
+    let small_frames = ServerConfig { frame_max: 8192, ..Default::default() };
+    for (mut pair, expected) in [
+        (pipelined(with_channels(100), true, "guest"), "its limits have changed"),
+        (pipelined(with_channels(4000), true, "guest"), "its limits have changed"),
+        (pipelined(small_frames, true, "guest"), "its limits have changed"),
+        (pipelined(ServerConfig::default(), false, "wrong"), "it no longer supports session logins"),
+        (pipelined(ServerConfig::default(), true, "wrong"), "closed by the server: 403"),
+    ] {
+        pair.drive();
+        let [ClientEvent::Ended(end)] = &pair.client_events[..] else { panic!("{:?}", pair.client_events) };
+        assert!(end.to_string().contains(expected), "{end}");
+    }
 }
 
 #[test]

@@ -92,6 +92,23 @@ fn a_session_keeps_its_connection_and_channels_whatever_the_limits_are_now() {
 }
 
 #[test]
+fn a_resume_assumes_the_last_limits_and_negotiates_if_they_have_changed() {
+    let mut cluster = Cluster::start();
+    let gateway = Gateway::start(&cluster.addresses(), &[LONG_TIMEOUT]);
+    let mut client = gateway.client();
+    client.declare("work").unwrap();
+    for backup in cluster.backups() {
+        cluster.brokers[backup].kill();
+        cluster.brokers[backup].settings.extra.push("--channel-max=100".into());
+        cluster.brokers[backup].restart();
+        cluster.await_all_in_sync();
+    }
+    let (_, new) = cluster.fail_over();
+    client.declare("work").unwrap();
+    cluster.brokers[new].await_log("negotiated channel_max = 2047 is higher than the maximum allowed value (100)");
+}
+
+#[test]
 fn a_close_reports_the_channels_error_with_and_without_the_gateway() {
     let broker = Single::start();
     let gateway = Gateway::start(&[broker.amqp()], &[]);

@@ -177,12 +177,14 @@ pub(crate) fn methods(octets: &[u8]) -> Vec<(u16, Method)> {
 
 fn answer(server: &mut ServerConnection, now: Duration, event: &Event) {
     match event {
-        Event::Authenticate { mechanism, response, .. } => match sasl::parse(mechanism.as_bytes(), response) {
-            Ok(credentials) if credentials.user == "guest" && credentials.password == "guest" => {
-                server.accept_authentication(now);
+        Event::Authenticate { mechanism, response, .. } => {
+            match sasl::parse(mechanism.as_bytes(), &sasl::SessionLogin::split(response.clone()).1) {
+                Ok(credentials) if credentials.user == "guest" && credentials.password == "guest" => {
+                    server.accept_authentication(now);
+                }
+                _ => server.refuse_authentication(now, "Login was refused using authentication mechanism PLAIN"),
             }
-            _ => server.refuse_authentication(now, "Login was refused using authentication mechanism PLAIN"),
-        },
+        }
         Event::Open { virtual_host } if virtual_host.as_bytes() == b"/" => server.open_connection(now),
         Event::Open { virtual_host } => {
             let text = format!("vhost {virtual_host} not found");
@@ -244,32 +246,33 @@ impl Pair {
 
     /// Transfers bytes in both directions until neither side has output.
     pub(crate) fn drive(&mut self) {
-        loop {
-            let step = self.step;
-            let output = self.client.output();
-            let count = output.remaining().min(step);
-            let octets = output.copy_to_bytes(count);
-            let moved_up = !octets.is_empty();
-            if moved_up && !self.client_is_mute {
-                self.to_server.extend_from_slice(&octets);
-                self.server.handle_bytes(self.now, &mut self.to_server);
-            }
-            while let Some(event) = self.server.poll_event() {
-                answer(&mut self.server, self.now, &event);
-                self.server_events.push(event);
-            }
-            let output = self.server.output();
-            let count = output.remaining().min(step);
-            let octets = output.copy_to_bytes(count);
-            if !octets.is_empty() {
-                self.to_client.extend_from_slice(&octets);
-                self.client.handle_bytes(self.now, &mut self.to_client);
-            }
-            self.client_events.extend(std::iter::from_fn(|| self.client.poll_event()));
-            if !moved_up && octets.is_empty() {
-                return;
-            }
+        while self.round_trip() {}
+    }
+
+    /// Transfers bytes to the server, and its answer back. Returns whether there were any.
+    pub(crate) fn round_trip(&mut self) -> bool {
+        let step = self.step;
+        let output = self.client.output();
+        let count = output.remaining().min(step);
+        let octets = output.copy_to_bytes(count);
+        let moved_up = !octets.is_empty();
+        if moved_up && !self.client_is_mute {
+            self.to_server.extend_from_slice(&octets);
+            self.server.handle_bytes(self.now, &mut self.to_server);
         }
+        while let Some(event) = self.server.poll_event() {
+            answer(&mut self.server, self.now, &event);
+            self.server_events.push(event);
+        }
+        let output = self.server.output();
+        let count = output.remaining().min(step);
+        let octets = output.copy_to_bytes(count);
+        if !octets.is_empty() {
+            self.to_client.extend_from_slice(&octets);
+            self.client.handle_bytes(self.now, &mut self.to_client);
+        }
+        self.client_events.extend(std::iter::from_fn(|| self.client.poll_event()));
+        moved_up || !octets.is_empty()
     }
 
     /// Advances the time to the next timeout of either side. Returns `false` if there is none.
