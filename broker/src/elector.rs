@@ -11,12 +11,12 @@ use futures::future::join_all;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use understudy_election::{
-    Contact, Decision, Elector, Force, LeaseTracker, Loss, Register, ReplicaView, Report, Spec, Stored, Timings, View,
-    decide, whom_to_follow,
+    BlockedReason, Contact, Decision, Elector, Force, LeaseTracker, Loss, Register, ReplicaView, Report, Spec, Stored,
+    Timings, View, decide, whom_to_follow,
 };
-use understudy_lease::LeaseStore;
+use understudy_lease::{LeaseError, LeaseStore};
 use understudy_proto::{self as wire, Said};
-use understudy_record::{Index, ReplicaName};
+use understudy_record::{Epoch, Index, ReplicaName};
 
 use crate::config::{Config, LeasePlace, Promotion};
 use crate::peers::Dialer;
@@ -57,6 +57,15 @@ impl Wait {
     /// Whether to log now. Nothing is logged within `grace`, the time that an ordinary failover may take.
     fn is_due(&mut self, now: Duration, kind: &'static str, grace: Duration) -> bool {
         now.saturating_sub(*self.since.get_or_insert(now)) >= grace && self.logged.replace(kind) != Some(kind)
+    }
+}
+
+/// Why the epoch that the watch reported may be outdated, given a later read of the Lease.
+fn doubt_about_watch(read: Result<Stored, LeaseError>, watched: Epoch) -> Option<String> {
+    match read {
+        Ok(Stored::Held(lease, _)) if lease.epoch() == watched => None,
+        Ok(_) => Some("the Lease has changed, and its watch has not reported that yet".to_owned()),
+        Err(error) => Some(error.to_string()),
     }
 }
 
@@ -120,6 +129,15 @@ impl BackupElector {
                 return self.shared.set_waits(Some(reason.to_string()));
             }
             Decision::Blocked { reason } => {
+                // The remedy is to delete the Lease, so a late or broken watch must not be mistaken for a restore.
+                if let BlockedReason::LeaseWentBack { lease, .. } = reason
+                    && let Some(doubt) = doubt_about_watch(self.lease.read().await, lease)
+                {
+                    if wait.is_due(now, "StaleWatch", self.config.lease_duration) {
+                        tracing::warn!("this broker has no primary to follow: {doubt}");
+                    }
+                    return self.shared.set_waits(Some(doubt));
+                }
                 tracing::warn!("no primary can be elected: {reason}");
                 return self.shared.set_waits(Some(reason.to_string()));
             }

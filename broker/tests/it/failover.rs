@@ -187,6 +187,22 @@ fn a_lease_that_is_deleted_is_made_anew_as_it_was() {
 
 /// Nobody remembers it but the logs. It is created blank, or a person has done that, and written into once all have seen it.
 #[test]
+fn a_restored_lease_is_reported_only_while_a_read_confirms_it() {
+    let mut cluster = Cluster::start();
+    let older = std::fs::read(cluster.lease_file()).unwrap();
+    let (old, new) = cluster.fail_over();
+    cluster.client().declare("work").unwrap();
+    let others = [new, 3 - old - new];
+    others.iter().for_each(|at| cluster.brokers[*at].kill());
+    std::fs::write(cluster.lease_file(), older).unwrap();
+    others.iter().for_each(|at| cluster.brokers[*at].restart());
+    cluster.brokers[new].await_log("an older Lease was restored");
+    // The watch now fails, so the elector keeps the last Lease that it saw.
+    std::fs::write(cluster.lease_file(), "{").unwrap();
+    cluster.brokers[new].await_log("no primary to follow: the Lease is invalid");
+}
+
+#[test]
 fn a_lease_that_is_gone_while_nobody_runs_is_recovered() {
     let mut cluster = Cluster::start();
     let load = Load::start(cluster.addresses(), "work");
