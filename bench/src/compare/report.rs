@@ -325,7 +325,8 @@ impl fmt::Display for Outcome {
             Some(Verdict::Invalid) => "INVALID, see below",
             None => "not measured",
         };
-        write!(f, "{line}  goal {goal}: {verdict}")
+        let metric = self.relative_to.map_or(String::new(), |_| format!(" ({})", self.metric.label()));
+        write!(f, "{line}  goal {goal}: {verdict}{metric}")
     }
 }
 
@@ -380,9 +381,15 @@ mod tests {
     fn a_goal_is_judged_by_the_median_of_the_per_round_ratios() {
         let missed = report(&[(3000.0, 2000.0), (1000.0, 1000.0), (9000.0, 1000.0)]);
         assert_eq!(line(&missed, "throughput, msg/s"), "throughput, msg/s 3,000 1,000");
-        assert_eq!(line(&missed, "to released"), "=> ratio to released 1.50 (1.00 to 9.00) goal at least 2: MISSED");
-        assert_eq!(line(&missed, "to rabbitmq"), "=> ratio to rabbitmq - goal at least 15: not measured");
-        assert!(line(&report(&[(2.0, 1.0)]), "to released").ends_with(": met"));
+        assert_eq!(
+            line(&missed, "to released"),
+            "=> ratio to released 1.50 (1.00 to 9.00) goal at least 2: MISSED (throughput, msg/s)"
+        );
+        assert_eq!(
+            line(&missed, "to rabbitmq"),
+            "=> ratio to rabbitmq - goal at least 15: not measured (throughput, msg/s)"
+        );
+        assert!(line(&report(&[(2.0, 1.0)]), "to released").contains(": met ("));
     }
 
     #[test]
