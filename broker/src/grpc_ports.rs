@@ -19,7 +19,7 @@ use crate::control::{ControlService, DisasterRecoveryService, HibernationService
 use crate::group::{CatalogService, TransferService};
 use crate::links::{self, BacklogService, FragmentService};
 use crate::management::{Management, ViaGroupPort};
-use crate::peers::{MAX_MESSAGE_BYTES, PacketService, ReplicaService, Tls, server_builder};
+use crate::peers::{MAX_MESSAGE_BYTES, PacketService, ReplicaService, Tls, relay_server_builder, server_builder};
 
 /// Serves the other replicas, the operator and the CLI.
 pub(crate) fn serve_cluster(
@@ -34,7 +34,7 @@ pub(crate) fn serve_cluster(
     let replication = ReplicaServer::new(replica.clone())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let router = server_builder()
+    let router = relay_server_builder()
         .add_service(replication)
         .add_service(BacklogsServer::new(replica.clone()))
         .add_service(RelaysServer::new(replica.clone()))

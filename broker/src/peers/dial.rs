@@ -53,6 +53,10 @@ impl Dialer {
         Self { cluster, namespace, tls, book, lookups: Lookups::default() }
     }
 
+    pub(super) fn for_relays(self) -> Self {
+        Self { tls: self.tls.for_relays(), ..self }
+    }
+
     pub(super) fn tls(&self) -> &Tls {
         &self.tls
     }

@@ -41,7 +41,7 @@ pub(crate) use relay_pool::RelayPool;
 pub(crate) use relayed::{RELAY_LOST, RelayTarget, Relayed};
 pub(crate) use replica::ReplicaService;
 pub(crate) use source::Source;
-pub(crate) use tls::{RELAY_STREAMS, Tls, server_builder};
+pub(crate) use tls::{RELAY_STREAMS, Tls, relay_server_builder, server_builder};
 pub(crate) use upstream::{Route, Upstream};
 
 /// The largest accepted gRPC message: one frame with the largest body, plus a batch of other frames.

@@ -40,7 +40,7 @@ pub(super) struct RelaySlot {
 
 impl RelayPool {
     pub(crate) fn new(dialer: Dialer) -> Self {
-        Self { dialer, links: Mutex::default() }
+        Self { dialer: dialer.for_relays(), links: Mutex::default() }
     }
 
     /// Assigns a client to a connection. The caller sets the timeout.

@@ -46,6 +46,9 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The HTTP/2 window of a stream. The default of 64 KiB would delay a batch of records.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
+/// The window of a proxied client's stream, in each direction. A client that is blocked or does not read fills it.
+const RELAY_WINDOW_BYTES: u32 = 256 << 10;
+
 /// Proxied clients that may share a connection. The connection's window covers all of their streams' windows, so
 /// blocked publishers cannot stall the others.
 pub(crate) const RELAY_STREAMS: u32 = 128;
@@ -74,6 +77,8 @@ type Incoming = ReceiverStream<Result<TlsStream<PeerSocket>, std::io::Error>>;
 pub(crate) struct Tls {
     directory: PathBuf,
     current: watch::Sender<Arc<Material>>,
+    /// For the responses on connections that this value opens.
+    stream_window_bytes: u32,
 }
 
 /// One version of the files, raw and parsed.
@@ -99,7 +104,8 @@ impl Tls {
     /// Reads and validates the files, so that an invalid one is reported by name before anything else starts.
     pub(crate) fn read(directory: &Path) -> Result<Self, TlsError> {
         let material = Material::of(directory, contents(directory)?)?;
-        Ok(Self { directory: directory.to_owned(), current: watch::Sender::new(Arc::new(material)) })
+        let current = watch::Sender::new(Arc::new(material));
+        Ok(Self { directory: directory.to_owned(), current, stream_window_bytes: STREAM_WINDOW_BYTES })
     }
 
     /// Reloads the files for as long as the process runs.
@@ -177,6 +183,11 @@ impl Tls {
         ReceiverStream::new(connections)
     }
 
+    /// The same certificates, for connections that carry proxied clients.
+    pub(super) fn for_relays(self) -> Self {
+        Self { stream_window_bytes: RELAY_WINDOW_BYTES, ..self }
+    }
+
     pub(super) async fn connect(&self, address: SocketAddr) -> Result<Channel, tonic::transport::Error> {
         self.endpoint(address)?.connect_with_connector(tower::service_fn(move |_| dial(address))).await
     }
@@ -202,7 +213,7 @@ impl Tls {
             .http2_max_local_error_reset_streams(None)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_stream_window_size(self.stream_window_bytes)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
     }
 
@@ -283,6 +294,11 @@ pub(crate) fn server_builder() -> tonic::transport::Server {
         .http2_max_pending_accept_reset_streams(Some(2 * RELAY_STREAMS as usize))
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+}
+
+/// For the port that receives proxied clients. Its other requests are small or rare, because records travel in responses.
+pub(crate) fn relay_server_builder() -> tonic::transport::Server {
+    server_builder().initial_stream_window_size(RELAY_WINDOW_BYTES)
 }
 
 #[cfg(test)]

@@ -5,10 +5,18 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use understudy_protocol::{ClientConfig, ClientEnd, basic};
+use understudy_protocol::{ClientConfig, ClientEnd, basic, queue};
 
 use crate::harness::raw::{Raw, frame, handshake, header, method};
-use crate::harness::{Client, Cluster, PATIENCE, SilentDoor, await_some, await_true, drain_numbers, loopback, short};
+use crate::harness::{
+    Broker, Client, Cluster, PATIENCE, SilentDoor, await_some, await_true, drain_numbers, loopback, short,
+};
+
+fn peak_memory(broker: &Broker) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")).unwrap();
+    kib.parse::<u64>().unwrap() << 10
+}
 
 #[test]
 fn a_client_at_a_backup_sees_the_same_broker() {
@@ -69,13 +77,15 @@ fn blocked_publishers_hold_up_no_other_relayed_client_and_are_released_when_they
         socket.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
         socket.write_all(&handshake("/")).unwrap();
         let sent = std::iter::repeat_with(|| socket.write_all(&message)).take_while(Result::is_ok).count();
-        assert!(sent * message.len() > 6 << 20, "the stream's window was not filled: {sent} messages");
+        assert!(sent * message.len() > 512 << 10, "the stream's window was not filled: {sent} messages");
         socket
     };
-    let publishers = [flood(), flood(), flood()];
-    assert_eq!(consumer.get("work", false).unwrap().body.to_contiguous(), "first");
     let primary = &cluster.brokers[cluster.primary()];
-    assert_eq!(primary.metric("connections"), Some(4));
+    let before = peak_memory(primary);
+    let publishers = std::thread::scope(|scope| [(); 10].map(|()| scope.spawn(flood)).map(|it| it.join().unwrap()));
+    assert!(peak_memory(primary) - before < 25 << 20, "{} bytes more", peak_memory(primary) - before);
+    assert_eq!(consumer.get("work", false).unwrap().body.to_contiguous(), "first");
+    assert_eq!(primary.metric("connections"), Some(11));
     drop(publishers);
     primary.await_metric("connections", 1);
 }
@@ -103,6 +113,36 @@ fn a_relayed_consumer_that_does_not_read_is_dropped_too() {
     let primary = &cluster.brokers[cluster.primary()];
     primary.await_metric("unread_connections_total", 1);
     await_true("all are there again", || client.declare("work").unwrap().message_count == 96);
+}
+
+#[test]
+fn relayed_consumers_that_do_not_read_take_little_of_the_backups_memory() {
+    let cluster = Cluster::start_with(|settings| settings.extra.push("--send-timeout-ms=3000".into()));
+    let (primary, backup) = (&cluster.brokers[cluster.primary()], &cluster.brokers[cluster.backups()[0]]);
+    let _consumers: Vec<_> = (0..10)
+        .map(|number| {
+            let queue = short(&format!("q{number}"));
+            let mut raw = Raw::connect(backup.amqp());
+            raw.send(&handshake("/"));
+            raw.send(&method(1, queue::Declare { queue: queue.clone(), ..Default::default() }));
+            raw.send(&method(
+                1,
+                queue::Bind { queue: queue.clone(), exchange: short("amq.fanout"), ..Default::default() },
+            ));
+            raw.send(&method(1, basic::Consume { queue, ..Default::default() }));
+            raw.await_octets(&[0, 60, 0, 21]); // basic.consume-ok
+            raw
+        })
+        .collect();
+    let before = peak_memory(backup);
+    let mut publisher = Raw::connect(primary.amqp());
+    publisher.send_to_listener(&handshake("/"));
+    let publish = method(1, basic::Publish { exchange: short("amq.fanout"), ..Default::default() });
+    publisher
+        .send_to_listener(&[publish, frame(2, 1, &header(60_000)), frame(3, 1, &[7; 60_000])].concat().repeat(350));
+    primary.await_metric("unread_connections_total", 10);
+    // The messages themselves take 20 MiB.
+    assert!(peak_memory(backup) - before < 65 << 20, "{} bytes more", peak_memory(backup) - before);
 }
 
 #[test]
