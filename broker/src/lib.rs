@@ -43,6 +43,7 @@ mod peers;
 mod process_memory;
 mod resources;
 mod run;
+mod runtimes;
 mod seal_mark;
 mod shared_store;
 

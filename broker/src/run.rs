@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use tokio::net::TcpListener;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use understudy_journal::{Journal, LogReader, Mark, OpenError};
@@ -18,12 +18,12 @@ use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Setting
 use understudy_record::{Identity, ProcessId, StoreId};
 
 use crate::admin::LocalNode;
-use crate::amqp::{self, Amqp, ClientListener, Encryption};
+use crate::amqp::{self, Amqp, ClientListener, ClientRuntimes, Encryption};
 use crate::auth::Authenticator;
 use crate::checkpoint_thread::CheckpointHandle;
 use crate::config::{Config, LeasePlace};
 use crate::control::{ControlService, DisasterRecoveryService};
-use crate::core_thread::{self, CoreThread};
+use crate::core_thread::CoreThread;
 use crate::elector::BackupElector;
 use crate::event_loop::EventLoop;
 use crate::group::{Group, GroupMetrics, Membership};
@@ -44,6 +44,7 @@ use crate::peers::{
     serve_standbys,
 };
 use crate::resources::Sampler;
+use crate::runtimes::Runtimes;
 
 /// Capacity for events that must not wait behind clients' commands, such as acknowledgements and journal reports.
 const EVENT_INBOX: usize = 4096;
@@ -74,24 +75,17 @@ pub fn run(config: Config) -> anyhow::Result<()> {
     }
     allow_many_files();
     let _turn = config.wait_for_store.then(|| crate::shared_store::wait(&config)).transpose()?;
-    let runtime = Builder::new_multi_thread().enable_all().build()?;
-    let core_runtime = Arc::new(core_thread::runtime()?);
-    let start_io =
-        || Builder::new_multi_thread().worker_threads(config.io_threads).thread_name("io").enable_all().build();
-    let io_runtime = (config.io_threads > 0).then(start_io).transpose()?;
-    let for_clients = io_runtime.as_ref().unwrap_or(&core_runtime).handle().clone();
-    let outcome = runtime.block_on(serve(Arc::new(config), core_runtime.clone(), for_clients));
-    // These two stop first, because connections that have moved to them may still use the timers of `runtime`.
-    Arc::into_inner(core_runtime).into_iter().for_each(Runtime::shutdown_background);
-    io_runtime.into_iter().chain([runtime]).for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(1)));
+    let runtimes = Runtimes::start(config.io_threads)?;
+    let outcome = runtimes.block_on(serve(Arc::new(config), &runtimes));
+    runtimes.shut_down();
     outcome
 }
 
-async fn serve(config: Arc<Config>, core_runtime: Arc<Runtime>, for_clients: Handle) -> anyhow::Result<()> {
+async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
     let (events, event_inbox) = mpsc::channel(EVENT_INBOX);
     let (clients, client_inbox) = mpsc::channel(CLIENT_INBOX);
     let (event_loop, new_streams) = EventLoop::new();
-    let (broker, amqps) = Broker::new(config.clone(), events, event_loop)?;
+    let (broker, amqps) = Broker::new(config.clone(), events, event_loop, runtimes)?;
     broker.serve_health()?;
     let ports = GrpcListeners::bind(&config)?;
     // Report a port conflict before the data directory is touched.
@@ -124,7 +118,7 @@ async fn serve(config: Arc<Config>, core_runtime: Arc<Runtime>, for_clients: Han
         ended: ended_sender,
     };
     let (shared, is_standby) = (broker.shared.clone(), config.standby.is_standby());
-    let _running = core_thread.spawn(core_runtime, move |now| {
+    let _running = core_thread.spawn(runtimes.core(), move |now| {
         let mut node = Node::new(now, config.node(), me, Box::new(io), shared, recovered, log_bytes);
         node.set_auto_delete_grace(config.auto_delete_grace);
         node.set_transient_options(config.transient);
@@ -143,7 +137,7 @@ async fn serve(config: Arc<Config>, core_runtime: Arc<Runtime>, for_clients: Han
         if let Some(client) = kubernetes {
             broker.announce_role(client);
         }
-        broker.serve_clients(amqp, management, listeners, amqps, for_clients);
+        broker.serve_clients(amqp, management, listeners, amqps);
     }
     tokio::spawn(pass_signals(broker.events.clone()));
     broker.wait_for_shutdown(ended, &unwritten).await
@@ -167,6 +161,7 @@ struct Broker {
     heartbeat: Arc<AtomicU64>,
     events: mpsc::Sender<Event>,
     event_loop: EventLoop,
+    for_clients: ClientRuntimes,
     addresses: AddressBook,
     dialer: Dialer,
     group: Arc<Group>,
@@ -180,6 +175,7 @@ impl Broker {
         config: Arc<Config>,
         events: mpsc::Sender<Event>,
         event_loop: EventLoop,
+        runtimes: &Runtimes,
     ) -> anyhow::Result<(Self, Option<Amqps>)> {
         let started = Instant::now();
         let tls = watch_tls(&config.tls_dir, "tls-dir")?;
@@ -221,6 +217,7 @@ impl Broker {
             heartbeat,
             events,
             event_loop,
+            for_clients: ClientRuntimes::new(runtimes.listeners(), runtimes.connections()),
             addresses,
             dialer,
             group,
@@ -366,6 +363,7 @@ impl Broker {
             group: self.group.clone(),
             metrics: metrics.clone(),
             connections: connections.clone(),
+            runtimes: self.for_clients.clone(),
         };
         let amqp = Amqp::start(parts, addresses.clone());
         let link_host = Arc::new(amqp.link_host());
@@ -450,22 +448,22 @@ impl Broker {
         management: Arc<Management>,
         listeners: ClientListeners,
         amqps: Option<Amqps>,
-        runtime: Handle,
     ) {
+        let runtime = self.for_clients.listeners();
         if let Some(listener) = listeners.management {
-            tokio::spawn(management.clone().listen(listener, None));
+            runtime.spawn(management.clone().listen(listener, None));
         }
         if let (Some(listener), Some((certificate, _))) = (listeners.management_tls, &amqps) {
-            tokio::spawn(management.listen(listener, Some(certificate.acceptor())));
+            runtime.spawn(management.listen(listener, Some(certificate.acceptor())));
         }
-        let clients = ClientListener::new(amqp, RelayPool::new(self.dialer.clone()), runtime);
+        let clients = ClientListener::new(amqp, RelayPool::new(self.dialer.clone()));
         if let Some(listener) = listeners.plain {
-            tokio::spawn(clients.clone().listen(listener, None));
+            runtime.spawn(clients.clone().listen(listener, None));
         }
         if let (Some(listener), Some((certificate, metrics))) = (listeners.tls, amqps) {
             let encryption = Encryption::new(&certificate, metrics);
             tokio::spawn(certificate.keep_up());
-            tokio::spawn(clients.listen(listener, Some(encryption)));
+            runtime.spawn(clients.listen(listener, Some(encryption)));
         }
     }
 

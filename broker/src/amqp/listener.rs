@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use understudy_net::listen::canonical;
 use understudy_net::proxy_protocol::ProxyError;
@@ -39,8 +38,6 @@ pub(crate) struct ClientListener {
     relays: RelayPool,
     /// One permit for each socket, on all ports together.
     sockets: Arc<Semaphore>,
-    /// Where open connections run.
-    runtime: Handle,
 }
 
 pub(crate) struct Encryption {
@@ -55,9 +52,9 @@ impl Encryption {
 }
 
 impl ClientListener {
-    pub(crate) fn new(amqp: Arc<Amqp>, relays: RelayPool, runtime: Handle) -> Arc<Self> {
+    pub(crate) fn new(amqp: Arc<Amqp>, relays: RelayPool) -> Arc<Self> {
         let sockets = Arc::new(Semaphore::new(amqp.config.clients.max_connections + MAX_UNOPENED));
-        Arc::new(Self { amqp, relays, sockets, runtime })
+        Arc::new(Self { amqp, relays, sockets })
     }
 
     /// Accepts clients, over TLS if `encryption` is given.
@@ -67,9 +64,8 @@ impl ClientListener {
             let Ok(place) = self.sockets.clone().acquire_owned().await else { return };
             match listener.accept().await {
                 Ok((stream, source)) => {
-                    let relocation = Relocation::default();
-                    let client = self.clone().accept(stream, source, encryption.clone(), place, relocation.clone());
-                    tokio::spawn(relocation.run(Box::pin(client), self.runtime.clone()));
+                    let (this, encryption) = (self.clone(), encryption.clone());
+                    self.amqp.runtimes.spawn(|relocation| this.accept(stream, source, encryption, place, relocation));
                 }
                 Err(error) => {
                     tracing::warn!("cannot accept a client connection: {error}");
@@ -147,7 +143,7 @@ impl ClientListener {
             };
             match (open, self.amqp.config.backup_connections) {
                 (ClientRoute::Here, _) => {
-                    return Box::pin(self.amqp.clone().serve(stream, peer, Some(relocation))).await;
+                    return Box::pin(self.amqp.clone().serve(stream, peer, relocation)).await;
                 }
                 (ClientRoute::At { name, .. }, BackupConnections::Refuse) | (ClientRoute::Elsewhere(name), _) => {
                     let text = format!("{} is a backup; the primary is {name}", self.amqp.config.name);

@@ -18,10 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Instant;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use understudy_journal::LogReader;
 use understudy_management::Connections;
@@ -32,6 +29,7 @@ use understudy_protocol::ServerConfig;
 use self::discovery::Discovery;
 pub(crate) use self::listener::{ACCEPT_PAUSE, ClientListener, Encryption, PRIMARY_TIMEOUT, RELAY_PAUSE};
 pub(crate) use self::properties::BEHAVES_AS;
+pub(crate) use self::relocation::ClientRuntimes;
 use self::relocation::Relocation;
 use crate::auth::{Authenticator, FailureLog, Peer};
 use crate::config::{Config, Mechanism};
@@ -51,6 +49,7 @@ pub(crate) struct Parts {
     pub(crate) group: Arc<Group>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) connections: Arc<Connections>,
+    pub(crate) runtimes: ClientRuntimes,
 }
 
 /// The state that all connections share.
@@ -77,13 +76,12 @@ pub(crate) struct Amqp {
     /// The uncommitted bytes of large messages, on all connections together.
     uploads: Arc<AtomicUsize>,
     unbinds: Arc<Unbinds>,
-    /// For work that a connection must not do on the core thread.
-    background: Handle,
+    runtimes: ClientRuntimes,
 }
 
 impl Amqp {
     pub(crate) fn start(parts: Parts, addresses: AddressBook) -> Arc<Self> {
-        let Parts { config, started, core, clients, reader, auth, group, metrics, connections } = parts;
+        let Parts { config, started, core, clients, reader, auth, group, metrics, connections, runtimes } = parts;
         let server = properties::server_config(&config);
         let (shared, properties) = (core.shared().clone(), server.server_properties.clone());
         Arc::new(Self {
@@ -93,7 +91,7 @@ impl Amqp {
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
             unbinds: Arc::default(),
-            background: Handle::current(),
+            runtimes,
             config,
             started,
             core,
@@ -129,7 +127,7 @@ impl Amqp {
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         peer: Peer,
-        relocation: Option<Relocation>,
+        relocation: Relocation,
     ) {
         if self.group.await_view().await {
             connection::Connection::new(self, peer).relocating(relocation).run(stream).await;
@@ -138,7 +136,7 @@ impl Amqp {
 }
 
 impl RelayTarget for Amqp {
-    fn serve_relayed(self: Arc<Self>, stream: Box<Relayed>, client: Peer) -> BoxFuture<'static, ()> {
-        self.serve(stream, client, None).boxed()
+    fn serve_relayed(self: Arc<Self>, stream: Box<Relayed>, client: Peer) {
+        self.runtimes.spawn(|relocation| self.clone().serve(stream, client, relocation));
     }
 }

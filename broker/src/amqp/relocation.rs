@@ -1,5 +1,5 @@
 //! Moves a client's connection to the core thread or the I/O threads once it is open. Unauthenticated clients therefore
-//! cannot occupy the core thread, and busy ones cannot delay the Lease's renewal, gRPC or health checks.
+//! cannot occupy the core thread, and busy ones cannot delay logins or watches.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -15,6 +15,31 @@ use tokio::runtime::Handle;
 
 use crate::event_loop::adopt;
 
+/// Where a connection runs before and after it is open.
+#[derive(Clone)]
+pub(crate) struct ClientRuntimes {
+    listeners: Handle,
+    open: Handle,
+}
+
+impl ClientRuntimes {
+    pub(crate) fn new(listeners: Handle, open: Handle) -> Self {
+        Self { listeners, open }
+    }
+
+    /// Also for work that an open connection must not do on the core thread.
+    pub(crate) fn listeners(&self) -> &Handle {
+        &self.listeners
+    }
+
+    /// Starts a connection, which moves once it calls [`Relocation::request`].
+    pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(&self, connection: impl FnOnce(Relocation) -> F) {
+        let relocation = Relocation::default();
+        let connection = Box::pin(connection(relocation.clone()));
+        self.listeners.spawn(relocation.run(connection, self.open.clone()));
+    }
+}
+
 /// Shared by one connection, its socket and the task that runs both.
 #[derive(Clone, Default)]
 pub(super) struct Relocation(Arc<Progress>);
@@ -26,13 +51,13 @@ struct Progress {
 }
 
 impl Relocation {
-    /// Takes effect when the connection next waits, provided that it runs in [`Self::run`].
+    /// Takes effect when the connection next waits.
     pub(super) fn request(&self) {
         self.0.is_requested.store(true, Ordering::Relaxed);
     }
 
     /// Runs the connection until it ends or has moved.
-    pub(super) async fn run(self, mut connection: BoxFuture<'static, ()>, to: Handle) {
+    async fn run(self, mut connection: BoxFuture<'static, ()>, to: Handle) {
         let moves = poll_fn(|context| match connection.as_mut().poll(context) {
             Poll::Pending if !self.0.is_requested.load(Ordering::Relaxed) => Poll::Pending,
             polled => Poll::Ready(polled.is_pending()),

@@ -7,9 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use futures::future::BoxFuture;
 use futures::stream::AbortHandle;
-use futures::{FutureExt, Stream, StreamExt};
+use futures::{Stream, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,7 +27,8 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// Serves the clients that backups proxy to this broker.
 pub(crate) trait RelayTarget: Send + Sync {
-    fn serve_relayed(self: Arc<Self>, stream: Box<Relayed>, client: Peer) -> BoxFuture<'static, ()>;
+    /// Starts a task for the client.
+    fn serve_relayed(self: Arc<Self>, stream: Box<Relayed>, client: Peer);
 }
 
 /// The calls in progress, by the IDs that their backups have chosen.
@@ -49,8 +49,8 @@ impl RelayedCalls {
         if id != 0 {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, handle);
         }
-        let stream = Box::new(Relayed { incoming, unread: first.data, outgoing: PollSender::new(sender) });
-        tokio::spawn(target.serve_relayed(stream, client).map(move |()| drop(calls.remove(id))));
+        let stream = Box::new(Relayed { incoming, unread: first.data, outgoing: PollSender::new(sender), id, calls });
+        target.serve_relayed(stream, client);
         pieces.map(|data| Ok(wire::RelayBytes { data, ..wire::RelayBytes::default() }))
     }
 
@@ -69,6 +69,14 @@ pub(crate) struct Relayed {
     unread: Bytes,
     /// Closed once the client is gone, even if `incoming` is not being read.
     outgoing: PollSender<Bytes>,
+    id: u64,
+    calls: RelayedCalls,
+}
+
+impl Drop for Relayed {
+    fn drop(&mut self) {
+        self.calls.remove(self.id);
+    }
 }
 
 impl Relayed {

@@ -14,12 +14,18 @@ fn start_with_io_threads(count: usize) -> Cluster {
     Cluster::start_with(|settings| settings.extra.push(format!("--io-threads={count}")))
 }
 
+/// The contents of a file in `/proc` for each thread of this name.
+#[cfg(target_os = "linux")]
+fn thread_files(broker: &Broker, name: &str, file: &str) -> Vec<String> {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap().map(|it| it.unwrap().path());
+    let named = threads.filter(|it| std::fs::read_to_string(it.join("comm")).is_ok_and(|comm| comm.trim() == name));
+    named.filter_map(|thread| std::fs::read_to_string(thread.join(file)).ok()).collect()
+}
+
 /// The bytes that the threads of this name have passed to `write` and `writev`.
 #[cfg(target_os = "linux")]
 fn written_by(broker: &Broker, name: &str) -> u64 {
-    let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap().map(|it| it.unwrap().path());
-    let named = threads.filter(|it| std::fs::read_to_string(it.join("comm")).is_ok_and(|comm| comm.trim() == name));
-    let counters = named.map(|thread| std::fs::read_to_string(thread.join("io")).unwrap());
+    let counters = thread_files(broker, name, "io").into_iter();
     counters.map(|it| it.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse::<u64>().unwrap()).sum()
 }
 
@@ -36,6 +42,43 @@ fn the_core_thread_writes_to_clients_and_backups_unless_there_are_io_threads() {
         client.declare("work").unwrap();
         let written = ["core", "io"].map(|name| written_by(&cluster.brokers[cluster.primary()], name) / BODY_BYTES);
         assert_eq!(written, copies, "{io_threads} I/O threads");
+    }
+}
+
+/// The name of the threads that spend the most CPU time on a flood of frames, which `last` follows and `answer` ends.
+#[cfg(target_os = "linux")]
+fn busiest_threads(broker: &Broker, client: &mut raw::Raw, last: &[u8], answer: &[u8]) -> &'static str {
+    let nanoseconds = |name| -> i64 {
+        let threads = thread_files(broker, name, "schedstat");
+        threads.iter().map(|it| it.split(' ').next().unwrap().parse::<i64>().unwrap()).sum()
+    };
+    let before = ["main", "listener", "io", "core"].map(|name| (name, nanoseconds(name)));
+    client.send_to_listener(&[&raw::frame(8, 0, &[]).repeat(500_000), last].concat());
+    client.await_octets(answer);
+    before.into_iter().max_by_key(|(name, before)| nanoseconds(name) - before).unwrap().0
+}
+
+/// The main threads renew the Lease, so thousands of such clients there would cause a failover.
+#[test]
+#[cfg(target_os = "linux")]
+fn no_client_runs_on_the_main_threads() {
+    const TUNE: &[u8] = &[0, 10, 0, 30];
+    const CHANNEL_OPEN_OK: &[u8] = &[0, 20, 0, 11];
+    for (io_threads, for_open_connections) in [(0, "core"), (1, "io")] {
+        let cluster = start_with_io_threads(io_threads);
+        let (primary, backup) = (&cluster.brokers[cluster.primary()], &cluster.brokers[cluster.backups()[0]]);
+        for entry in [primary, backup] {
+            let (mut client, login) = (raw::Raw::connect(entry.amqp()), raw::Raw::login());
+            let (header, start_ok) = login.split_at(8);
+            client.send_to_listener(header);
+            assert_eq!(busiest_threads(primary, &mut client, start_ok, TUNE), "listener");
+
+            let mut client = raw::Raw::connect(entry.amqp());
+            client.send_to_listener(&raw::handshake("/"));
+            client.await_octets(CHANNEL_OPEN_OK);
+            let open = raw::method(2, understudy_protocol::channel::Open {});
+            assert_eq!(busiest_threads(primary, &mut client, &open, CHANNEL_OPEN_OK), for_open_connections);
+        }
     }
 }
 
