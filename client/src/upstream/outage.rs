@@ -50,9 +50,10 @@ impl Outage {
         Failure::new(FailureKind::Timeout, forced(text))
     }
 
-    /// The broker's original close text names the cause, such as a deleted user. The refusal is only its consequence.
+    /// The broker's original close text names the cause, such as a deleted user. The refusal is only its consequence,
+    /// unless that text reports a change of primary.
     pub(super) fn refused(&self, kind: FailureKind, refusal: String) -> Failure {
-        match &self.close_text {
+        match self.close_text.as_ref().filter(|text| !text.ends_with(" is the primary now")) {
             Some(text) => Failure { kind, fault: forced(text.clone()), detail: Some(refusal) },
             None => Failure::new(kind, forced(refusal)),
         }
@@ -88,6 +89,16 @@ pub(super) fn close_of(end: &ClientEnd, cause: MethodId) -> Option<Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_names_its_own_cause_after_a_switchover() {
+        for (close_text, expected) in
+            [("user 'anna' was deleted", "user 'anna' was deleted"), ("b is the primary now", "refused")]
+        {
+            let outage = Outage::begin(Duration::ZERO, Some(close_text.to_owned()));
+            assert_eq!(outage.refused(FailureKind::AccessRevoked, "refused".to_owned()).fault.text, expected);
+        }
+    }
 
     #[test]
     fn the_first_retry_is_immediate_and_later_ones_are_bounded() {
