@@ -217,7 +217,7 @@ impl Broker {
             heartbeat,
             events,
             event_loop,
-            for_clients: ClientRuntimes::new(runtimes.listeners(), runtimes.connections()),
+            for_clients: runtimes.for_clients(),
             addresses,
             dialer,
             group,
@@ -367,7 +367,8 @@ impl Broker {
         };
         let amqp = Amqp::start(parts, addresses.clone());
         let link_host = Arc::new(amqp.link_host());
-        let links = Links::start(link_host.clone(), LinkMetrics::register(metrics.registry())?);
+        let links =
+            Links::start(link_host.clone(), LinkMetrics::register(metrics.registry())?, &self.for_clients.links);
         let process = Process {
             config: config.clone(),
             auth: self.auth.clone(),
@@ -449,7 +450,7 @@ impl Broker {
         listeners: ClientListeners,
         amqps: Option<Amqps>,
     ) {
-        let runtime = self.for_clients.listeners();
+        let runtime = &self.for_clients.listeners;
         if let Some(listener) = listeners.management {
             runtime.spawn(management.clone().listen(listener, None));
         }

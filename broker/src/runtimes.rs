@@ -1,12 +1,14 @@
 //! The process's Tokio runtimes. A runtime polls its ready tasks in turn, so thousands of busy clients would delay every other
-//! task on theirs by seconds. Clients therefore never share one with the Lease's renewal, gRPC or health checks.
+//! task on theirs by seconds. Clients and links therefore never share one with the Lease's renewal, gRPC or
+//! health checks.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Runtime};
 
+use crate::amqp::ClientRuntimes;
 use crate::core_thread;
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -14,6 +16,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Runtimes {
     main: Runtime,
     listeners: Runtime,
+    links: Runtime,
     io: Option<Runtime>,
     core: Arc<Runtime>,
 }
@@ -24,6 +27,7 @@ impl Runtimes {
         Ok(Self {
             main: Builder::new_multi_thread().thread_name("main").enable_all().build()?,
             listeners: Builder::new_multi_thread().thread_name("listener").enable_all().build()?,
+            links: Builder::new_multi_thread().thread_name("link").enable_all().build()?,
             io: (io_threads > 0).then(start_io).transpose()?,
             core: Arc::new(core_thread::runtime()?),
         })
@@ -34,14 +38,10 @@ impl Runtimes {
         self.main.block_on(future)
     }
 
-    /// Runs the client and management ports, logins, and the clients that this broker passes on to another.
-    pub(crate) fn listeners(&self) -> Handle {
-        self.listeners.handle().clone()
-    }
-
-    /// Runs the open connections that this broker serves itself.
-    pub(crate) fn connections(&self) -> Handle {
-        self.io.as_ref().unwrap_or(&self.core).handle().clone()
+    pub(crate) fn for_clients(&self) -> ClientRuntimes {
+        let [listeners, open, links] =
+            [&self.listeners, self.io.as_ref().unwrap_or(&self.core), &self.links].map(|it| it.handle().clone());
+        ClientRuntimes { listeners, open, links }
     }
 
     /// For the core thread to drive.
@@ -52,7 +52,7 @@ impl Runtimes {
     /// The order matters, because a connection that has moved may still use the timers of its first runtime.
     pub(crate) fn shut_down(self) {
         Arc::into_inner(self.core).into_iter().for_each(Runtime::shutdown_background);
-        let others = self.io.into_iter().chain([self.listeners, self.main]);
+        let others = self.io.into_iter().chain([self.links, self.listeners, self.main]);
         others.for_each(|runtime| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT));
     }
 }

@@ -173,7 +173,7 @@ impl Connection {
                 self.control_flow(is_upload_full);
             next_probe = probes.then(|| next_probe.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
             if self.flow_control.is_empty() {
-                self.declaring.start(self.amqp.runtimes.listeners());
+                self.declaring.start(&self.amqp.runtimes.listeners);
             }
             let (streams, declares) = (self.streaming.is_some(), self.declaring.is_waiting());
             let wanted = self.protocol.wanted_bytes(buffer.bytes());

@@ -31,6 +31,9 @@ const OUTPUT_BYTES: usize = 1 << 20;
 /// A client that does not read may be stuck in a write, so it is read until this much plus one message is unsent.
 const OVERFULL_BYTES: u64 = 16 << 20;
 
+/// Other tasks run after this many requests, which take about a millisecond.
+const REQUESTS_PER_SLICE: u32 = 256;
+
 /// How long a connection that has ended may take to write its last bytes.
 const LINGER: Duration = Duration::from_secs(15);
 
@@ -73,10 +76,15 @@ pub(super) async fn serve(
         deadline: None,
         amqp,
     };
+    let mut requests = 0;
     loop {
         while let Some((channel, request)) = driver.proxy.advance(driver.now()) {
             if let Err(Refusal { code, text }) = driver.forward(channel, request).await {
                 driver.proxy.refuse(driver.now(), channel, code, &text);
+            }
+            requests = (requests + 1) % REQUESTS_PER_SLICE;
+            if requests == 0 {
+                tokio::task::yield_now().await;
             }
         }
         if driver.has_ended() {

@@ -1,11 +1,11 @@
-//! Moves a client's connection to the core thread or the I/O threads once it is open. Unauthenticated clients therefore
+//! Moves a client's connection off the listeners' threads once it is open. Unauthenticated clients therefore
 //! cannot occupy the core thread, and busy ones cannot delay logins or watches.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
@@ -15,28 +15,23 @@ use tokio::runtime::Handle;
 
 use crate::event_loop::adopt;
 
-/// Where a connection runs before and after it is open.
 #[derive(Clone)]
 pub(crate) struct ClientRuntimes {
-    listeners: Handle,
-    open: Handle,
+    /// The client and management ports, logins, watches, and the clients that a backup passes on to the primary. Also for work
+    /// that an open connection must not do on the core thread.
+    pub(crate) listeners: Handle,
+    /// Open connections.
+    pub(crate) open: Handle,
+    /// Links, the clients of proxy queues and exchanges, and their connections to this broker.
+    pub(crate) links: Handle,
 }
 
 impl ClientRuntimes {
-    pub(crate) fn new(listeners: Handle, open: Handle) -> Self {
-        Self { listeners, open }
-    }
-
-    /// Also for work that an open connection must not do on the core thread.
-    pub(crate) fn listeners(&self) -> &Handle {
-        &self.listeners
-    }
-
     /// Starts a connection, which moves once it calls [`Relocation::request`].
     pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(&self, connection: impl FnOnce(Relocation) -> F) {
         let relocation = Relocation::default();
         let connection = Box::pin(connection(relocation.clone()));
-        self.listeners.spawn(relocation.run(connection, self.open.clone()));
+        self.listeners.spawn(relocation.run(connection));
     }
 }
 
@@ -46,25 +41,26 @@ pub(super) struct Relocation(Arc<Progress>);
 
 #[derive(Default)]
 struct Progress {
-    is_requested: AtomicBool,
+    target: OnceLock<Handle>,
     is_done: AtomicBool,
 }
 
 impl Relocation {
     /// Takes effect when the connection next waits.
-    pub(super) fn request(&self) {
-        self.0.is_requested.store(true, Ordering::Relaxed);
+    pub(super) fn request(self, target: &Handle) {
+        self.0.target.get_or_init(|| target.clone());
     }
 
     /// Runs the connection until it ends or has moved.
-    async fn run(self, mut connection: BoxFuture<'static, ()>, to: Handle) {
-        let moves = poll_fn(|context| match connection.as_mut().poll(context) {
-            Poll::Pending if !self.0.is_requested.load(Ordering::Relaxed) => Poll::Pending,
-            polled => Poll::Ready(polled.is_pending()),
+    async fn run(self, mut connection: BoxFuture<'static, ()>) {
+        let target = poll_fn(|context| match (connection.as_mut().poll(context), self.0.target.get()) {
+            (Poll::Ready(()), _) => Poll::Ready(None),
+            (Poll::Pending, Some(target)) => Poll::Ready(Some(target)),
+            (Poll::Pending, None) => Poll::Pending,
         });
-        if moves.await {
+        if let Some(target) = target.await {
             self.0.is_done.store(true, Ordering::Relaxed);
-            to.spawn(connection);
+            target.spawn(connection);
         }
     }
 }
@@ -138,12 +134,13 @@ mod tests {
         let (relocation, (done, read)) = (Relocation::default(), tokio::sync::oneshot::channel());
         let socket = first.block_on(TcpStream::connect(listener.local_addr().unwrap())).unwrap();
         let (mut socket, own) = (ClientSocket::new(socket, relocation.clone()), relocation.clone());
+        let target = second.handle().clone();
         let connection = async move {
             socket.write_u8(1).await.unwrap();
-            own.request();
+            own.request(&target);
             done.send(socket.read_u8().await.unwrap()).unwrap();
         };
-        first.block_on(relocation.run(connection.boxed(), second.handle().clone()));
+        first.block_on(relocation.run(connection.boxed()));
         drop(first);
         let (mut client, mut byte) = (listener.accept().unwrap().0, [0]);
         std::io::Read::read_exact(&mut client, &mut byte).unwrap();

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
 use understudy_core::{AdminCommand, Core};
 use understudy_definitions::links::{SHOVEL, Uri};
@@ -56,11 +57,12 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn start(host: Arc<Host>, metrics: LinkMetrics) -> Arc<Self> {
+    /// All links run on `runtime`.
+    pub(crate) fn start(host: Arc<Host>, metrics: LinkMetrics, runtime: &Handle) -> Arc<Self> {
         let fragments = Fragments::new(host.clone(), metrics.clone());
         let running = Mutex::new(Running::new(host.clone(), metrics));
         let links = Arc::new(Self { host, running, fragments, turn: ().into(), pause_requested: Notify::new() });
-        tokio::spawn(links.clone().run());
+        runtime.spawn(links.clone().run());
         links
     }
 

@@ -52,7 +52,7 @@ fn busiest_threads(broker: &Broker, client: &mut raw::Raw, last: &[u8], answer: 
         let threads = thread_files(broker, name, "schedstat");
         threads.iter().map(|it| it.split(' ').next().unwrap().parse::<i64>().unwrap()).sum()
     };
-    let before = ["main", "listener", "io", "core"].map(|name| (name, nanoseconds(name)));
+    let before = ["main", "listener", "link", "io", "core"].map(|name| (name, nanoseconds(name)));
     client.send_to_listener(&[&raw::frame(8, 0, &[]).repeat(500_000), last].concat());
     client.await_octets(answer);
     before.into_iter().max_by_key(|(name, before)| nanoseconds(name) - before).unwrap().0
@@ -79,6 +79,12 @@ fn no_client_runs_on_the_main_threads() {
             let open = raw::method(2, understudy_protocol::channel::Open {});
             assert_eq!(busiest_threads(primary, &mut client, &open, CHANNEL_OPEN_OK), for_open_connections);
         }
+        cluster.add_unused_proxy();
+        let mut client = raw::Raw::connect(primary.amqp());
+        client.send_to_listener(&raw::handshake("/"));
+        client.await_octets(CHANNEL_OPEN_OK);
+        let open = raw::method(2, understudy_protocol::channel::Open {});
+        assert_eq!(busiest_threads(primary, &mut client, &open, CHANNEL_OPEN_OK), "link");
     }
 }
 

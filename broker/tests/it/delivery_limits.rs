@@ -79,7 +79,7 @@ fn the_end_of_a_backup_that_proxies_their_consumer_keeps_them() {
     for (end, has_proxies) in ends.into_iter().flat_map(|end| [(end, false), (end, true)]) {
         let mut cluster = Cluster::start();
         if has_proxies {
-            cluster.understudy(&["policy", "set", "far", "^far", r#"{"proxy-upstream":"up"}"#]).unwrap();
+            cluster.add_unused_proxy();
         }
         let (primary, backup) = (cluster.primary(), (cluster.primary() + 1) % 3);
         let _holder = hold_last_deliveries(Client::guest(cluster.brokers[backup].amqp()));

@@ -74,7 +74,7 @@ impl Connection {
         (self.user, self.account, self.proof, self.mechanism, self.is_in_process) =
             (user, account, proof, mechanism, true);
         let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
-        tokio::spawn(self.run(ours));
+        self.amqp.runtimes.links.clone().spawn(self.run(ours));
         theirs
     }
 }

@@ -10,7 +10,6 @@ use understudy_protocol::{ReplyCode, connection, discovery, sasl};
 use understudy_record::ShortStr;
 
 use super::{Connection, Declaring};
-use crate::amqp::relocation::Relocation;
 use crate::auth::{Admitted, Refused};
 use understudy_node::wire;
 
@@ -64,6 +63,7 @@ impl Connection {
     pub(super) async fn open(&mut self, virtual_host: &ShortStr) {
         if !self.is_resuming() && self.needs_proxy(virtual_host).await {
             self.proxied = Some(virtual_host.detached());
+            self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.links));
             return;
         }
         let Ok(place) = (!self.is_pull()).then(|| self.amqp.places.clone().try_acquire_owned()).transpose() else {
@@ -93,7 +93,7 @@ impl Connection {
         match answered.await {
             Ok(Ok(())) => {
                 self.registered = true;
-                self.relocation.take().iter().for_each(Relocation::request);
+                self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.open));
                 self.listing = (!self.is_pull()).then(|| self.amqp.connections.register(self.id, self.describe()));
                 let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);

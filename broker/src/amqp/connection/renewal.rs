@@ -18,7 +18,7 @@ impl Connection {
         }
         if let Proof::Token { .. } = self.proof {
             let (auth, token) = (self.amqp.auth.clone(), secret.to_vec());
-            let verifying = self.amqp.runtimes.listeners().spawn(async move { auth.verify_token(&token).await });
+            let verifying = self.amqp.runtimes.listeners.spawn(async move { auth.verify_token(&token).await });
             let Ok(verified) = verifying.await else { return }; // the process is exiting
             // Waiting for keys may have taken seconds, which must not count as missed heartbeats.
             self.protocol.handle_unread(self.now());

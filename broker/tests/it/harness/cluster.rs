@@ -117,6 +117,12 @@ impl Cluster {
         Client::guest(self.brokers[self.primary()].amqp())
     }
 
+    /// Makes a proxy serve the later clients of `/`. A policy alone does not, while there is no upstream.
+    pub(crate) fn add_unused_proxy(&self) {
+        self.understudy(&["parameter", "set", "federation-upstream", "up", r#"{"uri":"amqp://127.0.0.1:1"}"#]).unwrap();
+        self.understudy(&["policy", "set", "far", "^far", r#"{"proxy-upstream":"up"}"#]).unwrap();
+    }
+
     /// Another broker than `old` is the primary.
     #[track_caller]
     pub(crate) fn await_other_primary(&self, old: usize) -> usize {
