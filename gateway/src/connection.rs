@@ -22,7 +22,7 @@ use understudy_client::upstream::Upstream;
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::{Written, await_hang_up, part, write_some};
 use understudy_net::timer::Timer;
-use understudy_protocol::discovery::SESSIONS_CAPABILITY;
+use understudy_protocol::discovery::{NUMBERED_DECLARATIONS_CAPABILITY, SESSIONS_CAPABILITY};
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{ChannelId, FieldTable, FieldValue, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_session::Fault;
@@ -141,6 +141,7 @@ async fn server_properties(shared: &Shared) -> Result<FieldTable, String> {
     let mut capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
     capabilities.remove(SESSIONS_CAPABILITY);
     capabilities.remove(SESSION_LOGIN_CAPABILITY);
+    capabilities.remove(NUMBERED_DECLARATIONS_CAPABILITY);
     Ok(properties.with("capabilities", FieldValue::Table(capabilities)))
 }
 

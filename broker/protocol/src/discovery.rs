@@ -7,8 +7,10 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use understudy_record::ShortStr;
 
 use crate::frame::PROTOCOL_HEADER;
+use crate::reply::short_str_cut;
 use crate::table::{FieldTable, FieldValue};
 use crate::wire::DecodeError;
 
@@ -31,6 +33,21 @@ pub const PULLED_AGAIN_HEADER: &str = "x-understudy-pulled-again";
 
 /// The server capability that is true once the cluster version supports client sessions.
 pub const SESSIONS_CAPABILITY: &str = "understudy.sessions";
+
+/// The server capability that lets a session declare a server-named queue as [`numbered_declaration`].
+pub const NUMBERED_DECLARATIONS_CAPABILITY: &str = "understudy.numbered-declarations";
+
+const NUMBERED_DECLARATION_PREFIX: &str = "amq.declaration.";
+
+/// Replaces the empty name in a session's `queue.declare`. In a spread virtual host, the same number gives the same queue.
+pub fn numbered_declaration(number: u64) -> ShortStr {
+    short_str_cut(&format!("{NUMBERED_DECLARATION_PREFIX}{number}"))
+}
+
+/// The inverse of [`numbered_declaration`].
+pub fn declaration_number(name: &ShortStr) -> Option<u64> {
+    str::from_utf8(name.as_bytes().strip_prefix(NUMBERED_DECLARATION_PREFIX.as_bytes())?).ok()?.parse().ok()
+}
 
 /// The client capability of a session that follows redirects when it resumes, and understands a
 /// [`Relocation`](crate::Relocation).

@@ -30,6 +30,8 @@ pub(crate) struct Channel {
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) sequence: u64,
+    /// The number under which it was first sent.
+    pub(crate) first_sequence: Option<u64>,
     pub(crate) kind: CallKind,
     /// Whether the client expects the answer.
     pub(crate) is_awaited: bool,

@@ -9,7 +9,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 use understudy_node::{ClientRoute, RoleStatus, Shared};
-use understudy_protocol::discovery::{Announcement, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, SESSIONS_CAPABILITY};
+use understudy_protocol::discovery::{
+    Announcement, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, NUMBERED_DECLARATIONS_CAPABILITY, SESSIONS_CAPABILITY,
+};
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::version::ClusterVersion;
@@ -172,7 +174,8 @@ impl Discovery {
         let capabilities = capabilities
             .unwrap_or_default()
             .with(SESSIONS_CAPABILITY, snapshot.sessions)
-            .with(SESSION_LOGIN_CAPABILITY, true);
+            .with(SESSION_LOGIN_CAPABILITY, true)
+            .with(NUMBERED_DECLARATIONS_CAPABILITY, true);
         let mut server_properties = (self.properties.clone())
             .with("capabilities", FieldValue::Table(capabilities))
             .with("role", if snapshot.primary.as_ref() == Some(name) { "primary" } else { "backup" })

@@ -1,7 +1,8 @@
 //! Turns requests into numbered commands. A method that only changes the channel's mode, or that is wrong for it, is answered here.
 
 use understudy_protocol::{
-    ChannelId, Claim, DeliveryTag, Method, MethodId, Publish, PublishRef, ReplyCode, basic, confirm, session, tx,
+    ChannelId, Claim, ClientConnection, DeliveryTag, Method, MethodId, Publish, PublishRef, ReplyCode, basic, confirm,
+    discovery, queue, session, tx,
 };
 use understudy_record::ShortStr;
 
@@ -75,9 +76,17 @@ impl Session {
         channel.deliveries.forget_call();
         self.sequence += 1;
         call.sequence = self.sequence;
+        let first_sequence = *call.first_sequence.get_or_insert(self.sequence);
         match &call.kind {
             CallKind::Open => link.open_channel(id),
             CallKind::Close => link.close_channel(id),
+            // A group declares the queue before the session's log has its name, so a repetition must lead to the same name.
+            CallKind::Method(Method::QueueDeclare(declare))
+                if declare.queue.is_empty() && !declare.passive && takes_numbered_declarations(link) =>
+            {
+                let queue = discovery::numbered_declaration(first_sequence);
+                link.send_method(id, &queue::Declare { queue, ..declare.clone() }.into());
+            }
             CallKind::Method(method) => link.send_method(id, method),
         }
     }
@@ -219,7 +228,7 @@ impl Session {
             self.report_taken(id);
         }
         if let Some(channel) = self.channels.get_mut(&id) {
-            channel.call = Some(Call { sequence: 0, kind, is_awaited, outcome: None });
+            channel.call = Some(Call { sequence: 0, first_sequence: None, kind, is_awaited, outcome: None });
         }
         if self.phase == Phase::Attached {
             self.send_call(id);
@@ -291,4 +300,9 @@ impl Session {
         let tag = format!("amq.ctag-{:014x}{:08x}", self.id.unwrap_or_default(), self.generated_tags);
         ShortStr::try_from(tag.as_str()).unwrap_or_default()
     }
+}
+
+fn takes_numbered_declarations(link: &ClientConnection) -> bool {
+    let capabilities = link.server_properties().get("capabilities").and_then(|value| value.as_table());
+    capabilities.is_some_and(|table| table.contains(discovery::NUMBERED_DECLARATIONS_CAPABILITY))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use understudy_core::{ChannelId, Command, SessionCommand};
+use understudy_protocol::discovery::declaration_number;
 use understudy_protocol::{MethodId, ReplyCode};
 use understudy_record::ShortStr;
 
@@ -68,13 +69,22 @@ impl Connection {
     }
 
     /// Queues a command for the core. One that the group may need to see first is held instead.
-    pub(super) fn submit(&mut self, channel: ChannelId, command: Command) {
+    pub(super) fn submit(&mut self, channel: ChannelId, mut command: Command) {
+        let number = self.traffic.is_session().then(|| take_declaration_number(&mut command)).flatten();
         let is_local = self.declaring.is_ordinary || self.amqp.group.own_set().is_none() || self.is_pull();
         if is_local || !command.concerns_group() {
             return self.push(channel, command);
         }
         let (vhost, upload) = (self.declaring.vhost.clone(), self.outbox.upload.clone());
-        let request = Arc::new(Request::new(self.amqp.clone(), vhost, (self.id, channel), command.clone(), upload));
+        let random = number.map_or_else(rand::random, u128::from);
+        let request =
+            Arc::new(Request::new(self.amqp.clone(), vhost, (self.id, channel), command.clone(), upload, random));
         self.declaring.waiting = Some(Waiting { channel, command, request, task: None });
     }
+}
+
+/// Turns a session's numbered declaration into an ordinary one of a server-named queue.
+fn take_declaration_number(command: &mut Command) -> Option<u64> {
+    let Command::QueueDeclare { name, passive: false, .. } = command else { return None };
+    declaration_number(name).inspect(|_| *name = ShortStr::EMPTY)
 }

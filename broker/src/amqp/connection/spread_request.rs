@@ -36,6 +36,7 @@ pub(super) struct Request {
     origin: (ConnectionId, ChannelId),
     command: Command,
     upload: Arc<Upload>,
+    /// Generated names derive from this.
     random: u128,
 }
 
@@ -59,8 +60,9 @@ impl Request {
         origin: (ConnectionId, ChannelId),
         command: Command,
         upload: Arc<Upload>,
+        random: u128,
     ) -> Self {
-        Self { amqp, vhost, origin, command, upload, random: rand::random() }
+        Self { amqp, vhost, origin, command, upload, random }
     }
 
     pub(super) async fn run(self: Arc<Self>) -> Outcome {

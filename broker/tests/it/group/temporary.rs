@@ -187,6 +187,34 @@ fn sessions_keep_their_queues_and_replies_through_failovers_and_direct_clients_d
 }
 
 #[test]
+fn a_server_named_declaration_that_a_failover_interrupts_makes_one_queue() {
+    let mut group = spread_group(&[1, 3, 1]);
+    let gateway = Gateway::start(&addresses(&group.sets[1]), &[]);
+    let [mut session, mut other] = [(); 2].map(|()| Client::guest(gateway.address));
+    // Both sessions use the same number for these.
+    let mut names = Vec::from([&mut session, &mut other].map(|it| it.declare_as(exclusive("")).unwrap().queue));
+    let queues = |group: &mut Group| group.sets[0].brokers_mut()[0].metric("queues").unwrap();
+    await_true("the first set counts both queues", || queues(&mut group) == 2);
+
+    // The declaration waits for this set.
+    group.sets[2].brokers_mut()[0].freeze();
+    std::thread::scope(|scope| {
+        let declaring = scope.spawn(|| session.declare_as(exclusive("")).unwrap().queue);
+        await_true("the first set has the queue", || queues(&mut group) == 3);
+        group.sets[1].fail_over();
+        assert!(!declaring.is_finished());
+        group.sets[2].brokers_mut()[0].thaw();
+        names.push(declaring.join().unwrap());
+    });
+    let listed = group.sets[0].expect(200, "GET", "/api/queues", &Value::Null);
+    let mut listed = Vec::from_iter(listed.as_array().unwrap().iter().map(|it| short(it["name"].as_str().unwrap())));
+    listed.sort();
+    names.sort();
+    assert_eq!(listed, names);
+    assert_eq!(client(&group, 0).declare("amq.declaration.2").unwrap_err().code(), 403);
+}
+
+#[test]
 fn a_direct_reply_reaches_its_caller_from_another_set() {
     let group = spread_group(&[1, 1]);
     let (mut caller, mut server) = (client(&group, 0).publishing_to("requests"), client(&group, 1));

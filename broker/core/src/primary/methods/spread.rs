@@ -53,7 +53,11 @@ impl Primary {
         let (caller, here) = (Caller { origin, vhost: connection.vhost }, self.state.vhost(connection.vhost));
         let channel = connection.working_channel(origin.channel).filter(|_| here.is_spread())?;
         let queue = match command {
-            Command::QueueDeclare { name, .. } if name.is_empty() => Some(generated_name(SERVER_NAMED, random)),
+            Command::QueueDeclare { name, .. } if name.is_empty() => {
+                // A session may choose `random`. Its key keeps the name apart from those of all other clients.
+                let key = connection.link.as_ref().and_then(|link| link.native_key.0.first_chunk().copied());
+                Some(generated_name(SERVER_NAMED, random ^ key.map_or(0, u128::from_be_bytes)))
+            }
             Command::BasicConsume { queue, consumer_tag, .. } if is_pseudo_queue(queue) => {
                 Some(self.reply_fragment_name(origin, consumer_tag, random))
             }
