@@ -232,8 +232,9 @@ monitoring-check: release ## Check the metrics, alerts and dashboard with promto
 build: need ## Build the workspace in debug mode
 	$(CARGO) build --workspace --locked
 
-release: need ## Build understudy, understudy-broker, understudy-gateway and understudy-bench in release mode
+release: need ## Build understudy, understudy-broker, understudy-gateway and understudy-bench in release mode; PGO=1 optimises the broker further
 	tools/release understudy understudy-broker understudy-gateway understudy-bench
+	$(if $(filter 1,$(PGO)),tools/optimise-broker)
 
 up: need ## Start a local Kubernetes cluster with Understudy: kind if Docker is running, otherwise network namespaces
 	e2e/up
