@@ -6,7 +6,9 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{major, minor};
+use rustix::fs::{Dev, major, minor};
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 
 use crate::dir::LOCK_NAME;
 use crate::{Storage, StorageFile};
@@ -24,7 +26,7 @@ pub struct ReadOnlyDir {
 pub enum User {
     Nobody,
     Process(u32),
-    /// The process that last took the lock exists, but permissions hide whether it still holds the lock.
+    /// The process that last took the lock exists, but whether it still holds the lock is not visible.
     Perhaps(u32),
 }
 
@@ -50,7 +52,8 @@ impl ReadOnlyDir {
                 let mut open = open.flatten().filter_map(|entry| std::fs::metadata(entry.path()).ok());
                 if open.any(|file| is_lock(&file)) { User::Process(pid) } else { User::Nobody }
             }
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => User::Perhaps(pid),
+            // Permissions hide the process's files, or the system has no `/proc`.
+            Err(_) if process_exists(pid) => User::Perhaps(pid),
             Err(_) => User::Nobody,
         }
     }
@@ -65,7 +68,7 @@ impl ReadOnlyDir {
 /// Finds the holder of `lock` in the text of `/proc/locks`. Some file systems list another device number there than
 /// `stat` reports, so the device is ignored for the process that the lock file names.
 fn holder(locks: &str, lock: &std::fs::Metadata, named: Option<u32>) -> Option<u32> {
-    let device = format!("{:02x}:{:02x}", major(lock.dev()), minor(lock.dev()));
+    let device = device_of(lock);
     locks.lines().find_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [_, "FLOCK", _, "WRITE", pid, place, ..] = words[..] else { return None };
@@ -74,6 +77,17 @@ fn holder(locks: &str, lock: &std::fs::Metadata, named: Option<u32>) -> Option<u
         let is_here = inode.parse() == Ok(lock.ino()) && (found_device == device || Some(pid) == named);
         is_here.then_some(pid)
     })
+}
+
+/// The file's device, as `/proc/locks` writes it. The type of a device number differs between systems.
+fn device_of(file: &std::fs::Metadata) -> String {
+    let device = file.dev() as Dev;
+    format!("{:02x}:{:02x}", major(device), minor(device))
+}
+
+fn process_exists(pid: u32) -> bool {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    pid.is_some_and(|pid| test_kill_process(pid) != Err(Errno::SRCH))
 }
 
 impl Storage for ReadOnlyDir {
@@ -153,7 +167,7 @@ mod tests {
         let path = dir.path().join(LOCK_NAME);
         std::fs::write(&path, "77\n").unwrap();
         let lock = std::fs::metadata(&path).unwrap();
-        let device = format!("{:02x}:{:02x}", major(lock.dev()), minor(lock.dev()));
+        let device = device_of(&lock);
         let inode = lock.ino();
         let table = [
             (format!("1: FLOCK  ADVISORY  WRITE 55 {device}:{inode} 0 EOF"), Some(55)),
