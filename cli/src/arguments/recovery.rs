@@ -56,6 +56,11 @@ pub(crate) struct CreateBackupOptions {
     /// After a successful backup, delete all but the newest N backups of this cluster's log under the prefix
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: Option<u32>,
+    /// Upload to an object store in equal parts of this size, at most 10,000 (default: from 16 MiB upwards, or 64 for
+    /// Cloudflare R2)
+    #[arg(long, env = "UNDERSTUDY_PART_SIZE_MIB", value_name = "MIB")]
+    #[arg(value_parser = clap::value_parser!(u16).range(5..=4000))]
+    pub(crate) part_size_mib: Option<u16>,
     /// Print the summary as JSON
     #[arg(long)]
     pub(crate) json: bool,

@@ -1,16 +1,16 @@
 //! Backups in S3, Google Cloud Storage and Azure Blob Storage. This module moves bytes and does not interpret them.
 
 mod client;
+mod download;
 mod names;
 mod upload;
 mod url;
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use time::OffsetDateTime;
@@ -19,7 +19,7 @@ use understudy_text::escape;
 
 use names::Newest;
 pub(crate) use names::Series;
-pub(crate) use upload::Upload;
+pub(crate) use upload::{PartSize, Upload};
 pub(crate) use url::Url;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,13 @@ pub(crate) struct Location {
 impl Location {
     /// Takes the endpoint and the credentials from the environment. Sends no request.
     pub(crate) fn new(url: Url) -> anyhow::Result<Self> {
-        let store = client::build(&url).map_err(|error| anyhow!("cannot configure access to {url}: {error}"))?;
+        let store = client::build(&url).map_err(|error| match error.to_string() {
+            error if error.contains("unknown variant `external_account") => anyhow!(
+                "cannot configure access to {url}: credentials files for Workload Identity Federation (external_account) \
+                 are not supported; use a service account key"
+            ),
+            error => anyhow!("cannot configure access to {url}: {error}"),
+        })?;
         Ok(Self { store, url })
     }
 
@@ -93,7 +99,7 @@ impl Location {
             result => result.map_err(|error| anyhow!("cannot open {}: {error}", self.url))?,
         };
         let size = object.meta.size;
-        Ok((SyncIoBridge::new(StreamReader::new(object.into_stream().map_err(io::Error::other))), size))
+        Ok((SyncIoBridge::new(StreamReader::new(download::resuming(self.store.clone(), object))), size))
     }
 
     /// Deletes the oldest backups of the series of `written` until `keep` remain, and reports each. `written` always remains.

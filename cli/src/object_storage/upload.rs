@@ -9,11 +9,13 @@ use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::Location;
+use super::{Location, Url, client};
 
 /// The part size doubles every so many parts, so that small backups need little memory and 585 GiB fit in [`MAX_PARTS`].
 const PARTS_PER_SIZE: usize = 2500;
 const FIRST_PART_BYTES: usize = 16 << 20;
+/// For a store that needs equal parts. It allows 625 GiB.
+const EQUAL_PART_BYTES: usize = 64 << 20;
 /// The limit of S3 and Google Cloud Storage.
 const MAX_PARTS: usize = 10_000;
 /// One more part is filled meanwhile.
@@ -23,8 +25,34 @@ const WAITING_WRITES: usize = 2;
 /// Shorter than a pod's default grace period.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The size of an upload's parts. Only the last one is smaller.
+#[derive(Clone, Copy)]
+pub(crate) enum PartSize {
+    Growing,
+    Equal(usize),
+}
+
+impl PartSize {
+    /// `mebibytes` is the user's choice.
+    pub(crate) fn choose(url: &Url, mebibytes: Option<u16>) -> Self {
+        match mebibytes {
+            Some(mebibytes) => Self::Equal(usize::from(mebibytes) << 20),
+            None if client::needs_equal_parts(url) => Self::Equal(EQUAL_PART_BYTES),
+            None => Self::Growing,
+        }
+    }
+
+    fn bytes(self, part: usize) -> usize {
+        match self {
+            Self::Growing => FIRST_PART_BYTES << (part / PARTS_PER_SIZE),
+            Self::Equal(bytes) => bytes,
+        }
+    }
+}
+
 pub(crate) struct Upload {
     object: Location,
+    part_size: PartSize,
     upload: Box<dyn MultipartUpload>,
     in_flight: JoinSet<object_store::Result<()>>,
     parts: usize,
@@ -32,11 +60,11 @@ pub(crate) struct Upload {
 
 impl Upload {
     /// Fails if the object exists.
-    pub(crate) async fn begin(object: &Location) -> anyhow::Result<Self> {
+    pub(crate) async fn begin(object: &Location, part_size: PartSize) -> anyhow::Result<Self> {
         ensure_absent(object).await?;
         let upload = object.store.put_multipart(&object.url.path).await;
         let upload = upload.map_err(|error| anyhow!("cannot start the upload: {error}"))?;
-        Ok(Self { object: object.clone(), upload, in_flight: JoinSet::new(), parts: 0 })
+        Ok(Self { object: object.clone(), part_size, upload, in_flight: JoinSet::new(), parts: 0 })
     }
 
     /// Returns a blocking writer, and a future that uploads what is written until the writer is dropped.
@@ -63,8 +91,7 @@ impl Upload {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while let Some(mut write) = writes.recv().await {
             while !write.is_empty() {
-                // Parts have exactly this size, because some S3-compatible stores refuse parts of varying size.
-                let part_bytes = FIRST_PART_BYTES << (self.parts / PARTS_PER_SIZE);
+                let part_bytes = self.part_size.bytes(self.parts);
                 let piece = write.split_to(write.len().min(part_bytes - bytes));
                 bytes += piece.len();
                 part.push(piece);
@@ -81,7 +108,7 @@ impl Upload {
     }
 
     async fn send(&mut self, part: PutPayload) -> anyhow::Result<()> {
-        ensure!(self.parts < MAX_PARTS, "the backup is too large for one upload; write it to a file");
+        ensure!(self.parts < MAX_PARTS, "the backup needs more than {MAX_PARTS} parts; raise --part-size-mib");
         self.await_in_flight(PARTS_IN_FLIGHT - 1).await?;
         self.in_flight.spawn(self.upload.put_part(part));
         self.parts += 1;
@@ -116,5 +143,22 @@ impl Write for Writer {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_documented_sizes_fit_in_an_upload() {
+        let gibibytes = |size: PartSize| (0..MAX_PARTS).map(|part| size.bytes(part)).sum::<usize>() >> 30;
+        assert_eq!([PartSize::Growing, PartSize::Equal(EQUAL_PART_BYTES)].map(gibibytes), [585, 625]);
+    }
+
+    #[test]
+    fn a_chosen_size_never_grows() {
+        let size = PartSize::choose(&Url::parse("s3://b/x".as_ref()).unwrap().unwrap(), Some(5));
+        assert!((0..MAX_PARTS).all(|part| size.bytes(part) == 5 << 20));
     }
 }

@@ -118,9 +118,12 @@ async fn backups_are_written_pruned_checked_and_restored() {
     let file: Value = serde_json::from_slice(&std::fs::read(path("source/cluster.json")).unwrap()).unwrap();
     let brokers = Vec::from_iter(file["brokers"].as_array().unwrap().iter().map(|it| it["grpc"].as_str().unwrap()));
     let direct = ["--brokers", &brokers.join(","), "--tls-dir", &path("source/tls")];
-    let newest =
-        store.understudy(&[&["backup", "create", "s3://backups/shop/", "--keep=2", "--json"], &direct[..]].concat());
-    let newest: Value = serde_json::from_str(&newest.unwrap()).unwrap();
+    // With checksums, as for Amazon S3, and with equal parts, as for R2.
+    let mut command = understudy(store.port);
+    command.args(["backup", "create", "s3://backups/shop/", "--keep=2", "--json", "--part-size-mib=5"]).args(direct);
+    let output = command.env("AWS_CHECKSUM_ALGORITHM", "sha256").output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let newest: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(newest["messages"], confirmed);
     let key = |created: &Value| created["url"].as_str().unwrap().replace("s3://backups/", "");
     let expected = [foreign[0].into(), foreign[1].into(), key(&older), key(&newest)];
@@ -171,6 +174,19 @@ async fn backups_are_written_pruned_checked_and_restored() {
     let _pods = start_dev(&store, &path("pods"), &[]);
     let again = store.understudy(&["backup", "create", &path("again"), "--dir", &path("pods")]).unwrap();
     assert!(again.contains(&format!("messages: {confirmed} ")), "{again}");
+}
+
+/// The file is refused before any request is sent.
+#[test]
+fn google_workload_identity_federation_is_named_as_unsupported() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r#"{"type": "external_account", "audience": "pool"}"#).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_understudy"));
+    command.env_clear().env("GOOGLE_APPLICATION_CREDENTIALS", file.path());
+    command.envs([("GOOGLE_BASE_URL", "http://127.0.0.1:1"), ("GCE_METADATA_HOST", "127.0.0.1:1")]);
+    let output = command.env("GCE_METADATA_IP", "127.0.0.1:1").args(["backup", "verify", "gs://b/x"]).output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("use a service account key"), "{error}");
 }
 
 /// Signals a backup in the middle of a part, which a proxy holds back.

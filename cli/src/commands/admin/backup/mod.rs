@@ -19,7 +19,7 @@ use self::download::Failure;
 use self::subject::Subject;
 use crate::arguments::{BackupCommand, BackupOptions, CreateBackupOptions};
 use crate::backup_file::{Source, Verified, is_standard_stream};
-use crate::object_storage::{Location, Purpose, Url};
+use crate::object_storage::{Location, PartSize, Purpose, Url};
 use crate::output;
 
 pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
@@ -45,7 +45,7 @@ pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
 }
 
 async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
-    let CreateBackupOptions { file, set, keep, json, target } = options;
+    let CreateBackupOptions { file, set, keep, part_size_mib, json, target } = options;
     let target = target.try_into()?;
     let url = Url::parse(&file)?;
     ensure!(
@@ -54,7 +54,8 @@ async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
     );
     let subject = Subject::find(target, set.as_deref()).await?;
     if let Some(url) = url {
-        return create_object(&subject, &Location::new(url)?, keep, json).await;
+        let part_size = PartSize::choose(&url, part_size_mib);
+        return create_object(&subject, &Location::new(url)?, part_size, keep, json).await;
     }
     if is_standard_stream(&file) {
         ensure!(!io::stdout().is_terminal(), "a backup file is binary; redirect standard output, or name a file");
@@ -71,8 +72,14 @@ async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
     Ok(output::print_line(report(&format!("wrote {}", file.display()), &summary, None, json))?)
 }
 
-async fn create_object(subject: &Subject, location: &Location, keep: Option<u32>, json: bool) -> anyhow::Result<()> {
-    let created = to_object::create(subject, location, cancellation()?).await;
+async fn create_object(
+    subject: &Subject,
+    location: &Location,
+    part_size: PartSize,
+    keep: Option<u32>,
+    json: bool,
+) -> anyhow::Result<()> {
+    let created = to_object::create(subject, location, part_size, cancellation()?).await;
     let (object, summary) = created.with_context(|| format!("cannot write {}", location.url))?;
     let url = &object.url;
     output::print_line(report(&format!("wrote {url}"), &summary, Some(url), json))?;

@@ -7,19 +7,20 @@ use anyhow::{anyhow, bail};
 use super::download::Failure;
 use super::subject::Subject;
 use crate::backup_file::Verified;
-use crate::object_storage::{Location, Series, Upload};
+use crate::object_storage::{Location, PartSize, Series, Upload};
 
 /// Returns the object, which appears only when it is complete and verified. A failed or cancelled upload is discarded.
 pub(super) async fn create(
     subject: &Subject,
     location: &Location,
+    part_size: PartSize,
     cancelled: impl Future<Output = ()>,
 ) -> anyhow::Result<(Location, Verified)> {
     let mut cancelled = pin!(cancelled);
     let mut attempt = 1;
     loop {
         let (object, series, mut upload) = tokio::select! {
-            begun = begin(subject, location) => begun?,
+            begun = begin(subject, location, part_size) => begun?,
             () = &mut cancelled => bail!("cancelled"),
         };
         let copied = tokio::select! {
@@ -41,7 +42,11 @@ pub(super) async fn create(
 }
 
 /// Only a generated name states a series.
-async fn begin(subject: &Subject, location: &Location) -> anyhow::Result<(Location, Option<Series>, Upload)> {
+async fn begin(
+    subject: &Subject,
+    location: &Location,
+    part_size: PartSize,
+) -> anyhow::Result<(Location, Option<Series>, Upload)> {
     let (object, series) = match location.url.is_prefix {
         true => {
             let series = subject.current_series().await?;
@@ -49,7 +54,7 @@ async fn begin(subject: &Subject, location: &Location) -> anyhow::Result<(Locati
         }
         false => (location.clone(), None),
     };
-    let upload = Upload::begin(&object).await?;
+    let upload = Upload::begin(&object, part_size).await?;
     Ok((object, series, upload))
 }
 
