@@ -6,7 +6,9 @@ mod status;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use prometheus::{Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
+use prometheus::{
+    Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
+};
 use understudy_record::{Frame, ReplicaName};
 use understudy_replication::PrimaryMessage;
 
@@ -26,6 +28,7 @@ pub(crate) struct Metrics {
     pub(crate) confirm_seconds: Histogram,
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
+    peer_certificates: IntGaugeVec,
     remote: RemoteMetrics,
     started: Instant,
     /// Locked for a whole scrape, so that another one does not gather between a reset and the new values.
@@ -43,6 +46,11 @@ impl Metrics {
         // From a quarter of a millisecond to 16 s.
         let confirms =
             HistogramOpts::new("confirm_seconds", help).buckets(prometheus::exponential_buckets(0.00025, 2.0, 17)?);
+        let peer_certificates = Opts::new(
+            "peer_certificate_not_after_seconds",
+            "Expiry of each certificate that this broker presents to other brokers (cluster, standby, source or group), \
+             as Unix time in seconds",
+        );
         Ok(Self {
             connections: register(
                 &registry,
@@ -71,6 +79,7 @@ impl Metrics {
                 "Bytes received from the primary, by kind: log (records), backlog (snapshot messages) or base (snapshot metadata)",
                 &["kind"],
             )?,
+            peer_certificates: register(&registry, IntGaugeVec::new(peer_certificates, &["certificate"]))?,
             remote: RemoteMetrics::register(&registry)?,
             started: Instant::now(),
             status: Mutex::new(StatusMetrics::register(&registry)?),
@@ -81,6 +90,10 @@ impl Metrics {
     /// For the components that register their own metrics.
     pub(crate) fn registry(&self) -> &Registry {
         &self.registry
+    }
+
+    pub(crate) fn peer_certificate_expiry(&self, certificate: &str) -> IntGauge {
+        self.peer_certificates.with_label_values(&[certificate])
     }
 
     /// The counters of bytes sent to one backup or observer.
@@ -150,6 +163,7 @@ impl Metrics {
         let metrics = Self::new().unwrap();
         metrics.sent_to(&ReplicaName::new("orders-1"));
         metrics.received_bytes();
+        metrics.peer_certificate_expiry("cluster");
         metrics.status.lock().unwrap().add_example("orders-1");
         let identity = Identity { name: ReplicaName::new("standby-0"), store: StoreId(1), process: ProcessId(1) };
         let observer = ObserverStatus { identity, is_connected: true, catching_up: false, lag: Lag::default() };

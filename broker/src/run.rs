@@ -178,11 +178,12 @@ impl Broker {
         runtimes: &Runtimes,
     ) -> anyhow::Result<(Self, Option<Amqps>)> {
         let started = Instant::now();
-        let tls = watch_tls(&config.tls_dir, "tls-dir")?;
-        let standby_tls = config.standby.tls_dir.as_deref().map(|dir| watch_tls(dir, "standby-tls-dir")).transpose()?;
-        let source_tls =
-            config.standby.source_tls_dir.as_deref().map(|dir| watch_tls(dir, "source-tls-dir")).transpose()?;
         let metrics = Arc::new(Metrics::new()?);
+        let watch = |directory, option, name| watch_tls(directory, option, metrics.peer_certificate_expiry(name));
+        let tls = watch(&config.tls_dir, "tls-dir", "cluster")?;
+        let standby_tls = config.standby.tls_dir.as_ref().map(|dir| watch(dir, "standby-tls-dir", "standby"));
+        let source_tls = config.standby.source_tls_dir.as_ref().map(|dir| watch(dir, "source-tls-dir", "source"));
+        let (standby_tls, source_tls) = (standby_tls.transpose()?, source_tls.transpose()?);
         let amqps = match &config.clients.tls {
             Some(tls) => {
                 let metrics = AmqpsMetrics::register(metrics.registry())?;
@@ -198,7 +199,7 @@ impl Broker {
         let addresses = AddressBook::new(config.name.clone(), config.own_address);
         let dialer = Dialer::new(config.cluster.clone(), config.namespace(), tls.clone(), addresses.clone());
         let membership = config.group.as_ref().map(|group| {
-            let tls = watch_tls(&group.tls_dir, "group-tls-dir")?;
+            let tls = watch(&group.tls_dir, "group-tls-dir", "group")?;
             anyhow::Ok(Membership { set: group.set.clone(), tls, metrics: GroupMetrics::register(metrics.registry())? })
         });
         let group =
@@ -521,10 +522,10 @@ fn listen(config: &Config, address: std::net::SocketAddr, option: &str) -> anyho
 }
 
 /// Reads the certificates in the directory that `option` names, and reloads them when they change.
-fn watch_tls(directory: &std::path::Path, option: &str) -> anyhow::Result<Tls> {
+fn watch_tls(directory: &std::path::Path, option: &str, expiry: prometheus::IntGauge) -> anyhow::Result<Tls> {
     let tls = Tls::read(directory)
         .map_err(|error| anyhow!("{error}; --{option} must hold ca.crt, tls.crt and tls.key, in PEM"))?;
-    tokio::spawn(tls.clone().reload_on_change());
+    tokio::spawn(tls.clone().reload_on_change(expiry));
     Ok(tls)
 }
 

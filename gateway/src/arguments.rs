@@ -84,6 +84,10 @@ pub struct Arguments {
     /// moments within this time.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_DRAIN_TIMEOUT_MS", value_name = "MS", default_value_t = DRAIN_TIMEOUT_MS)]
     pub(crate) drain_timeout_ms: u64,
+    /// Milliseconds after SIGTERM for which new connections are accepted and none is closed, so that a load balancer can
+    /// remove this gateway first. At most half of --drain-timeout-ms. Default: 2000, or a quarter of that timeout if less.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_ACCEPT_DELAY_MS", value_name = "MS")]
+    pub(crate) accept_delay_ms: Option<u64>,
     /// Milliseconds after which a client that reads none of its pending data is disconnected. Its unacknowledged
     /// messages are requeued.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_SEND_TIMEOUT_MS", value_name = "MS", default_value_t = SEND_TIMEOUT_MS)]

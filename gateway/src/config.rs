@@ -16,6 +16,8 @@ use crate::sets::Sets;
 pub(crate) const SESSION_TIMEOUT_MS: u64 = 10_000;
 pub(crate) const RESUME_TIMEOUT_MS: u64 = 60_000;
 pub(crate) const DRAIN_TIMEOUT_MS: u64 = 30_000;
+/// Load balancers send new connections for a moment after the readiness check has begun to fail.
+const ACCEPT_DELAY_MS: u64 = 2_000;
 pub(crate) const SEND_TIMEOUT_MS: u64 = 60_000;
 pub(crate) const MAX_CONNECTIONS: usize = 16_384;
 pub(crate) const MAX_BUFFER_BYTES: usize = 256 << 20;
@@ -41,6 +43,8 @@ pub(crate) struct Limits {
     pub(crate) session_timeout: Duration,
     pub(crate) resume_timeout: Duration,
     pub(crate) drain_timeout: Duration,
+    /// At most half of `drain_timeout`.
+    pub(crate) accept_delay: Duration,
     pub(crate) send_timeout: Duration,
     pub(crate) max_connections: usize,
     pub(crate) max_buffer_bytes: usize,
@@ -87,6 +91,7 @@ impl Config {
                 session_timeout: Duration::from_millis(SESSION_TIMEOUT_MS),
                 resume_timeout: Duration::from_millis(RESUME_TIMEOUT_MS),
                 drain_timeout: Duration::from_millis(DRAIN_TIMEOUT_MS),
+                accept_delay: Duration::from_millis(ACCEPT_DELAY_MS),
                 send_timeout: Duration::from_millis(SEND_TIMEOUT_MS),
                 max_connections: MAX_CONNECTIONS,
                 max_buffer_bytes: MAX_BUFFER_BYTES,
@@ -127,6 +132,7 @@ impl TryFrom<Arguments> for Config {
             _ => None,
         };
         let millis = |flag, value, allowed| within(flag, value, allowed).map(Duration::from_millis);
+        let accept_delay_ms = given.accept_delay_ms.unwrap_or(ACCEPT_DELAY_MS.min(given.drain_timeout_ms / 4));
         within("max-connections", given.max_connections as u64, 1..=1 << 20)?;
         within("max-buffer-bytes", given.max_buffer_bytes as u64, 1 << 20..=1 << 40)?;
         Ok(Self {
@@ -142,6 +148,7 @@ impl TryFrom<Arguments> for Config {
                 session_timeout: millis("session-timeout-ms", given.session_timeout_ms, 1000..=300_000)?,
                 resume_timeout: millis("resume-timeout-ms", given.resume_timeout_ms, 100..=LONGEST_MS)?,
                 drain_timeout: millis("drain-timeout-ms", given.drain_timeout_ms, 0..=LONGEST_MS)?,
+                accept_delay: millis("accept-delay-ms", accept_delay_ms, 0..=given.drain_timeout_ms / 2)?,
                 send_timeout: millis("send-timeout-ms", given.send_timeout_ms, 100..=LONGEST_MS)?,
                 max_connections: given.max_connections,
                 max_buffer_bytes: given.max_buffer_bytes,

@@ -2,22 +2,20 @@
 
 use std::time::{Duration, Instant};
 
-/// Load balancers send new connections for a moment after the readiness check has begun to fail.
-const ACCEPT_DELAY: Duration = Duration::from_secs(2);
-
 #[derive(Clone, Copy)]
 pub(crate) struct Drain {
     began: Instant,
     timeout: Duration,
+    accept_delay: Duration,
 }
 
 impl Drain {
-    pub(crate) fn begin(timeout: Duration) -> Self {
-        Self { began: Instant::now(), timeout }
+    pub(crate) fn begin(timeout: Duration, accept_delay: Duration) -> Self {
+        Self { began: Instant::now(), timeout, accept_delay }
     }
 
     pub(crate) fn stops_accepting_at(&self) -> Instant {
-        self.began + ACCEPT_DELAY.min(self.timeout / 4)
+        self.began + self.accept_delay
     }
 
     /// When one connection begins to close: at random, so that clients do not all reconnect together, and early enough

@@ -147,7 +147,7 @@ fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
 
 async fn drain(shared: &Shared, timeout: Duration) {
     tracing::info!(connections = shared.metrics.connections.get(), "draining for at most {timeout:?}");
-    let drain = Drain::begin(timeout);
+    let drain = Drain::begin(timeout, shared.limits.accept_delay);
     shared.drain.send_replace(Some(drain));
     shared.tasks.close();
     match tokio::time::timeout_at(drain.ends_at().into(), shared.tasks.wait()).await {

@@ -162,13 +162,21 @@ fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
     Ok(text.into_bytes())
 }
 
+/// The earliest expiry in the chain, in seconds since 1970.
+///
+/// # Errors
+/// If a certificate cannot be parsed. The text continues a sentence that starts with the file's name.
+pub fn chain_expiry(chain: &[CertificateDer<'_>]) -> Result<i64, String> {
+    let ends: Result<Vec<_>, _> = chain.iter().map(certificate::not_after).collect();
+    let ends = ends.map_err(|what| format!("contains an invalid certificate: {what}"))?;
+    Ok(ends.into_iter().min().unwrap_or_default())
+}
+
 fn load(files: &ClientTls, contents: &Contents) -> Result<Loaded, CertificateError> {
     let senseless = |path: &Path, what: String| CertificateError { path: path.into(), what };
     let of_certificate = |what: String| senseless(&files.certificate, what);
     let chain = certificates(&contents.certificate).map_err(of_certificate)?;
-    let ends: Result<Vec<_>, _> = chain.iter().map(certificate::not_after).collect();
-    let ends = ends.map_err(|what| of_certificate(format!("contains an invalid certificate: {what}")))?;
-    let not_after = ends.into_iter().min().unwrap_or_default();
+    let not_after = chain_expiry(&chain).map_err(of_certificate)?;
     let key = PrivateKeyDer::from_pem_slice(&contents.key)
         .map_err(|error| senseless(&files.key, format!("contains no private key: {error}")))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());

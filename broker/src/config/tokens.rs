@@ -20,9 +20,12 @@ pub(super) struct TokenArguments {
     /// --token-audience. Default: OIDC tokens are refused.
     #[arg(long, value_name = "URL", requires = "token_audience")]
     token_issuer: Option<String>,
-    /// Audience that OIDC tokens must have in their aud claim.
+    /// Audience that OIDC tokens must have in the claim that --token-audience-claim names.
     #[arg(long, value_name = "AUDIENCE", requires = "token_issuer", value_parser = NonEmpty::new())]
     token_audience: Option<String>,
+    /// Claim of an OIDC token that contains the audience, or a list with it. Amazon Cognito's access tokens have client_id.
+    #[arg(long, value_name = "CLAIM", default_value = "aud", requires = "token_issuer", value_parser = NonEmpty::new())]
+    token_audience_claim: String,
     /// The https URL of the OIDC issuer's JSON Web Key Set. Default: jwks_uri in the issuer's discovery document.
     #[arg(long, value_name = "URL", requires = "token_issuer")]
     token_jwks_url: Option<String>,
@@ -55,6 +58,7 @@ pub(crate) struct TokenSettings {
 pub(crate) struct Oidc {
     pub(crate) issuer: String,
     pub(crate) audience: String,
+    pub(crate) audience_claim: String,
     pub(crate) keys: KeyLocation,
     /// `None` means the built-in public root certificates.
     pub(crate) ca_file: Option<PathBuf>,
@@ -86,6 +90,7 @@ impl TryFrom<TokenArguments> for TokenSettings {
                 Some(Oidc {
                     issuer,
                     audience,
+                    audience_claim: given.token_audience_claim,
                     keys,
                     ca_file: given.token_ca_file,
                     username_claim: given.token_username_claim,

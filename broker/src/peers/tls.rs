@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use prometheus::IntGauge;
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
@@ -21,7 +22,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
-use understudy_net::tls::{certificates, roots};
+use understudy_net::tls::{certificates, chain_expiry, roots};
 
 use super::PacketService;
 use super::packets::{PacketStream, WRITE_BYTES};
@@ -86,6 +87,8 @@ struct Material {
     contents: [Vec<u8>; 3],
     authority: Certificate,
     identity: Identity,
+    /// In seconds since 1970. `None` if only rustls can parse the certificate.
+    not_after: Option<i64>,
     server: Arc<ServerConfig>,
     /// Like `server`, but prefers packets.
     packet_server: Arc<ServerConfig>,
@@ -108,10 +111,13 @@ impl Tls {
         Ok(Self { directory: directory.to_owned(), current, stream_window_bytes: STREAM_WINDOW_BYTES })
     }
 
-    /// Reloads the files for as long as the process runs.
-    pub(crate) async fn reload_on_change(self) {
+    /// Reloads the files for as long as the process runs, and keeps the loaded certificate's expiry in `expiry`.
+    pub(crate) async fn reload_on_change(self, expiry: IntGauge) {
+        let export = move |tls: &Self| expiry.set(tls.current.borrow().not_after.unwrap_or(i64::MAX));
+        export(&self);
         let reload = move || -> Result<(), TlsError> {
             if self.reload(|| std::thread::sleep(SETTLE_DELAY))? {
+                export(&self);
                 tracing::info!("loaded a new TLS certificate for replicas and the operator");
             }
             Ok(())
@@ -248,6 +254,7 @@ impl Material {
         let [authority, certificate, key] = &contents;
         let roots = roots(authority).map_err(|what| invalid("ca.crt", what))?;
         let chain = certificates(certificate).map_err(|what| invalid("tls.crt", what))?;
+        let not_after = chain_expiry(&chain).ok();
         let parsed = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| invalid("tls.key", format!("contains no private key: {error}")))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -280,7 +287,7 @@ impl Material {
         let mut packet_server = server.clone();
         packet_server.alpn_protocols.insert(0, PACKETS.into());
         let (server, packet_server, packet_client) = (Arc::new(server), Arc::new(packet_server), Arc::new(client));
-        Ok(Self { authority, identity, server, packet_server, packet_client, contents })
+        Ok(Self { authority, identity, not_after, server, packet_server, packet_client, contents })
     }
 }
 

@@ -79,6 +79,23 @@ fn await_level(source: &crate::harness::Broker) {
 }
 
 #[test]
+fn the_expiry_of_a_peer_certificate_is_exported_and_follows_a_renewal() {
+    let source = Single::start_with(accept_standbys);
+    let metric = |name: &str| format!("peer_certificate_not_after_seconds{{certificate=\"{name}\"}}");
+    let first = await_some("the cluster's certificate", || source.metric(&metric("cluster")).filter(|it| *it > 0));
+    assert_eq!(source.metric(&metric("source")), None);
+
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut renewed = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    renewed.not_after = rcgen::date_time_ymd(2100, 1, 1);
+    let directory = standby_tls(&source.settings);
+    std::fs::write(directory.join("tls.crt"), renewed.self_signed(&key).unwrap().pem()).unwrap();
+    std::fs::write(directory.join("tls.key"), key.serialize_pem()).unwrap();
+    source.await_metric(&metric("standby"), 4_102_444_800);
+    assert_eq!(source.metric(&metric("cluster")), Some(first));
+}
+
+#[test]
 fn a_planned_promotion_and_a_failback_lose_nothing() {
     let mut cluster = Cluster::start_with(accept_standbys);
     let load = Load::paced(cluster.addresses(), "work", 300);

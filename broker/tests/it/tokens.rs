@@ -105,6 +105,18 @@ fn only_valid_tokens_log_in_and_the_log_says_why() {
     broker.client().update_secret("a password login ignores this").unwrap();
 }
 
+/// Amazon Cognito's access tokens have `client_id` and no `aud`.
+#[test]
+fn the_audience_can_be_in_another_claim() {
+    let issuer = Issuer::start();
+    let broker = start(&issuer, &["--token-audience-claim=client_id"]);
+    let with = |changes| issuer.token_with("anna", changes);
+    assert_logs_in_as(broker.amqp(), &with(json!({"aud": null, "client_id": "broker"})), "oidc:anna");
+    assert_refused(&broker, &with(json!({"aud": "broker"})), "no valid client_id claim");
+    assert_refused(&broker, &with(json!({"client_id": "other"})), "has the audience \"other\"; expected \"broker\"");
+    assert_refused(&broker, &with(json!({"client_id": ["other", 7]})), "expected \"broker\"");
+}
+
 #[test]
 fn every_supported_algorithm_verifies_with_keys_from_a_file() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/data/signatures.json");

@@ -85,6 +85,7 @@ impl Rules {
             return Err(Refusal::NeedsKeys(format!("the token's issuer is {found}; expected {expected}")));
         }
         self.check_signature_and_claims(token, keys)?;
+        self.check_audience(token)?;
         // The library rounds to whole seconds, and would admit a connection that must be closed at once.
         let lifetime = token.lifetime().ok_or_else(|| self.explain(token, &ErrorKind::ExpiredSignature))?;
         let user = self.user(token).map_err(Refusal::Invalid)?;
@@ -94,9 +95,9 @@ impl Rules {
     fn check_signature_and_claims(&self, token: &Token, keys: &KeySet) -> Result<(), Refusal> {
         let (algorithm, key_id) = (token.header.alg, token.header.kid.as_deref());
         let mut validation = Validation::new(algorithm);
-        validation.set_required_spec_claims(&["iss", "aud", "exp"]);
+        validation.set_required_spec_claims(&["iss", "exp"]);
         validation.set_issuer(&[keys.issuer()]);
-        validation.set_audience(&[self.audience()]);
+        validation.validate_aud = false; // see `check_audience`
         (validation.leeway, validation.validate_nbf) = (LEEWAY.as_secs(), true);
         for key in keys.candidates(algorithm, key_id) {
             match jsonwebtoken::decode::<Value>(token.encoded, key, &validation) {
@@ -113,6 +114,23 @@ impl Rules {
         })
     }
 
+    /// The library can check only the claim `aud`.
+    fn check_audience(&self, token: &Token) -> Result<(), Refusal> {
+        let (claim, audience) = match self {
+            Self::Kubernetes { audience } => ("aud", audience),
+            Self::Oidc(oidc) => (oidc.audience_claim.as_str(), &oidc.audience),
+        };
+        let problem = match token.claims.get(claim) {
+            Some(Value::String(one)) if one == audience => return Ok(()),
+            Some(Value::Array(all)) if all.iter().any(|one| one == audience) => return Ok(()),
+            Some(Value::String(_) | Value::Array(_)) => {
+                format!("has the audience {}; expected {audience:?}", token.show(claim))
+            }
+            _ => format!("has no valid {claim} claim"),
+        };
+        Err(Refusal::Invalid(format!("the token of {} {problem}", token.show("sub"))))
+    }
+
     fn explain(&self, token: &Token, error: &ErrorKind) -> Refusal {
         let problem = match error {
             ErrorKind::ExpiredSignature => {
@@ -122,22 +140,12 @@ impl Rules {
                 let seconds = token.time_until("nbf").unwrap_or_default().as_secs();
                 format!("is not valid for another {seconds} s; check the clocks")
             }
-            ErrorKind::InvalidAudience => {
-                format!("has the audience {}; expected {:?}", token.show("aud"), self.audience())
-            }
             ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
                 format!("has no valid {claim} claim")
             }
             other => format!("is malformed: {}", printable(&format!("{other:?}"))),
         };
         Refusal::Invalid(format!("the token of {} {problem}", token.show("sub")))
-    }
-
-    fn audience(&self) -> &str {
-        match self {
-            Self::Kubernetes { audience } => audience,
-            Self::Oidc(oidc) => &oidc.audience,
-        }
     }
 
     fn user(&self, token: &Token) -> Result<String, String> {

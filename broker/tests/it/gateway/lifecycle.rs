@@ -48,6 +48,21 @@ fn a_killed_gateways_messages_are_released_after_the_session_timeout() {
     await_released(&broker);
 }
 
+/// A cloud load balancer sends connections for minutes after a pod has begun to terminate.
+#[test]
+fn a_draining_gateway_accepts_connections_for_the_accept_delay() {
+    let broker = Single::start();
+    let gateway = Gateway::start(&[broker.amqp()], &["--drain-timeout-ms=1200000", "--accept-delay-ms=600000"]);
+    let mut first = gateway.client().publishing_to("work");
+    gateway.signal(Signal::TERM);
+    await_true("the gateway is not ready", || !gateway.is_ready());
+    let default_has_passed = std::time::Instant::now() + std::time::Duration::from_millis(2_500);
+    while std::time::Instant::now() < default_has_passed {
+        first.publish_confirmed("work", "x").unwrap();
+    }
+    gateway.client().publishing_to("work").publish_confirmed("work", "x").unwrap();
+}
+
 #[test]
 fn a_drain_confirms_what_it_accepted_and_leaves_nothing_held() {
     let broker = Single::start();
