@@ -704,6 +704,14 @@ spec:
                         nullable: true
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                         type: string
+                      commonName:
+                        description: |-
+                          Common name of the certificate that `issuer` signs, for issuers that demand one, such as Vault and Venafi. Requires
+                          `issuer`. Default: none.
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        type: string
                       dnsNames:
                         description: |-
                           DNS names to add to the server certificate besides those of the Services, such as a load balancer's. Has no
@@ -782,6 +790,9 @@ spec:
                         to Optional'
                       rule: '!(has(self.clientCertificates) && self.clientCertificates
                         == ''Required'') || has(self.clientAuthority)'
+                    - message: 'clients.tls.commonName requires issuer: set it, or
+                        remove commonName'
+                      rule: '!has(self.commonName) || has(self.issuer)'
                     - message: clients.tls.onlyDnsNames requires at least one name
                         in dnsNames
                       rule: '!has(self.onlyDnsNames) || !self.onlyDnsNames || (has(self.dnsNames)
@@ -799,10 +810,19 @@ spec:
                         nullable: true
                         properties:
                           audience:
-                            description: Audience that a token must have in its `aud`
-                              claim.
+                            description: Audience that a token must have in the claim
+                              that `audienceClaim` names.
                             maxLength: 253
                             minLength: 1
+                            pattern: ^[!-~]+$
+                            type: string
+                          audienceClaim:
+                            description: |-
+                              Claim that holds the audience, such as `client_id` for Amazon Cognito. Requires brokers of version 0.2.0. Default:
+                              `aud`.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
                             pattern: ^[!-~]+$
                             type: string
                           caSecretName:
@@ -1052,6 +1072,14 @@ spec:
                   deletes the gateways. Default: no gateways.
                 nullable: true
                 properties:
+                  acceptDelay:
+                    description: |-
+                      Time for which a terminating gateway still accepts connections and closes none, so that a load balancer can remove
+                      it first. At most half of `drainTimeout`. Default: `2s`, or a quarter of `drainTimeout` if that is less.
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
                   brokerCa:
                     description: |-
                       Secret key with the PEM-encoded CA certificates that verify the brokers' server certificate. Used only with
@@ -2147,7 +2175,6 @@ spec:
                         the label selector for this cluster's pods.
                       properties:
                         maxSkew:
-                          default: 1
                           description: 'Maximum difference in the number of broker
                             pods between two topology domains. Default: `1`.'
                           format: int32
@@ -2170,7 +2197,6 @@ spec:
                           minLength: 1
                           type: string
                         whenUnsatisfiable:
-                          default: ScheduleAnyway
                           description: 'Whether a pod that would exceed `maxSkew`
                             is scheduled anyway or stays pending. Default: `ScheduleAnyway`.'
                           enum:
@@ -2182,8 +2208,8 @@ spec:
                       type: object
                       x-kubernetes-validations:
                       - message: 'minDomains requires whenUnsatisfiable: DoNotSchedule'
-                        rule: '!has(self.minDomains) || self.whenUnsatisfiable ==
-                          ''DoNotSchedule'''
+                        rule: '!has(self.minDomains) || (has(self.whenUnsatisfiable)
+                          && self.whenUnsatisfiable == ''DoNotSchedule'')'
                     maxItems: 8
                     type: array
                 type: object
@@ -3402,6 +3428,11 @@ spec:
                   The gateways behind the Service `NAME-gateway`, through which clients reach every set; see `kubectl explain
                   brokercluster.spec.gateway`.
                 properties:
+                  acceptDelay:
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
                   brokerCa:
                     nullable: true
                     properties:
@@ -4114,6 +4145,11 @@ spec:
                             nullable: true
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
+                          commonName:
+                            maxLength: 64
+                            minLength: 1
+                            nullable: true
+                            type: string
                           dnsNames:
                             items:
                               type: string
@@ -4172,6 +4208,9 @@ spec:
                             to Optional'
                           rule: '!(has(self.clientCertificates) && self.clientCertificates
                             == ''Required'') || has(self.clientAuthority)'
+                        - message: 'clients.tls.commonName requires issuer: set it,
+                            or remove commonName'
+                          rule: '!has(self.commonName) || has(self.issuer)'
                         - message: clients.tls.onlyDnsNames requires at least one
                             name in dnsNames
                           rule: '!has(self.onlyDnsNames) || !self.onlyDnsNames ||
@@ -4185,6 +4224,12 @@ spec:
                               audience:
                                 maxLength: 253
                                 minLength: 1
+                                pattern: ^[!-~]+$
+                                type: string
+                              audienceClaim:
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
                                 pattern: ^[!-~]+$
                                 type: string
                               caSecretName:
@@ -4372,6 +4417,11 @@ spec:
                   gateway:
                     nullable: true
                     properties:
+                      acceptDelay:
+                        maxLength: 10
+                        nullable: true
+                        pattern: ^[0-9]+(ms|s|m)$
+                        type: string
                       brokerCa:
                         nullable: true
                         properties:
@@ -5157,7 +5207,6 @@ spec:
                         items:
                           properties:
                             maxSkew:
-                              default: 1
                               format: int32
                               maximum: 9
                               minimum: 1
@@ -5173,7 +5222,6 @@ spec:
                               minLength: 1
                               type: string
                             whenUnsatisfiable:
-                              default: ScheduleAnyway
                               enum:
                               - ScheduleAnyway
                               - DoNotSchedule
@@ -5183,8 +5231,8 @@ spec:
                           type: object
                           x-kubernetes-validations:
                           - message: 'minDomains requires whenUnsatisfiable: DoNotSchedule'
-                            rule: '!has(self.minDomains) || self.whenUnsatisfiable
-                              == ''DoNotSchedule'''
+                            rule: '!has(self.minDomains) || (has(self.whenUnsatisfiable)
+                              && self.whenUnsatisfiable == ''DoNotSchedule'')'
                         maxItems: 8
                         type: array
                     type: object
@@ -6040,6 +6088,459 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: federations.understudy.dev
+spec:
+  group: understudy.dev
+  names:
+    categories:
+    - understudy
+    kind: Federation
+    plural: federations
+    singular: federation
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.clusterReference.name
+      name: Cluster
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: A federation upstream, which a policy selects for exchanges and
+          queues.
+        properties:
+          spec:
+            description: Desired state of the upstream.
+            properties:
+              clusterReference:
+                description: The BrokerCluster that runs the upstream. It must be
+                  in this namespace.
+                properties:
+                  name:
+                    description: Name of the BrokerCluster.
+                    maxLength: 40
+                    minLength: 1
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the BrokerCluster. A cluster in another namespace must list this resource's namespace in
+                      `spec.topology.allowedNamespaces`. Default: the namespace of this resource.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - name
+                type: object
+              deletionPolicy:
+                default: delete
+                description: 'Whether deleting this resource removes the upstream
+                  from the broker. Default: `delete`.'
+                enum:
+                - delete
+                - retain
+                type: string
+              exchange:
+                description: 'Name of the exchange at the upstream. Default: the local
+                  exchange''s name.'
+                maxLength: 255
+                minLength: 1
+                nullable: true
+                type: string
+              expires:
+                description: 'Milliseconds after which a link''s unused queue at the
+                  upstream is deleted with its messages. Default: never.'
+                format: int32
+                maximum: 2147483647
+                minimum: 1
+                nullable: true
+                type: integer
+              maxHops:
+                description: 'Federated exchanges that a message may pass. Default:
+                  `1`.'
+                format: int32
+                maximum: 32
+                minimum: 1
+                nullable: true
+                type: integer
+              messageTTL:
+                description: 'Milliseconds after which a message in that queue is
+                  dropped. Default: never.'
+                format: int32
+                maximum: 2147483647
+                minimum: 1
+                nullable: true
+                type: integer
+              name:
+                description: Name of the upstream in the broker.
+                maxLength: 255
+                minLength: 1
+                type: string
+              prefetchCount:
+                description: 'Messages in flight on each link. Default: `1000`.'
+                format: int32
+                maximum: 65535
+                minimum: 1
+                nullable: true
+                type: integer
+              queue:
+                description: 'Name of the queue at the upstream. Default: the local
+                  queue''s name.'
+                maxLength: 255
+                minLength: 1
+                nullable: true
+                type: string
+              queueType:
+                description: 'Type of that queue. Default: `classic`.'
+                enum:
+                - classic
+                - quorum
+                - null
+                nullable: true
+                type: string
+              reconnectDelay:
+                description: 'Seconds between connection attempts. Default: `1`.'
+                format: int32
+                maximum: 86400
+                minimum: 1
+                nullable: true
+                type: integer
+              resourceCleanupMode:
+                default: default
+                description: '`never` keeps that queue when its link is removed. Default:
+                  `default`, which drains and deletes it.'
+                enum:
+                - default
+                - never
+                type: string
+              trustUserId:
+                default: false
+                description: 'Keep the `user_id` property of messages. Default: `false`.'
+                type: boolean
+              uri:
+                description: URI of the upstream without a password, or several separated
+                  by commas. Set either this or `uriSecret`.
+                maxLength: 2048
+                minLength: 1
+                nullable: true
+                type: string
+              uriSecret:
+                description: A Secret in this namespace with the key `uri`, which
+                  may contain a password. Set either this or `uri`.
+                nullable: true
+                properties:
+                  name:
+                    description: Name of an object in the same namespace.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - name
+                type: object
+              vhost:
+                default: /
+                description: 'Virtual host of the upstream. Default: `/`.'
+                maxLength: 255
+                minLength: 1
+                type: string
+            required:
+            - clusterReference
+            - name
+            type: object
+            x-kubernetes-validations:
+            - message: set exactly one of uri and uriSecret
+              rule: has(self.uri) != has(self.uriSecret)
+            - message: 'uri contains a password: move it to the uriSecret'
+              rule: '!has(self.uri) || !self.uri.matches(''://[^/@]*:[^/]*@'')'
+            - fieldPath: .clusterReference
+              message: 'clusterReference cannot be changed: delete this Federation
+                and create a new one'
+              rule: 'has(self.clusterReference) ? has(oldSelf.clusterReference) &&
+                self.clusterReference == oldSelf.clusterReference : !has(oldSelf.clusterReference)'
+            - fieldPath: .name
+              message: 'name cannot be changed: delete this Federation and create
+                a new one'
+              rule: 'has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name
+                : !has(oldSelf.name)'
+            - fieldPath: .vhost
+              message: 'vhost cannot be changed: delete this Federation and create
+                a new one'
+              rule: 'has(self.vhost) ? has(oldSelf.vhost) && self.vhost == oldSelf.vhost
+                : !has(oldSelf.vhost)'
+          status:
+            default:
+              observedGeneration: -1
+            description: Observed state of the resource.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: |-
+                  `Ready` is true if the object in the broker matched the spec at the last check. Otherwise `Reconciling` is
+                  present while the operator waits or retries, and `Stalled` while an administrator must act.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      description: Time at which the status last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      default: ""
+                      description: Human-readable explanation of the status.
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that this condition describes.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    reason:
+                      description: Machine-readable reason for the status, in CamelCase.
+                      type: string
+                    status:
+                      description: Whether the condition holds.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: Type of the condition, such as `Ready`.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              managed:
+                default: false
+                description: Whether this resource manages the object in the broker.
+                  Of several resources that name one object, only one does.
+                type: boolean
+              observedGeneration:
+                description: The `metadata.generation` that this status describes,
+                  or -1 until the operator has seen the resource.
+                format: int64
+                nullable: true
+                type: integer
+            type: object
+        required:
+        - spec
+        title: Federation
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: operatorpolicies.understudy.dev
+spec:
+  group: understudy.dev
+  names:
+    categories:
+    - understudy
+    kind: OperatorPolicy
+    plural: operatorpolicies
+    singular: operatorpolicy
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.clusterReference.name
+      name: Cluster
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Upper bounds for the arguments and policies of queues.
+        properties:
+          spec:
+            description: Desired state of the operator policy.
+            properties:
+              applyTo:
+                default: queues
+                description: 'Types of queue that the operator policy applies to.
+                  Default: `queues`.'
+                enum:
+                - queues
+                - classic_queues
+                - quorum_queues
+                type: string
+              clusterReference:
+                description: The BrokerCluster that holds the operator policy. It
+                  must be in this namespace.
+                properties:
+                  name:
+                    description: Name of the BrokerCluster.
+                    maxLength: 40
+                    minLength: 1
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the BrokerCluster. A cluster in another namespace must list this resource's namespace in
+                      `spec.topology.allowedNamespaces`. Default: the namespace of this resource.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - name
+                type: object
+              definition:
+                description: 'Policy keys and their values, such as `max-length: 100000`.'
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              deletionPolicy:
+                default: delete
+                description: 'Whether deleting this resource deletes the operator
+                  policy from the broker. Default: `delete`.'
+                enum:
+                - delete
+                - retain
+                type: string
+              name:
+                description: Name of the operator policy in the broker.
+                maxLength: 255
+                minLength: 1
+                type: string
+              pattern:
+                description: Regular expression for the names of the queues that the
+                  operator policy applies to.
+                type: string
+              priority:
+                default: 0
+                description: 'Of several matching operator policies, the one with
+                  the highest priority applies. Default: `0`.'
+                format: int32
+                maximum: 2147483647
+                minimum: -2147483648
+                type: integer
+              vhost:
+                default: /
+                description: 'Virtual host of the operator policy. Default: `/`.'
+                maxLength: 255
+                minLength: 1
+                type: string
+            required:
+            - clusterReference
+            - definition
+            - name
+            - pattern
+            type: object
+            x-kubernetes-validations:
+            - fieldPath: .clusterReference
+              message: 'clusterReference cannot be changed: delete this OperatorPolicy
+                and create a new one'
+              rule: 'has(self.clusterReference) ? has(oldSelf.clusterReference) &&
+                self.clusterReference == oldSelf.clusterReference : !has(oldSelf.clusterReference)'
+            - fieldPath: .name
+              message: 'name cannot be changed: delete this OperatorPolicy and create
+                a new one'
+              rule: 'has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name
+                : !has(oldSelf.name)'
+            - fieldPath: .vhost
+              message: 'vhost cannot be changed: delete this OperatorPolicy and create
+                a new one'
+              rule: 'has(self.vhost) ? has(oldSelf.vhost) && self.vhost == oldSelf.vhost
+                : !has(oldSelf.vhost)'
+          status:
+            default:
+              observedGeneration: -1
+            description: Observed state of the resource.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: |-
+                  `Ready` is true if the object in the broker matched the spec at the last check. Otherwise `Reconciling` is
+                  present while the operator waits or retries, and `Stalled` while an administrator must act.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      description: Time at which the status last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      default: ""
+                      description: Human-readable explanation of the status.
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that this condition describes.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    reason:
+                      description: Machine-readable reason for the status, in CamelCase.
+                      type: string
+                    status:
+                      description: Whether the condition holds.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: Type of the condition, such as `Ready`.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              managed:
+                default: false
+                description: Whether this resource manages the object in the broker.
+                  Of several resources that name one object, only one does.
+                type: boolean
+              observedGeneration:
+                description: The `metadata.generation` that this status describes,
+                  or -1 until the operator has seen the resource.
+                format: int64
+                nullable: true
+                type: integer
+            type: object
+        required:
+        - spec
+        title: OperatorPolicy
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: permissions.understudy.dev
 spec:
   group: understudy.dev
@@ -6651,6 +7152,724 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: shovels.understudy.dev
+spec:
+  group: understudy.dev
+  names:
+    categories:
+    - understudy
+    kind: Shovel
+    plural: shovels
+    singular: shovel
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.clusterReference.name
+      name: Cluster
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: A shovel, which moves messages between brokers or virtual hosts.
+        properties:
+          spec:
+            description: Desired state of the shovel.
+            properties:
+              clusterReference:
+                description: The BrokerCluster that runs the shovel. It must be in
+                  this namespace.
+                properties:
+                  name:
+                    description: Name of the BrokerCluster.
+                    maxLength: 40
+                    minLength: 1
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the BrokerCluster. A cluster in another namespace must list this resource's namespace in
+                      `spec.topology.allowedNamespaces`. Default: the namespace of this resource.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - name
+                type: object
+              deletionPolicy:
+                default: delete
+                description: 'Whether deleting this resource removes the shovel from
+                  the broker. Default: `delete`.'
+                enum:
+                - delete
+                - retain
+                type: string
+              destAddForwardHeaders:
+                default: false
+                description: 'Add the header `x-shovelled`. Default: `false`.'
+                type: boolean
+              destAddTimestampHeader:
+                default: false
+                description: 'Add the header `x-shovelled-timestamp`. Default: `false`.'
+                type: boolean
+              destExchange:
+                description: 'Exchange to publish to. Default: each message''s own.'
+                maxLength: 255
+                nullable: true
+                type: string
+              destExchangeKey:
+                description: 'Routing key to publish with. Default: each message''s
+                  own.'
+                maxLength: 255
+                nullable: true
+                type: string
+              destPredeclared:
+                default: false
+                description: 'Wait for a missing destination queue instead of declaring
+                  it. Default: `false`.'
+                type: boolean
+              destPublishProperties:
+                default: {}
+                description: 'Message properties to replace, such as `delivery_mode:
+                  2`.'
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              destQueue:
+                description: Queue to publish to. Cannot be combined with `destExchange`.
+                maxLength: 255
+                minLength: 1
+                nullable: true
+                type: string
+              destQueueArgs:
+                default: {}
+                description: Arguments with which a missing destination queue is declared.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              destUri:
+                description: URI of the destination, in the form of `srcUri`.
+                maxLength: 2048
+                minLength: 1
+                nullable: true
+                type: string
+              name:
+                description: Name of the shovel in the broker.
+                maxLength: 255
+                minLength: 1
+                type: string
+              reconnectDelay:
+                description: 'Seconds between connection attempts. Default: `1`.'
+                format: int32
+                maximum: 86400
+                minimum: 1
+                nullable: true
+                type: integer
+              srcConsumerArgs:
+                default: {}
+                description: Arguments of the consumer at the source.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              srcExchange:
+                description: Exchange to copy messages from. Set either this or `srcQueue`.
+                maxLength: 255
+                minLength: 1
+                nullable: true
+                type: string
+              srcExchangeKey:
+                description: 'Binding key for `srcExchange`. Default: empty.'
+                maxLength: 255
+                nullable: true
+                type: string
+              srcPredeclared:
+                default: false
+                description: 'Wait for a missing source queue instead of declaring
+                  it. Default: `false`.'
+                type: boolean
+              srcPrefetchCount:
+                description: 'Messages in flight. Default: `1000`.'
+                format: int32
+                maximum: 65535
+                minimum: 1
+                nullable: true
+                type: integer
+              srcQueue:
+                description: Queue to move messages from. Set either this or `srcExchange`.
+                maxLength: 255
+                minLength: 1
+                nullable: true
+                type: string
+              srcQueueArgs:
+                default: {}
+                description: Arguments with which a missing source queue is declared.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              srcUri:
+                description: URI of the source without a password, or several separated
+                  by commas. `amqp://` is the shovel's virtual host.
+                maxLength: 2048
+                minLength: 1
+                nullable: true
+                type: string
+              uriSecret:
+                description: |-
+                  A Secret in this namespace with the key `srcUri` or `destUri`, for each of these fields that is omitted. Its URIs
+                  may contain passwords.
+                nullable: true
+                properties:
+                  name:
+                    description: Name of an object in the same namespace.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - name
+                type: object
+              vhost:
+                default: /
+                description: 'Virtual host of the shovel. Default: `/`.'
+                maxLength: 255
+                minLength: 1
+                type: string
+            required:
+            - clusterReference
+            - name
+            type: object
+            x-kubernetes-validations:
+            - message: set exactly one of srcQueue and srcExchange
+              rule: has(self.srcQueue) != has(self.srcExchange)
+            - message: set only one of destQueue and destExchange
+              rule: '!has(self.destQueue) || !has(self.destExchange)'
+            - message: set uriSecret, or both srcUri and destUri
+              rule: has(self.uriSecret) || (has(self.srcUri) && has(self.destUri))
+            - message: 'srcUri contains a password: move it to the uriSecret'
+              rule: '!has(self.srcUri) || !self.srcUri.matches(''://[^/@]*:[^/]*@'')'
+            - message: 'destUri contains a password: move it to the uriSecret'
+              rule: '!has(self.destUri) || !self.destUri.matches(''://[^/@]*:[^/]*@'')'
+            - fieldPath: .clusterReference
+              message: 'clusterReference cannot be changed: delete this Shovel and
+                create a new one'
+              rule: 'has(self.clusterReference) ? has(oldSelf.clusterReference) &&
+                self.clusterReference == oldSelf.clusterReference : !has(oldSelf.clusterReference)'
+            - fieldPath: .name
+              message: 'name cannot be changed: delete this Shovel and create a new
+                one'
+              rule: 'has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name
+                : !has(oldSelf.name)'
+            - fieldPath: .vhost
+              message: 'vhost cannot be changed: delete this Shovel and create a new
+                one'
+              rule: 'has(self.vhost) ? has(oldSelf.vhost) && self.vhost == oldSelf.vhost
+                : !has(oldSelf.vhost)'
+          status:
+            default:
+              observedGeneration: -1
+            description: Observed state of the resource.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: |-
+                  `Ready` is true if the object in the broker matched the spec at the last check. Otherwise `Reconciling` is
+                  present while the operator waits or retries, and `Stalled` while an administrator must act.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      description: Time at which the status last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      default: ""
+                      description: Human-readable explanation of the status.
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that this condition describes.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    reason:
+                      description: Machine-readable reason for the status, in CamelCase.
+                      type: string
+                    status:
+                      description: Whether the condition holds.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: Type of the condition, such as `Ready`.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              managed:
+                default: false
+                description: Whether this resource manages the object in the broker.
+                  Of several resources that name one object, only one does.
+                type: boolean
+              observedGeneration:
+                description: The `metadata.generation` that this status describes,
+                  or -1 until the operator has seen the resource.
+                format: int64
+                nullable: true
+                type: integer
+            type: object
+        required:
+        - spec
+        title: Shovel
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: topicpermissions.understudy.dev
+spec:
+  group: understudy.dev
+  names:
+    categories:
+    - understudy
+    kind: TopicPermission
+    plural: topicpermissions
+    singular: topicpermission
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.clusterReference.name
+      name: Cluster
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: The routing keys that a user may use on a topic exchange.
+        properties:
+          spec:
+            description: Desired state of the topic permission.
+            properties:
+              clusterReference:
+                description: The BrokerCluster that holds the topic permission.
+                properties:
+                  name:
+                    description: Name of the BrokerCluster.
+                    maxLength: 40
+                    minLength: 1
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the BrokerCluster. A cluster in another namespace must list this resource's namespace in
+                      `spec.topology.allowedNamespaces`. Default: the namespace of this resource.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - name
+                type: object
+              deletionPolicy:
+                default: delete
+                description: |-
+                  Whether deleting this resource deletes the topic permission from the broker. The user may then use every routing
+                  key. Default: `delete`.
+                enum:
+                - delete
+                - retain
+                type: string
+              permissions:
+                description: The exchange, and regular expressions for the routing
+                  keys.
+                properties:
+                  exchange:
+                    description: Name of the topic exchange.
+                    maxLength: 255
+                    minLength: 1
+                    type: string
+                  read:
+                    default: ""
+                    description: 'Routing keys that the user may bind with. Default:
+                      none.'
+                    type: string
+                  write:
+                    default: ""
+                    description: 'Routing keys that the user may publish with. Default:
+                      none.'
+                    type: string
+                required:
+                - exchange
+                type: object
+              user:
+                description: Name of a user in the broker. Set either this or `userReference`.
+                maxLength: 255
+                minLength: 1
+                nullable: true
+                type: string
+              userReference:
+                description: A User resource in this namespace. Set either this or
+                  `user`.
+                nullable: true
+                properties:
+                  name:
+                    description: Name of an object in the same namespace.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - name
+                type: object
+              vhost:
+                description: Virtual host of the exchange.
+                maxLength: 255
+                minLength: 1
+                type: string
+            required:
+            - clusterReference
+            - permissions
+            - vhost
+            type: object
+            x-kubernetes-validations:
+            - message: set exactly one of user and userReference
+              rule: has(self.user) != has(self.userReference)
+            - message: 'permissions.exchange cannot be changed: delete this TopicPermission
+                and create a new one'
+              rule: self.permissions.exchange == oldSelf.permissions.exchange
+            - fieldPath: .clusterReference
+              message: 'clusterReference cannot be changed: delete this TopicPermission
+                and create a new one'
+              rule: 'has(self.clusterReference) ? has(oldSelf.clusterReference) &&
+                self.clusterReference == oldSelf.clusterReference : !has(oldSelf.clusterReference)'
+            - fieldPath: .vhost
+              message: 'vhost cannot be changed: delete this TopicPermission and create
+                a new one'
+              rule: 'has(self.vhost) ? has(oldSelf.vhost) && self.vhost == oldSelf.vhost
+                : !has(oldSelf.vhost)'
+            - fieldPath: .user
+              message: 'user cannot be changed: delete this TopicPermission and create
+                a new one'
+              rule: 'has(self.user) ? has(oldSelf.user) && self.user == oldSelf.user
+                : !has(oldSelf.user)'
+            - fieldPath: .userReference
+              message: 'userReference cannot be changed: delete this TopicPermission
+                and create a new one'
+              rule: 'has(self.userReference) ? has(oldSelf.userReference) && self.userReference
+                == oldSelf.userReference : !has(oldSelf.userReference)'
+          status:
+            default:
+              observedGeneration: -1
+            description: Observed state of the resource.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: |-
+                  `Ready` is true if the object in the broker matched the spec at the last check. Otherwise `Reconciling` is
+                  present while the operator waits or retries, and `Stalled` while an administrator must act.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      description: Time at which the status last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      default: ""
+                      description: Human-readable explanation of the status.
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that this condition describes.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    reason:
+                      description: Machine-readable reason for the status, in CamelCase.
+                      type: string
+                    status:
+                      description: Whether the condition holds.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: Type of the condition, such as `Ready`.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              managed:
+                default: false
+                description: Whether this resource manages the object in the broker.
+                  Of several resources that name one object, only one does.
+                type: boolean
+              observedGeneration:
+                description: The `metadata.generation` that this status describes,
+                  or -1 until the operator has seen the resource.
+                format: int64
+                nullable: true
+                type: integer
+              username:
+                description: Name of the user in the broker.
+                nullable: true
+                type: string
+            type: object
+        required:
+        - spec
+        title: TopicPermission
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: usagelimits.understudy.dev
+spec:
+  group: understudy.dev
+  names:
+    categories:
+    - understudy
+    kind: UsageLimit
+    plural: usagelimits
+    singular: usagelimit
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.clusterReference.name
+      name: Cluster
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: One limit of a virtual host or a user.
+        properties:
+          spec:
+            description: Desired state of the limit.
+            properties:
+              clusterReference:
+                description: The BrokerCluster that holds the limit. It must be in
+                  this namespace.
+                properties:
+                  name:
+                    description: Name of the BrokerCluster.
+                    maxLength: 40
+                    minLength: 1
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the BrokerCluster. A cluster in another namespace must list this resource's namespace in
+                      `spec.topology.allowedNamespaces`. Default: the namespace of this resource.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - name
+                type: object
+              deletionPolicy:
+                default: delete
+                description: 'Whether deleting this resource removes the limit from
+                  the broker. Default: `delete`.'
+                enum:
+                - delete
+                - retain
+                type: string
+              name:
+                description: What to limit. `max-queues` applies only to a virtual
+                  host, and `max-channels` only to a user.
+                enum:
+                - max-connections
+                - max-queues
+                - max-channels
+                type: string
+              user:
+                description: Name of the user to limit, as in the broker.
+                maxLength: 255
+                minLength: 1
+                nullable: true
+                type: string
+              userReference:
+                description: The User resource in this namespace whose user to limit.
+                nullable: true
+                properties:
+                  name:
+                    description: Name of an object in the same namespace.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - name
+                type: object
+              value:
+                description: The highest number allowed. `0` allows none.
+                format: int32
+                maximum: 2147483647
+                minimum: 0
+                type: integer
+              vhost:
+                description: Name of the virtual host to limit. Set exactly one of
+                  `vhost`, `user` and `userReference`.
+                maxLength: 255
+                minLength: 1
+                nullable: true
+                type: string
+            required:
+            - clusterReference
+            - name
+            - value
+            type: object
+            x-kubernetes-validations:
+            - message: set exactly one of vhost, user and userReference
+              rule: '[has(self.vhost), has(self.user), has(self.userReference)].exists_one(given,
+                given)'
+            - message: a virtual host has the limits max-connections and max-queues,
+                and a user max-connections and max-channels
+              rule: 'self.name != (has(self.vhost) ? ''max-channels'' : ''max-queues'')'
+            - fieldPath: .clusterReference
+              message: 'clusterReference cannot be changed: delete this UsageLimit
+                and create a new one'
+              rule: 'has(self.clusterReference) ? has(oldSelf.clusterReference) &&
+                self.clusterReference == oldSelf.clusterReference : !has(oldSelf.clusterReference)'
+            - fieldPath: .name
+              message: 'name cannot be changed: delete this UsageLimit and create
+                a new one'
+              rule: 'has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name
+                : !has(oldSelf.name)'
+            - fieldPath: .vhost
+              message: 'vhost cannot be changed: delete this UsageLimit and create
+                a new one'
+              rule: 'has(self.vhost) ? has(oldSelf.vhost) && self.vhost == oldSelf.vhost
+                : !has(oldSelf.vhost)'
+            - fieldPath: .user
+              message: 'user cannot be changed: delete this UsageLimit and create
+                a new one'
+              rule: 'has(self.user) ? has(oldSelf.user) && self.user == oldSelf.user
+                : !has(oldSelf.user)'
+            - fieldPath: .userReference
+              message: 'userReference cannot be changed: delete this UsageLimit and
+                create a new one'
+              rule: 'has(self.userReference) ? has(oldSelf.userReference) && self.userReference
+                == oldSelf.userReference : !has(oldSelf.userReference)'
+          status:
+            default:
+              observedGeneration: -1
+            description: Observed state of the resource.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: |-
+                  `Ready` is true if the object in the broker matched the spec at the last check. Otherwise `Reconciling` is
+                  present while the operator waits or retries, and `Stalled` while an administrator must act.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      description: Time at which the status last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      default: ""
+                      description: Human-readable explanation of the status.
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that this condition describes.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    reason:
+                      description: Machine-readable reason for the status, in CamelCase.
+                      type: string
+                    status:
+                      description: Whether the condition holds.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: Type of the condition, such as `Ready`.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              managed:
+                default: false
+                description: Whether this resource manages the object in the broker.
+                  Of several resources that name one object, only one does.
+                type: boolean
+              observedGeneration:
+                description: The `metadata.generation` that this status describes,
+                  or -1 until the operator has seen the resource.
+                format: int64
+                nullable: true
+                type: integer
+              username:
+                description: Name of the user in the broker.
+                nullable: true
+                type: string
+            type: object
+        required:
+        - spec
+        title: UsageLimit
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: users.understudy.dev
 spec:
   group: understudy.dev
@@ -7088,6 +8307,11 @@ rules:
   - exchanges
   - bindings
   - policies
+  - topicpermissions
+  - operatorpolicies
+  - usagelimits
+  - shovels
+  - federations
   verbs:
   - get
   - list
@@ -7177,6 +8401,11 @@ rules:
   - exchanges
   - bindings
   - policies
+  - topicpermissions
+  - operatorpolicies
+  - usagelimits
+  - shovels
+  - federations
   verbs:
   - get
   - list
@@ -7192,6 +8421,11 @@ rules:
   - exchanges/status
   - bindings/status
   - policies/status
+  - topicpermissions/status
+  - operatorpolicies/status
+  - usagelimits/status
+  - shovels/status
+  - federations/status
   verbs:
   - patch
 - apiGroups:
@@ -7204,6 +8438,11 @@ rules:
   - exchanges/finalizers
   - bindings/finalizers
   - policies/finalizers
+  - topicpermissions/finalizers
+  - operatorpolicies/finalizers
+  - usagelimits/finalizers
+  - shovels/finalizers
+  - federations/finalizers
   verbs:
   - update
 - apiGroups:
@@ -7417,6 +8656,11 @@ rules:
   - exchanges
   - bindings
   - policies
+  - topicpermissions
+  - operatorpolicies
+  - usagelimits
+  - shovels
+  - federations
   verbs:
   - get
   - list
@@ -7435,6 +8679,11 @@ rules:
   - exchanges/status
   - bindings/status
   - policies/status
+  - topicpermissions/status
+  - operatorpolicies/status
+  - usagelimits/status
+  - shovels/status
+  - federations/status
   verbs:
   - get
 ---

@@ -464,6 +464,14 @@ spec:
                         nullable: true
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                         type: string
+                      commonName:
+                        description: |-
+                          Common name of the certificate that `issuer` signs, for issuers that demand one, such as Vault and Venafi. Requires
+                          `issuer`. Default: none.
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        type: string
                       dnsNames:
                         description: |-
                           DNS names to add to the server certificate besides those of the Services, such as a load balancer's. Has no
@@ -536,6 +544,8 @@ spec:
                       rule: '!(has(self.secretName) && has(self.issuer))'
                     - message: 'clients.tls.clientCertificates is Required, which needs a CA: set clientAuthority, or set clientCertificates to Optional'
                       rule: '!(has(self.clientCertificates) && self.clientCertificates == ''Required'') || has(self.clientAuthority)'
+                    - message: 'clients.tls.commonName requires issuer: set it, or remove commonName'
+                      rule: '!has(self.commonName) || has(self.issuer)'
                     - message: clients.tls.onlyDnsNames requires at least one name in dnsNames
                       rule: '!has(self.onlyDnsNames) || !self.onlyDnsNames || (has(self.dnsNames) && self.dnsNames.size() > 0)'
                   tokens:
@@ -551,9 +561,18 @@ spec:
                         nullable: true
                         properties:
                           audience:
-                            description: Audience that a token must have in its `aud` claim.
+                            description: Audience that a token must have in the claim that `audienceClaim` names.
                             maxLength: 253
                             minLength: 1
+                            pattern: ^[!-~]+$
+                            type: string
+                          audienceClaim:
+                            description: |-
+                              Claim that holds the audience, such as `client_id` for Amazon Cognito. Requires brokers of version 0.2.0. Default:
+                              `aud`.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
                             pattern: ^[!-~]+$
                             type: string
                           caSecretName:
@@ -776,6 +795,14 @@ spec:
                   deletes the gateways. Default: no gateways.
                 nullable: true
                 properties:
+                  acceptDelay:
+                    description: |-
+                      Time for which a terminating gateway still accepts connections and closes none, so that a load balancer can remove
+                      it first. At most half of `drainTimeout`. Default: `2s`, or a quarter of `drainTimeout` if that is less.
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
                   brokerCa:
                     description: |-
                       Secret key with the PEM-encoded CA certificates that verify the brokers' server certificate. Used only with
@@ -1801,7 +1828,6 @@ spec:
                       description: A topology spread constraint. The operator adds the label selector for this cluster's pods.
                       properties:
                         maxSkew:
-                          default: 1
                           description: 'Maximum difference in the number of broker pods between two topology domains. Default: `1`.'
                           format: int32
                           maximum: 9.0
@@ -1822,7 +1848,6 @@ spec:
                           minLength: 1
                           type: string
                         whenUnsatisfiable:
-                          default: ScheduleAnyway
                           description: 'Whether a pod that would exceed `maxSkew` is scheduled anyway or stays pending. Default: `ScheduleAnyway`.'
                           enum:
                           - ScheduleAnyway
@@ -1833,7 +1858,7 @@ spec:
                       type: object
                       x-kubernetes-validations:
                       - message: 'minDomains requires whenUnsatisfiable: DoNotSchedule'
-                        rule: '!has(self.minDomains) || self.whenUnsatisfiable == ''DoNotSchedule'''
+                        rule: '!has(self.minDomains) || (has(self.whenUnsatisfiable) && self.whenUnsatisfiable == ''DoNotSchedule'')'
                     maxItems: 8
                     type: array
                 type: object

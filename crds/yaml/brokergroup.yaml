@@ -165,6 +165,11 @@ spec:
                   The gateways behind the Service `NAME-gateway`, through which clients reach every set; see `kubectl explain
                   brokercluster.spec.gateway`.
                 properties:
+                  acceptDelay:
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
                   brokerCa:
                     nullable: true
                     properties:
@@ -853,6 +858,11 @@ spec:
                             nullable: true
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
+                          commonName:
+                            maxLength: 64
+                            minLength: 1
+                            nullable: true
+                            type: string
                           dnsNames:
                             items:
                               type: string
@@ -906,6 +916,8 @@ spec:
                           rule: '!(has(self.secretName) && has(self.issuer))'
                         - message: 'clients.tls.clientCertificates is Required, which needs a CA: set clientAuthority, or set clientCertificates to Optional'
                           rule: '!(has(self.clientCertificates) && self.clientCertificates == ''Required'') || has(self.clientAuthority)'
+                        - message: 'clients.tls.commonName requires issuer: set it, or remove commonName'
+                          rule: '!has(self.commonName) || has(self.issuer)'
                         - message: clients.tls.onlyDnsNames requires at least one name in dnsNames
                           rule: '!has(self.onlyDnsNames) || !self.onlyDnsNames || (has(self.dnsNames) && self.dnsNames.size() > 0)'
                       tokens:
@@ -917,6 +929,12 @@ spec:
                               audience:
                                 maxLength: 253
                                 minLength: 1
+                                pattern: ^[!-~]+$
+                                type: string
+                              audienceClaim:
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
                                 pattern: ^[!-~]+$
                                 type: string
                               caSecretName:
@@ -1079,6 +1097,11 @@ spec:
                   gateway:
                     nullable: true
                     properties:
+                      acceptDelay:
+                        maxLength: 10
+                        nullable: true
+                        pattern: ^[0-9]+(ms|s|m)$
+                        type: string
                       brokerCa:
                         nullable: true
                         properties:
@@ -1826,7 +1849,6 @@ spec:
                         items:
                           properties:
                             maxSkew:
-                              default: 1
                               format: int32
                               maximum: 9.0
                               minimum: 1.0
@@ -1842,7 +1864,6 @@ spec:
                               minLength: 1
                               type: string
                             whenUnsatisfiable:
-                              default: ScheduleAnyway
                               enum:
                               - ScheduleAnyway
                               - DoNotSchedule
@@ -1852,7 +1873,7 @@ spec:
                           type: object
                           x-kubernetes-validations:
                           - message: 'minDomains requires whenUnsatisfiable: DoNotSchedule'
-                            rule: '!has(self.minDomains) || self.whenUnsatisfiable == ''DoNotSchedule'''
+                            rule: '!has(self.minDomains) || (has(self.whenUnsatisfiable) && self.whenUnsatisfiable == ''DoNotSchedule'')'
                         maxItems: 8
                         type: array
                     type: object

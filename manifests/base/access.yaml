@@ -42,7 +42,19 @@ rules:
     verbs: [create, delete]
   # For the topology resources. The operator manages BrokerClusters without these three rules.
   - apiGroups: [understudy.dev]
-    resources: [vhosts, users, permissions, queues, exchanges, bindings, policies]
+    resources:
+      - vhosts
+      - users
+      - permissions
+      - queues
+      - exchanges
+      - bindings
+      - policies
+      - topicpermissions
+      - operatorpolicies
+      - usagelimits
+      - shovels
+      - federations
     verbs: [get, list, watch, patch]
   - apiGroups: [understudy.dev]
     resources:
@@ -53,6 +65,11 @@ rules:
       - exchanges/status
       - bindings/status
       - policies/status
+      - topicpermissions/status
+      - operatorpolicies/status
+      - usagelimits/status
+      - shovels/status
+      - federations/status
     verbs: [patch]
   - apiGroups: [understudy.dev]
     resources:
@@ -63,6 +80,11 @@ rules:
       - exchanges/finalizers
       - bindings/finalizers
       - policies/finalizers
+      - topicpermissions/finalizers
+      - operatorpolicies/finalizers
+      - usagelimits/finalizers
+      - shovels/finalizers
+      - federations/finalizers
     verbs: [update]
   - apiGroups: [apps]
     resources: [statefulsets]

@@ -127,6 +127,8 @@ spec:
         kind: ClusterIssuer
         group: cert-manager.io
       dnsNames: [amqp.example.com]
+      # Vault and Venafi issuers demand a common name.
+      commonName: amqp.example.com
       # Set this to true for an issuer that refuses the Services' internal names, such as ACME.
       onlyDnsNames: false
       clusterDomain: cluster.local
@@ -153,6 +155,7 @@ spec:
       oidc:
         issuer: https://login.example.com
         audience: payments
+        audienceClaim: aud
         jwksUri: https://login.example.com/keys
         usernameClaim: sub
         usernamePrefix: "oidc:"
@@ -180,8 +183,10 @@ spec:
     sessionTimeout: 10s
     # How long clients wait for a primary before the gateway closes their connections.
     resumeTimeout: 60s
-    # How long a terminating gateway may take to close its connections.
-    drainTimeout: 30s
+    # How long a terminating gateway may take to close its connections, and for how much of that time it still accepts
+    # new ones. Cloud load balancers can take minutes to remove a pod.
+    drainTimeout: 6m
+    acceptDelay: 3m
     maxConnections: 8192
     logFormat: Text
     # The CA and the name with which gateways verify the brokers' certificate.

@@ -1,10 +1,14 @@
 //! The operator's own metrics, in Prometheus' text form. One registry for the process: the default one.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use k8s_openapi::jiff;
+use prometheus::proto::{LabelPair, Metric};
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, TextEncoder,
 };
+use understudy_crds::BackupStatus;
 
 pub(crate) static RECONCILES: LazyLock<IntCounterVec> = LazyLock::new(|| {
     counters("understudy_operator_reconciles_total", "Reconciliations, by outcome (ok, invalid, failed).", "outcome")
@@ -136,6 +140,60 @@ pub(crate) static CERTIFICATE_EXPIRY: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     gauges("understudy_operator_certificate_expiry_seconds", help, &["namespace", "cluster", "which"])
 });
 
+pub(crate) static GROUP_CONDITION: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    let help = "1 while a group's condition is True, 0 while it is False or Unknown.";
+    gauges("understudy_operator_group_condition", help, &["namespace", "cluster", "condition"])
+});
+
+static LAST_BACKUP: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    let help = "End of the last successful scheduled backup of a cluster or group, as a Unix time in seconds.";
+    cluster_gauges("understudy_operator_backup_last_success_seconds", help)
+});
+
+pub(crate) fn last_backup(namespace: &str, name: &str, status: Option<&BackupStatus>) -> Option<Sample> {
+    let at: jiff::Timestamp = status?.last_success_time.as_ref()?.0.parse().ok()?;
+    Some(Sample::new(&LAST_BACKUP, &[namespace, name], at.as_second()))
+}
+
+/// The value of one series of a gauge.
+pub(crate) struct Sample {
+    gauge: &'static IntGaugeVec,
+    labels: Vec<String>,
+    value: i64,
+}
+
+impl Sample {
+    pub(crate) fn new(gauge: &'static IntGaugeVec, labels: &[&str], value: i64) -> Self {
+        Self { gauge, labels: labels.iter().map(|label| (*label).to_owned()).collect(), value }
+    }
+}
+
+/// Series that exist only while their owner reports them. They are keyed by their gauge's address and their labels.
+#[derive(Default)]
+pub(crate) struct Series(BTreeMap<(usize, Vec<String>), &'static IntGaugeVec>);
+
+impl Series {
+    /// Sets these series and removes the others. A concurrent scrape misses none that stays.
+    pub(crate) fn replace(&mut self, samples: impl IntoIterator<Item = Sample>) {
+        let mut stale = std::mem::take(&mut self.0);
+        for Sample { gauge, labels, value } in samples {
+            gauge.with_label_values(&labels).set(value);
+            let key = (std::ptr::from_ref(gauge).addr(), labels);
+            stale.remove(&key);
+            self.0.insert(key, gauge);
+        }
+        for ((_, labels), gauge) in stale {
+            _ = gauge.remove_label_values(&labels);
+        }
+    }
+}
+
+impl Drop for Series {
+    fn drop(&mut self) {
+        self.replace([]);
+    }
+}
+
 fn cluster_gauges(name: &str, help: &str) -> IntGaugeVec {
     gauges(name, help, &["namespace", "cluster"])
 }
@@ -164,7 +222,22 @@ fn registered<C: prometheus::core::Collector + Clone + 'static>(collector: C) ->
 
 /// Everything, as text.
 pub(crate) fn render() -> String {
-    TextEncoder::new().encode_to_string(&prometheus::gather()).unwrap_or_else(|error| format!("# {error}\n"))
+    let mut families = prometheus::gather();
+    families.iter_mut().flat_map(|family| family.mut_metric()).for_each(repeat_labels);
+    TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| format!("# {error}\n"))
+}
+
+/// Repeats `namespace` and `cluster` with the prefix `broker_`, because GKE and OpenShift overwrite them.
+fn repeat_labels(metric: &mut Metric) {
+    let mut labels = metric.take_label();
+    let reserved = labels.iter().filter(|label| matches!(label.name(), "namespace" | "cluster"));
+    let repeated = Vec::from_iter(reserved.map(|label: &LabelPair| {
+        let mut label = label.clone();
+        label.set_name(format!("broker_{}", label.name()));
+        label
+    }));
+    labels.extend(repeated);
+    metric.set_label(labels);
 }
 
 #[cfg(test)]
@@ -190,15 +263,29 @@ mod tests {
         for gauges in [&CATCH_UP_BYTES_REMAINING, &CATCH_UP_MESSAGES_REMAINING, &CATCH_UP_RATE] {
             gauges.with_label_values(&["shop", "scraped", "scraped-0"]).set(0);
         }
-        for gauges in [&REPLICA_IN_SYNC, &REPLICA_LAG, &REPLICA_PRIMARY, &CLUSTER_CONDITION, &CERTIFICATE_EXPIRY] {
+        for gauges in [
+            &REPLICA_IN_SYNC,
+            &REPLICA_LAG,
+            &REPLICA_PRIMARY,
+            &CLUSTER_CONDITION,
+            &GROUP_CONDITION,
+            &CERTIFICATE_EXPIRY,
+        ] {
             gauges.with_label_values(&["shop", "scraped", "any"]).set(0);
         }
-        for gauges in [&CLUSTER_EPOCH, &CLUSTER_IN_SYNC, &CLUSTER_MIN_IN_SYNC] {
+        for gauges in [&CLUSTER_EPOCH, &CLUSTER_IN_SYNC, &CLUSTER_MIN_IN_SYNC, &LAST_BACKUP] {
             gauges.with_label_values(&["shop", "scraped"]).set(0);
         }
         let text = render();
         let metrics: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
-        assert_eq!(metrics.len(), 24, "{metrics:#?}");
+        assert_eq!(metrics.len(), 26, "{metrics:#?}");
+        for line in text.lines().filter(|line| line.contains("\"scraped\"")) {
+            assert!(
+                line.contains(r#"namespace="shop""#)
+                    && line.contains(r#"broker_cluster="scraped",broker_namespace="shop""#),
+                "{line}"
+            );
+        }
         for metric in metrics {
             let name = metric.split(' ').next().unwrap_or_default();
             assert!(name.starts_with("understudy_operator_"), "{name}");

@@ -118,6 +118,9 @@ pub enum Plaintext {
     validation = Rule::new("!(has(self.clientCertificates) && self.clientCertificates == 'Required') || has(self.clientAuthority)").message(
         "clients.tls.clientCertificates is Required, which needs a CA: set clientAuthority, or set clientCertificates to Optional"
     ),
+    validation = Rule::new("!has(self.commonName) || has(self.issuer)").message(
+        "clients.tls.commonName requires issuer: set it, or remove commonName"
+    ),
     validation = Rule::new("!has(self.onlyDnsNames) || !self.onlyDnsNames || (has(self.dnsNames) && self.dnsNames.size() > 0)").message(
         "clients.tls.onlyDnsNames requires at least one name in dnsNames"
     )
@@ -132,6 +135,11 @@ pub struct ClientTls {
     /// DNS names and `dnsNames`. Cannot be combined with `secretName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<IssuerRef>,
+    /// Common name of the certificate that `issuer` signs, for issuers that demand one, such as Vault and Venafi. Requires
+    /// `issuer`. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub common_name: Option<String>,
     /// DNS names to add to the server certificate besides those of the Services, such as a load balancer's. Has no
     /// effect with `secretName`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -53,6 +53,11 @@ pub struct Gateway {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub drain_timeout: Option<String>,
+    /// Time for which a terminating gateway still accepts connections and closes none, so that a load balancer can remove
+    /// it first. At most half of `drainTimeout`. Default: `2s`, or a quarter of `drainTimeout` if that is less.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
+    pub accept_delay: Option<String>,
     /// Maximum number of client connections per gateway. Each also counts towards `spec.clients.maxConnections`.
     /// Default: `16384`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,6 +104,7 @@ impl Default for Gateway {
             session_timeout: None,
             resume_timeout: None,
             drain_timeout: None,
+            accept_delay: None,
             max_connections: None,
             log_format: LogFormat::default(),
             broker_ca: None,

@@ -100,25 +100,31 @@ pub struct Toleration {
 /// A topology spread constraint. The operator adds the label selector for this cluster's pods.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("!has(self.minDomains) || self.whenUnsatisfiable == 'DoNotSchedule'").message(
+#[x_kube(validation = Rule::new("!has(self.minDomains) || (has(self.whenUnsatisfiable) && self.whenUnsatisfiable == 'DoNotSchedule')").message(
     "minDomains requires whenUnsatisfiable: DoNotSchedule"
 ))]
 pub struct TopologySpread {
     /// Maximum difference in the number of broker pods between two topology domains. Default: `1`.
     #[serde(default = "one")]
-    #[schemars(range(min = 1, max = 9))]
+    #[schemars(range(min = 1, max = 9), transform = without_default)]
     pub max_skew: i32,
     /// Node label whose values identify the topology domains, such as `topology.kubernetes.io/zone`.
     #[schemars(length(min = 1, max = 317))]
     pub topology_key: String,
     /// Whether a pod that would exceed `maxSkew` is scheduled anyway or stays pending. Default: `ScheduleAnyway`.
     #[serde(default)]
+    #[schemars(transform = without_default)]
     pub when_unsatisfiable: WhenUnsatisfiable,
     /// Minimum number of topology domains. While fewer have eligible nodes, no domain gets more than `maxSkew` pods,
     /// and the others stay pending. Requires `DoNotSchedule`. Default: no minimum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9))]
     pub min_domains: Option<i32>,
+}
+
+/// Argo CD reports a default that the API server adds inside a list item as a permanent difference.
+fn without_default(schema: &mut schemars::Schema) {
+    schema.remove("default");
 }
 
 fn one() -> i32 {

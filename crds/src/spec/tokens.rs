@@ -43,9 +43,14 @@ pub struct OidcTokens {
         "clients.tokens.oidc.issuer must be an https:// URL without credentials, query or fragment"
     ))]
     pub issuer: String,
-    /// Audience that a token must have in its `aud` claim.
+    /// Audience that a token must have in the claim that `audienceClaim` names.
     #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
     pub audience: String,
+    /// Claim that holds the audience, such as `client_id` for Amazon Cognito. Requires brokers of version 0.2.0. Default:
+    /// `aud`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
+    pub audience_claim: Option<String>,
     /// HTTPS URL of the provider's signing keys. Default: `jwks_uri` from the issuer's discovery document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]

@@ -1,9 +1,12 @@
-//! Topology resources: a cluster's virtual hosts, users, permissions, queues, exchanges, bindings and policies.
+//! Topology resources: a cluster's virtual hosts, users, permissions, queues, exchanges, bindings, policies, limits and
+//! links.
 //!
 //! Field names follow RabbitMQ's Messaging Topology Operator. All kinds share [`ClusterReference`], [`DeletionPolicy`]
 //! and [`TopologyStatus`]. Use [`definitions`] to get the CRDs: the derived `crd()` functions lack the shared rules.
 
 mod access;
+mod limits;
+mod links;
 mod messaging;
 mod schema;
 
@@ -11,6 +14,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use access::{Patterns, Permission, PermissionSpec, Reference, User, UserSpec, UserTag, Vhost, VhostSpec};
+pub use limits::{
+    LimitName, OperatorPolicy, OperatorPolicySpec, QueueSelection, TopicPatterns, TopicPermission, TopicPermissionSpec,
+    UsageLimit, UsageLimitSpec,
+};
+pub use links::{CleanupMode, Federation, FederationSpec, Shovel, ShovelSpec};
 pub use messaging::{
     ApplyTo, Binding, BindingSpec, DestinationType, Exchange, ExchangeSpec, Policy, PolicySpec, Queue, QueueSpec,
 };

@@ -3,7 +3,10 @@
 use kube::CustomResourceExt;
 use serde_json::{Value, json};
 
-use super::{Binding, Exchange, Permission, Policy, Queue, User, Vhost};
+use super::{
+    Binding, Exchange, Federation, OperatorPolicy, Permission, Policy, Queue, Shovel, TopicPermission, UsageLimit,
+    User, Vhost,
+};
 
 /// A CEL rule on the spec, and its message.
 type Rule = (&'static str, &'static str);
@@ -26,19 +29,57 @@ const USER_RULES: [Rule; 3] = [
         "names that start with system:serviceaccount: are reserved: use serviceAccountName",
     ),
 ];
-const PERMISSION_RULES: [Rule; 1] =
-    [("has(self.user) != has(self.userReference)", "set exactly one of user and userReference")];
+const ONE_USER: Rule = ("has(self.user) != has(self.userReference)", "set exactly one of user and userReference");
+const TOPIC_RULES: [Rule; 2] = [
+    ONE_USER,
+    (
+        "self.permissions.exchange == oldSelf.permissions.exchange",
+        "permissions.exchange cannot be changed: delete this TopicPermission and create a new one",
+    ),
+];
+const LIMIT_RULES: [Rule; 2] = [
+    (
+        "[has(self.vhost), has(self.user), has(self.userReference)].exists_one(given, given)",
+        "set exactly one of vhost, user and userReference",
+    ),
+    (
+        "self.name != (has(self.vhost) ? 'max-channels' : 'max-queues')",
+        "a virtual host has the limits max-connections and max-queues, and a user max-connections and max-channels",
+    ),
+];
+const SHOVEL_RULES: [Rule; 5] = [
+    ("has(self.srcQueue) != has(self.srcExchange)", "set exactly one of srcQueue and srcExchange"),
+    ("!has(self.destQueue) || !has(self.destExchange)", "set only one of destQueue and destExchange"),
+    ("has(self.uriSecret) || (has(self.srcUri) && has(self.destUri))", "set uriSecret, or both srcUri and destUri"),
+    (
+        "!has(self.srcUri) || !self.srcUri.matches('://[^/@]*:[^/]*@')",
+        "srcUri contains a password: move it to the uriSecret",
+    ),
+    (
+        "!has(self.destUri) || !self.destUri.matches('://[^/@]*:[^/]*@')",
+        "destUri contains a password: move it to the uriSecret",
+    ),
+];
+const FEDERATION_RULES: [Rule; 2] = [
+    ("has(self.uri) != has(self.uriSecret)", "set exactly one of uri and uriSecret"),
+    ("!has(self.uri) || !self.uri.matches('://[^/@]*:[^/]*@')", "uri contains a password: move it to the uriSecret"),
+];
 
 /// The CRDs of all topology kinds, as JSON.
 pub fn definitions() -> Vec<Value> {
     vec![
         complete::<Vhost>("name", &VHOST_RULES),
         complete::<User>("name serviceAccountName", &USER_RULES),
-        complete::<Permission>("vhost user userReference", &PERMISSION_RULES),
+        complete::<Permission>("vhost user userReference", &[ONE_USER]),
         complete::<Queue>("name vhost type durable autoDelete arguments", &[]),
         complete::<Exchange>("name vhost type durable autoDelete internal arguments", &[]),
         complete::<Binding>("vhost source destination destinationType routingKey arguments", &[]),
         complete::<Policy>("name vhost", &[]),
+        complete::<TopicPermission>("vhost user userReference", &TOPIC_RULES),
+        complete::<OperatorPolicy>("name vhost", &[]),
+        complete::<UsageLimit>("name vhost user userReference", &LIMIT_RULES),
+        complete::<Shovel>("name vhost", &SHOVEL_RULES),
+        complete::<Federation>("name vhost", &FEDERATION_RULES),
     ]
 }
 
@@ -82,7 +123,7 @@ fn complete_status(status: &mut Value, kind: &str) {
     status["default"] = json!({"observedGeneration": -1});
     if let Some(fields) = status["properties"].as_object_mut() {
         fields.retain(|field, _| match field.as_str() {
-            "username" => matches!(kind, "User" | "Permission"),
+            "username" => matches!(kind, "User" | "Permission" | "TopicPermission" | "UsageLimit"),
             "credentials" => kind == "User",
             _ => true,
         });

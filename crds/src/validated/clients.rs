@@ -99,6 +99,10 @@ fn check_certificate_names(tls: &ClientTls) -> Result<(), InvalidCluster> {
     if let Some(name) = tls.dns_names.iter().find(|name| !is_host_name(name)) {
         return Err(InvalidCluster::HostName(name.chars().take(80).collect()));
     }
+    if tls.common_name.is_some() && tls.issuer.is_none() {
+        let remedy = "commonName requires issuer: set it, or remove commonName";
+        return Err(InvalidCluster::Field { field: "spec.clients.tls", remedy });
+    }
     if tls.only_dns_names && tls.dns_names.is_empty() {
         let remedy = "onlyDnsNames requires at least one name in dnsNames";
         return Err(InvalidCluster::Field { field: "spec.clients.tls", remedy });

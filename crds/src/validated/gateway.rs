@@ -34,6 +34,8 @@ pub struct GatewaySettings {
     pub session_timeout: Duration,
     pub resume_timeout: Duration,
     pub drain_timeout: Duration,
+    /// `None` leaves it to the gateway.
+    pub accept_delay: Option<Duration>,
     pub max_connections: Option<u64>,
     /// The budget for buffered messages, derived from the memory limit.
     pub max_buffer_bytes: u64,
@@ -66,6 +68,7 @@ pub(super) fn parse(gateway: &Gateway, clients: &ClientSettings) -> Result<Gatew
     let replicas = count("spec.gateway.replicas", gateway.replicas, MAX_REPLICAS)?;
     let max_connections = |given| count("spec.gateway.maxConnections", given, clients::MAX_CONNECTIONS);
     let (session, resume, drain) = (&gateway.session_timeout, &gateway.resume_timeout, &gateway.drain_timeout);
+    let drain_timeout = time("spec.gateway.drainTimeout", drain, "30s", Duration::ZERO, MAX_WAIT)?;
     let resources = amounts::parse_resources(
         &gateway.resources.requests,
         &gateway.resources.limits,
@@ -85,7 +88,8 @@ pub(super) fn parse(gateway: &Gateway, clients: &ClientSettings) -> Result<Gatew
         resources,
         session_timeout: time("spec.gateway.sessionTimeout", session, "10s", SECOND, MAX_SESSION_TIMEOUT)?,
         resume_timeout: time("spec.gateway.resumeTimeout", resume, "60s", SECOND, MAX_WAIT)?,
-        drain_timeout: time("spec.gateway.drainTimeout", drain, "30s", Duration::ZERO, MAX_WAIT)?,
+        drain_timeout,
+        accept_delay: accept_delay(gateway, drain_timeout)?,
         max_connections: gateway.max_connections.map(max_connections).transpose()?,
         max_buffer_bytes: max_buffer_bytes.clamp(MIN_BUFFER_BYTES, MAX_BUFFER_BYTES),
         log_format: gateway.log_format,
@@ -100,6 +104,16 @@ pub(super) fn parse(gateway: &Gateway, clients: &ClientSettings) -> Result<Gatew
         service_ports: clients::parse_service(&gateway.service).map_err(under_gateway)?,
         pod_template: gateway.pod_template.clone(),
     })
+}
+
+fn accept_delay(gateway: &Gateway, drain_timeout: Duration) -> Result<Option<Duration>, InvalidCluster> {
+    const FIELD: &str = "spec.gateway.acceptDelay";
+    let Some(text) = &gateway.accept_delay else { return Ok(None) };
+    let delay = times::parse(FIELD, text, Duration::ZERO, MAX_WAIT)?;
+    if delay > drain_timeout / 2 {
+        return Err(InvalidCluster::value(FIELD, text, "set spec.gateway.drainTimeout to at least twice as much"));
+    }
+    Ok(Some(delay))
 }
 
 /// A gateway logs in to the primary with each client's password, and has no client's private key.

@@ -39,6 +39,7 @@ fn check_oidc(oidc: &OidcTokens) -> Result<(), InvalidCluster> {
         return Err(InvalidCluster::Field { field: "spec.clients.tokens.oidc.jwksUri", remedy });
     }
     check_word("spec.clients.tokens.oidc.audience", &oidc.audience)?;
+    oidc.audience_claim.iter().try_for_each(|claim| check_word("spec.clients.tokens.oidc.audienceClaim", claim))?;
     check_word("spec.clients.tokens.oidc.usernameClaim", &oidc.username_claim)?;
     let (field, prefix) = ("spec.clients.tokens.oidc.usernamePrefix", &oidc.username_prefix);
     if prefix.starts_with("system:") {

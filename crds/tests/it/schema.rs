@@ -75,6 +75,28 @@ fn every_integer_of_the_spec_has_its_bounds() {
     assert!(found >= 10, "{found}");
 }
 
+/// Argo CD reports such a default as a permanent difference.
+#[test]
+fn no_list_item_of_a_spec_has_a_default() {
+    fn walk(path: &str, schema: &serde_json::Value, found: &mut Vec<String>) {
+        if path.contains("[]") && schema.get("default").is_some() {
+            found.push(path.to_owned());
+        }
+        for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+            walk(&format!("{path}.{name}"), field, found);
+        }
+        schema.get("items").into_iter().for_each(|items| walk(&format!("{path}[]"), items, found));
+    }
+    let mut crds = understudy_crds::topology::definitions();
+    crds.extend([serde_json::to_value(BrokerCluster::crd()).unwrap(), understudy_crds::group::definition()]);
+    let mut found = Vec::new();
+    for crd in crds {
+        let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+        walk(crd["spec"]["names"]["kind"].as_str().unwrap(), spec, &mut found);
+    }
+    assert_eq!(found, [""; 0]);
+}
+
 /// A structural schema gives every object its properties and every field a type, or the API server prunes it.
 #[test]
 fn every_field_has_a_type_and_a_description() {

@@ -42,9 +42,9 @@ fn kinds_that_hold_messages_are_retained_by_default() {
 #[test]
 fn tables_keep_nested_values() {
     let crds = definitions();
-    let fields = crds.iter().flat_map(|crd| ["arguments", "definition"].map(|name| &spec(crd)["properties"][name]));
-    let tables: Vec<_> = fields.filter(|field| field.is_object()).collect();
-    assert_eq!(tables.len(), 4);
+    let fields = crds.iter().flat_map(|crd| spec(crd)["properties"].as_object().unwrap().values());
+    let tables: Vec<_> = fields.filter(|field| field["type"] == "object" && field["properties"].is_null()).collect();
+    assert_eq!(tables.len(), 9);
     for table in tables {
         assert!(table["x-kubernetes-preserve-unknown-fields"] == true && table["additionalProperties"].is_null());
     }

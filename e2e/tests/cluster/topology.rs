@@ -1,4 +1,4 @@
-//! The application of `manifests/examples/application.yaml`, deployed from that file alone.
+//! Topology resources against real brokers.
 
 use std::time::Duration;
 
@@ -6,11 +6,14 @@ use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
-use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, LogParams, PostParams};
+use kube::api::{
+    Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, LogParams, Patch, PatchParams,
+    PostParams,
+};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use understudy_e2e::{Cluster, Load, eventually, kill_process, with_temp_ns};
@@ -63,6 +66,121 @@ async fn an_application_from_yaml_logs_in_with_a_token_and_survives_a_failover()
         await_ready(&cluster, "Permission", "billing").await
     })
     .await;
+}
+
+/// The links reach their own cluster through its Service, with the password of a User.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn limits_and_links_are_applied_follow_their_secret_and_survive_a_failover() {
+    with_temp_ns("links", |space| async move {
+        let cluster = space.ready_cluster(small()).await?;
+        refuses_invalid_specs(&cluster).await?;
+        set_password(&cluster, "first").await?;
+        let resources = limits_and_links();
+        create(&cluster, resources.iter().map(|(kind, name, spec)| resource(kind, name, spec.clone()))).await?;
+        for (kind, name, _) in &resources {
+            await_ready(&cluster, kind, name).await?;
+        }
+        let limits = async |path| anyhow::Ok(request(&cluster, "GET", path).await?.1[0]["value"].take());
+        ensure!(limits("vhost-limits/far").await? == json!({ "max-queues": 50 }));
+
+        let epoch = cluster.epoch().await?;
+        set_password(&cluster, "second").await?;
+        eventually("the shovel to get the new password", SLOW, async || {
+            let (_, shovel) = request(&cluster, "GET", "parameters/shovel/%2F/out").await?;
+            ensure!(shovel.to_string().contains(":second@"), "it has the first");
+            Ok(())
+        })
+        .await?;
+        kill_process(&cluster, &[cluster.primary().await?.name.to_string()])?;
+        cluster.ready_after(epoch).await?;
+        eventually("both links to run on the new primary", SLOW, async || {
+            let (_, links) = request(&cluster, "GET", "understudy/links").await?;
+            ensure!(links.to_string().matches(r#""state":"running""#).count() == 2, "{links}");
+            Ok(())
+        })
+        .await?;
+        // Only now, because a shovel may repeat messages after a failover.
+        let near = cluster.target().await?;
+        let load = Load::start_backlog(&near, "work").await?;
+        let account =
+            load.stop_publishing().await?.finish_at(&Target { virtual_host: "far".into(), ..near }).await?.account;
+        ensure!(account.confirmed > 0 && account.lost == 0, "{account}");
+        ensure!(limits("user-limits/mover").await? == json!({ "max-channels": 20 }), "a new password keeps the limit");
+
+        for (kind, name, path) in [
+            ("Shovel", "out", "parameters/shovel/%2F/out"),
+            ("Federation", "far", "parameters/federation-upstream/%2F/far"),
+            ("OperatorPolicy", "cap", "operator-policies/far/cap"),
+            ("TopicPermission", "mover", "topic-permissions/far/mover"),
+        ] {
+            await_status(&cluster, path, 200).await?;
+            api(&cluster, GROUP_VERSION, kind).delete(name, &DeleteParams::default()).await?;
+            await_status(&cluster, path, 404).await?;
+        }
+        api(&cluster, GROUP_VERSION, "UsageLimit").delete("queues", &DeleteParams::default()).await?;
+        eventually("the limit to be removed", PATIENCE, async || {
+            ensure!(limits("vhost-limits/far").await?.is_null());
+            Ok(())
+        })
+        .await
+    })
+    .await;
+}
+
+fn limits_and_links() -> Vec<(&'static str, &'static str, Value)> {
+    let (user, secret) = (json!({ "name": "mover" }), json!({ "name": "far" }));
+    let all = json!({ "configure": ".*", "write": ".*", "read": ".*" });
+    let topics = json!({ "exchange": "amq.topic", "read": ".*" });
+    let federate = json!({ "federation-upstream": "far" });
+    vec![
+        ("Vhost", "far", json!({ "name": "far" })),
+        ("User", "mover", json!({ "name": "mover", "importCredentialsSecret": secret })),
+        ("Permission", "mover", json!({ "vhost": "far", "userReference": user, "permissions": all })),
+        ("TopicPermission", "mover", json!({ "vhost": "far", "userReference": user, "permissions": topics })),
+        ("UsageLimit", "queues", json!({ "vhost": "far", "name": "max-queues", "value": 50 })),
+        ("UsageLimit", "channels", json!({ "userReference": user, "name": "max-channels", "value": 20 })),
+        (
+            "OperatorPolicy",
+            "cap",
+            json!({ "vhost": "far", "name": "cap", "pattern": "", "definition": { "max-length": 9_000_000 } }),
+        ),
+        (
+            "Shovel",
+            "out",
+            json!({ "name": "out", "srcUri": "amqp://", "srcQueue": "work", "uriSecret": secret, "destQueue": "work" }),
+        ),
+        ("Federation", "far", json!({ "name": "far", "uriSecret": secret, "messageTTL": 60_000 })),
+        ("Policy", "federate", json!({ "name": "federate", "pattern": "^amq.topic$", "definition": federate })),
+    ]
+}
+
+fn resource(kind: &str, name: &str, mut spec: Value) -> Value {
+    spec["clusterReference"] = json!({ "name": "orders" });
+    json!({ "apiVersion": GROUP_VERSION, "kind": kind, "metadata": { "name": name }, "spec": spec })
+}
+
+async fn set_password(cluster: &Cluster, password: &str) -> Result<()> {
+    let uri = format!("amqp://mover:{password}@orders.{}.svc/far", cluster.namespace);
+    let data = json!({ "password": password, "destUri": uri, "uri": uri });
+    let secret = Patch::Apply(json!({ "apiVersion": "v1", "kind": "Secret", "stringData": data }));
+    cluster.api::<Secret>().patch("far", &PatchParams::apply("e2e").force(), &secret).await?;
+    Ok(())
+}
+
+async fn refuses_invalid_specs(cluster: &Cluster) -> Result<()> {
+    let uris = |dest: &str| json!({ "name": "s", "srcUri": "amqp://", "destUri": dest, "srcQueue": "q" });
+    for (kind, spec, expected) in [
+        ("UsageLimit", json!({ "vhost": "/", "user": "u", "name": "max-connections", "value": 1 }), "exactly one"),
+        ("UsageLimit", json!({ "user": "u", "name": "max-queues", "value": 1 }), "a virtual host has the limits"),
+        ("Shovel", uris("amqp://,amqp://u:p@localhost"), "destUri contains a password"),
+        ("Shovel", json!({ "name": "s", "srcUri": "amqp://", "srcQueue": "q" }), "set uriSecret"),
+        ("Federation", json!({ "name": "f" }), "exactly one of uri"),
+    ] {
+        let refusal = create(cluster, std::iter::once(resource(kind, "invalid", spec))).await.err();
+        ensure!(refusal.as_ref().is_some_and(|it| it.to_string().contains(expected)), "{kind}: {refusal:?}");
+    }
+    Ok(())
 }
 
 fn documents() -> Result<Vec<Value>> {

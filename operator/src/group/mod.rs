@@ -5,6 +5,7 @@
 //! API server and the map, so the process may exit after any write. The operator works without this CRD.
 
 mod access;
+mod gauges;
 mod joining;
 mod map;
 mod members;
@@ -48,15 +49,20 @@ type Stored = DeserializeGuard<BrokerGroup>;
 pub(crate) async fn run(client: Client, namespace: Option<&str>, defaults: Defaults, clusters: LiveClusters) {
     clusters.wait_until_listed().await;
     wait_until_served(&triggers::api(&client, namespace)).await;
-    triggers::for_specs::<Stored>(&client, namespace)
+    let controller = triggers::for_specs::<Stored>(&client, namespace);
+    let exporting = gauges::export(controller.store());
+    let reconciling = controller
         .with_config(controller::Config::default().concurrency(CONCURRENCY))
         .run(reconcile, |_, never, _| match *never {}, Arc::new(Context::new(client, defaults, Arc::new(clusters))))
         .for_each(|result| async move {
             if let Err(error) = result {
                 tracing::debug!(%error, "failed to watch BrokerGroups");
             }
-        })
-        .await;
+        });
+    tokio::select! {
+        () = reconciling => {}
+        () = exporting => {}
+    }
 }
 
 async fn wait_until_served(api: &Api<Stored>) {

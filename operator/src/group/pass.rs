@@ -18,12 +18,12 @@ use super::sets::Sets;
 use super::spreading::{self, Spreading};
 use super::{joining, status};
 use crate::model::assignment::{Problem, Target};
+use crate::model::backups::Backups;
 use crate::reconcile::build::group::template_hash;
 use crate::reconcile::failures::GIVEN_AFTER;
 use crate::reconcile::shared::{self, Shared};
 use crate::reconcile::validate::Defaults;
 use crate::status::gateways;
-use crate::status::warnings::failed_backup;
 
 pub(super) struct Context {
     client: Client,
@@ -95,13 +95,15 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
     let mut problems = Vec::from_iter(spec.as_ref().err().cloned());
     let mut spreading = Spreading::Unknown;
     let mut gateway_problem = None;
+    // Without a new reading, the last one still shows a failure.
+    let mut backups = before.backup.clone().map(|status| Backups { status, overdue_at: None });
     if valid.is_some_and(|spec| spec.shared.orders.paused) {
         problems.push(Problem { reason: "Paused", message: "reconciliation of the group is paused".into() });
     } else if let Some(spec) = valid {
         let mut pass = Pass { cx, spec, catalog: &catalog, members: &members, now, problems: &mut problems };
         let rollout = Rollout::plan(&members, &template_hash(spec));
         let recent = pass.apply(group, known.is_some().then_some(&first_set), &rollout).await;
-        next.backup.clone_from(&recent.shared.backup);
+        backups.clone_from(&recent.shared.backup);
         spreading = pass.spread().await;
         next.gateway = gateways::describe(&spec.shared, recent.shared.gateways.as_ref());
         let waits = gateways::waits_for(&spec.shared, recent.shared.gateways.as_ref());
@@ -118,7 +120,10 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
     problems.extend(members.iter().filter_map(|member| status::waits_for(member, must_drain(member))));
     problems.extend(gateway_problem);
     status::mirror(&mut next, &members, known);
-    let failed_backup = valid.zip(next.backup.as_ref()).and_then(|(spec, it)| failed_backup(it, &spec.shared.name));
+    let earlier = before.backup.as_ref().map(|status| (status, before.conditions.as_slice()));
+    let failed_backup =
+        valid.zip(backups.as_ref()).and_then(|(spec, it)| it.problem(&spec.shared.name, earlier, now.as_second()));
+    next.backup = backups.map(|backups| backups.status);
     status::set_conditions(&mut next, &problems, &spreading, failed_backup, now);
     status::write(&cx.client, group, next, now).await
 }

@@ -15,8 +15,8 @@ use understudy_group::{self as map, GroupStatus};
 use super::members::Member;
 use super::spreading::Spreading;
 use crate::model::assignment::Problem;
+use crate::model::backups::BACKED_UP;
 use crate::status::to_i64;
-use crate::status::warnings::BACKED_UP;
 use crate::topology::printable;
 
 /// Time between passes while the group is changing.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use understudy_crds::{Amount, BackupStatus, BrokerClusterStatus, ValidatedCluster};
+use understudy_crds::{Amount, BrokerClusterStatus, ValidatedCluster};
+
+use super::backups::Backups;
 
 /// Namespace and name of a BrokerCluster.
 pub type ClusterKey = (String, String);
@@ -78,7 +80,7 @@ pub struct Workload {
     /// The brokers' volume claims, by name.
     pub claims: BTreeMap<String, Claim>,
     /// The state of the backup CronJob, if it exists.
-    pub backup: Option<BackupStatus>,
+    pub backup: Option<Backups>,
     /// Why the StatefulSet waits for `spec.restore`.
     pub restoring: Option<Problem>,
 }

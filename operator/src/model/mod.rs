@@ -1,6 +1,7 @@
 //! Types and pure functions shared by reconciliation, status and supervision. Nothing here performs I/O.
 
 pub(crate) mod assignment;
+pub(crate) mod backups;
 pub mod names;
 pub(crate) mod node;
 pub(crate) mod observed;

@@ -3,6 +3,9 @@
 //! It never deletes an in-sync pod that `minInSync` needs. An inactive pod can be deleted at any time, so that a
 //! corrected image reaches pods that never started. A pod that is recovering or catching up is left until it is in
 //! sync, because its replacement would start over. Pods in a transient state get a grace period.
+//!
+//! An updated pod must also be `Ready` before a working pod is replaced, because a load balancer reports the registration
+//! of a new target through a readiness gate.
 
 use std::fmt;
 
@@ -17,6 +20,8 @@ pub(crate) struct RolloutPod {
     pub(crate) uid: Option<String>,
     pub(crate) outdated: bool,
     pub(crate) in_sync: bool,
+    /// The pod's `Ready` condition, which includes its readiness gates and other containers.
+    pub(crate) ready: bool,
     /// Not in sync, but must not be deleted: it is recovering, catching up, or within a grace period.
     pub(crate) busy: bool,
     /// Known to be unable to make progress.
@@ -51,6 +56,7 @@ pub(crate) enum RolloutStep {
 pub(crate) enum RolloutWait {
     PodsAbsent(Vec<ReplicaName>),
     NotInSync(Vec<ReplicaName>),
+    NotReady(Vec<ReplicaName>),
     NoPrimary,
 }
 
@@ -118,6 +124,11 @@ pub(crate) fn next(pods: &[RolloutPod], rules: RolloutRules) -> RolloutStep {
     if !not_in_sync.is_empty() {
         return wait(RolloutWait::NotInSync(not_in_sync));
     }
+    // An outdated pod is not waited for, because the update may be what makes it ready.
+    let not_ready = names(&mut pods.iter().copied().filter(|pod| !pod.outdated && !pod.ready));
+    if !not_ready.is_empty() {
+        return wait(RolloutWait::NotReady(not_ready));
+    }
     if let ([only], 1) = (pods.as_slice(), replicas) {
         // A single broker cannot be replaced without a pause.
         return match supervised {
@@ -130,7 +141,7 @@ pub(crate) fn next(pods: &[RolloutPod], rules: RolloutRules) -> RolloutStep {
     if pods.len() <= min_in_sync.max(1) {
         return RolloutStep::Hold(RolloutHold::MinInSync { in_sync: pods.len(), min_in_sync });
     }
-    match outdated.iter().find(|pod| !pod.primary) {
+    match outdated.iter().filter(|pod| !pod.primary).min_by_key(|pod| pod.ready) {
         Some(backup) => delete(backup),
         None if supervised => RolloutStep::Hold(RolloutHold::AwaitsSwitchover { primary: primary.name.clone() }),
         None => RolloutStep::Switchover { from: primary.name.clone() },
@@ -187,6 +198,7 @@ impl fmt::Display for RolloutWait {
         match self {
             Self::PodsAbsent(names) => write!(f, "{} to be created", list(names)),
             Self::NotInSync(names) => write!(f, "{} to be in sync", list(names)),
+            Self::NotReady(names) => write!(f, "the Ready condition of {}", list(names)),
             Self::NoPrimary => f.write_str("a primary"),
         }
     }
@@ -199,7 +211,7 @@ mod tests {
     use super::*;
 
     /// One word a pod: `P` primary, `B` in-sync backup, `p` a holder of the Lease that does not work, `f` fetches what it lacks,
-    /// `c` does nothing, `s` is stuck, `q` is the Lease's holder and stuck, `-` absent, `x` refused; `!` after it: outdated.
+    /// `c` does nothing, `s` is stuck, `q` is the Lease's holder and stuck, `-` absent, `x` refused; `?` after it: not `Ready`; `!` at the end: outdated.
     fn check(pods: &str, min_in_sync: usize, expected: Expect) {
         let replicas = pods.split(' ').count();
         check_by(pods, RolloutRules { replicas, min_in_sync, supervised: false, suspension: None }, expected);
@@ -213,6 +225,7 @@ mod tests {
                 uid: (!word.starts_with(['-', 'x'])).then(|| format!("u{ordinal}")),
                 outdated: word.ends_with('!'),
                 in_sync: word.starts_with(['P', 'B']),
+                ready: !word.contains('?'),
                 busy: word.starts_with('f'),
                 stuck: word.starts_with(['s', 'q']),
                 refused: word.starts_with('x'),
@@ -239,6 +252,21 @@ mod tests {
         check("P! B B", 2, expect!["hand over from orders-0"]);
         check("B! P B", 2, expect!["delete orders-0 u0"]);
         check("- P B", 2, expect!["PodsAbsent: waiting for orders-0 to be created"]);
+    }
+
+    #[test]
+    fn a_replaced_pod_becomes_ready_before_the_next_one_goes() {
+        check("P! B? B!", 2, expect!["Rolling: 2 outdated; waiting for the Ready condition of orders-1"]);
+        check("P! B B?", 2, expect!["Rolling: 1 outdated; waiting for the Ready condition of orders-2"]);
+        check("B! P? B", 2, expect!["Rolling: 1 outdated; waiting for the Ready condition of orders-1"]);
+        check("P! B? c!", 2, expect!["delete orders-2 u2"]);
+    }
+
+    /// The previous template had a readiness gate that nothing sets.
+    #[test]
+    fn an_outdated_pod_that_is_not_ready_goes_first() {
+        check("P! B! B?!", 2, expect!["delete orders-2 u2"]);
+        check("P?! B?! B?!", 2, expect!["delete orders-1 u1"]);
     }
 
     /// A pod that never started is replaced though others are not in sync; the primary stays.

@@ -2,9 +2,8 @@
 
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Api, Client};
-use understudy_crds::{BackupStatus, ObjectStoreAccess, Timestamp, ValidatedCluster};
+use understudy_crds::{ObjectStoreAccess, ValidatedCluster};
 
 use crate::model::names::Names;
 use crate::reconcile::dereference::{DereferenceError, Missing, given_secret};
@@ -16,6 +15,8 @@ pub struct ObservedBackups {
     pub cron_job: Option<CronJob>,
     /// What `spec.backup` needs and does not have.
     pub missing: Option<Missing>,
+    /// The key of the credentials Secret that names an AWS region.
+    pub region_key: Option<&'static str>,
 }
 
 pub(super) async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<ObservedBackups, DereferenceError> {
@@ -24,44 +25,49 @@ pub(super) async fn observe(client: &Client, cluster: &ValidatedCluster) -> Resu
     let cron_job = match cron_jobs.get_opt(&Names::of(&cluster.name).backup()).await {
         Err(kube::Error::Api(status)) if status.code == 403 => {
             let missing = cluster.backup.as_ref().map(|_| Missing::Access { field: FIELD, kind: "CronJob" });
-            return Ok(ObservedBackups { cron_job: None, missing });
+            return Ok(ObservedBackups { missing, ..ObservedBackups::default() });
         }
         result => result.map_err(|source| DereferenceError::Read { what: "the CronJob", source: Box::new(source) })?,
     };
-    let missing = match &cluster.backup {
-        Some(backup) => missing_access(client, &cluster.namespace, "spec.backup.access", &backup.access).await?,
-        None => None,
+    let Access { missing, region_key } = match &cluster.backup {
+        Some(backup) => read_access(client, &cluster.namespace, "spec.backup.access", &backup.access).await?,
+        None => Access::default(),
     };
-    Ok(ObservedBackups { cron_job: cron_job.filter(|live| is_owned_or_adoptable(cluster, &live.metadata)), missing })
+    let cron_job = cron_job.filter(|live| is_owned_or_adoptable(cluster, &live.metadata));
+    Ok(ObservedBackups { cron_job, missing, region_key })
 }
 
-/// The first referenced object that a Job's pod would wait for.
-pub(super) async fn missing_access(
+#[derive(Default)]
+pub(super) struct Access {
+    /// The first referenced object that a Job's pod would wait for.
+    pub(super) missing: Option<Missing>,
+    pub(super) region_key: Option<&'static str>,
+}
+
+pub(super) async fn read_access(
     client: &Client,
     namespace: &str,
     field: &'static str,
     access: &ObjectStoreAccess,
-) -> Result<Option<Missing>, DereferenceError> {
+) -> Result<Access, DereferenceError> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
-    for (name, keys) in [(&access.credentials_secret_name, &[][..]), (&access.ca_secret_name, &["ca.crt"][..])] {
-        if let Some(name) = name
-            && let Err(missing) = given_secret(&secrets, field, name, keys).await?
-        {
-            return Ok(Some(missing));
+    let mut found = Access::default();
+    if let Some(name) = &access.credentials_secret_name {
+        match given_secret(&secrets, field, name, &[]).await? {
+            Ok(secret) => {
+                let keys = secret.data.unwrap_or_default();
+                found.region_key = ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().find(|key| keys.contains_key(*key));
+            }
+            Err(missing) => found.missing = Some(missing),
         }
     }
-    let Some(name) = access.service_account_name.clone() else { return Ok(None) };
-    let account = Api::<ServiceAccount>::namespaced(client.clone(), namespace).get_opt(&name).await;
-    let account = account.map_err(|source| DereferenceError::Read { what: field, source: Box::new(source) })?;
-    Ok(account.is_none().then_some(Missing::NotThere { field, kind: "ServiceAccount", name }))
-}
-
-pub(super) fn summarize(cron_job: &CronJob) -> BackupStatus {
-    let status = cron_job.status.clone().unwrap_or_default();
-    let timestamp = |time: Time| Timestamp::from_unix_ms(time.0.as_millisecond());
-    BackupStatus {
-        last_success_time: status.last_successful_time.map(timestamp),
-        last_schedule_time: status.last_schedule_time.map(timestamp),
-        running: status.active.is_some_and(|jobs| !jobs.is_empty()),
+    if let Some(name) = access.ca_secret_name.as_ref().filter(|_| found.missing.is_none()) {
+        found.missing = given_secret(&secrets, field, name, &["ca.crt"]).await?.err();
     }
+    if let Some(name) = access.service_account_name.clone().filter(|_| found.missing.is_none()) {
+        let account = Api::<ServiceAccount>::namespaced(client.clone(), namespace).get_opt(&name).await;
+        let account = account.map_err(|source| DereferenceError::Read { what: field, source: Box::new(source) })?;
+        found.missing = account.is_none().then_some(Missing::NotThere { field, kind: "ServiceAccount", name });
+    }
+    Ok(found)
 }

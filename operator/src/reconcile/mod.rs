@@ -32,6 +32,7 @@ use self::dereference::{Observed, dereference};
 use self::earlier::leave_behind;
 use self::failures::{GIVEN_AFTER, RESYNC_AFTER, ReconcileError};
 use crate::model::assignment::{Applied, Claim, GivenDefinitions, Target};
+use crate::model::backups::Backups;
 use crate::model::names::Names;
 use crate::model::scale_down::{ScaleLimits, replicas_for_now, room_for};
 
@@ -104,7 +105,7 @@ pub(crate) async fn reconcile_objects(
     applied.workload.ip_families = service.and_then(|spec| spec.ip_families).unwrap_or_default();
     applied.workload.claims = observed.claims.iter().map(|claim| (claim.name_any(), Claim::of(claim))).collect();
     applied.workload.pods_refused = observed.pods_refused.filter(|_| missing);
-    applied.workload.backup = observed.backups.cron_job.as_ref().map(backups::summarize);
+    applied.workload.backup = observed.backups.cron_job.as_ref().map(Backups::of);
     let is_restoring = restoring.is_some();
     applied.workload.restoring = restoring;
     let again_after = match (missing, uses_given) {

@@ -5,7 +5,7 @@ use kube::{Api, Client};
 use understudy_crds::ValidatedCluster;
 
 use crate::model::names::Names;
-use crate::reconcile::backups::missing_access;
+use crate::reconcile::backups::{Access, read_access};
 use crate::reconcile::dereference::{DereferenceError, Missing};
 use crate::reconcile::ownership::is_owned_or_adoptable;
 
@@ -15,6 +15,8 @@ pub struct ObservedRestore {
     pub job: Option<Job>,
     /// What `spec.restore` needs and does not have. Checked only until the StatefulSet exists.
     pub missing: Option<Missing>,
+    /// The key of the credentials Secret that names an AWS region.
+    pub region_key: Option<&'static str>,
 }
 
 pub(super) async fn observe(
@@ -27,13 +29,13 @@ pub(super) async fn observe(
     let job = match jobs.get_opt(&Names::of(&cluster.name).restore()).await {
         Err(kube::Error::Api(status)) if status.code == 403 => {
             let missing = restore.map(|_| Missing::Access { field: "spec.restore", kind: "Job" });
-            return Ok(ObservedRestore { job: None, missing });
+            return Ok(ObservedRestore { missing, ..ObservedRestore::default() });
         }
         result => result.map_err(|source| DereferenceError::Read { what: "the Job", source: Box::new(source) })?,
     };
-    let missing = match restore {
-        Some(restore) => missing_access(client, &cluster.namespace, "spec.restore.access", &restore.access).await?,
-        None => None,
+    let Access { missing, region_key } = match restore {
+        Some(restore) => read_access(client, &cluster.namespace, "spec.restore.access", &restore.access).await?,
+        None => Access::default(),
     };
-    Ok(ObservedRestore { job: job.filter(|live| is_owned_or_adoptable(cluster, &live.metadata)), missing })
+    Ok(ObservedRestore { job: job.filter(|live| is_owned_or_adoptable(cluster, &live.metadata)), missing, region_key })
 }

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ListParams};
 use kube::{Client, Resource, ResourceExt};
 use time::OffsetDateTime;
-use understudy_crds::{BackupStatus, BrokerCluster, ClusterName, ValidatedCluster};
+use understudy_crds::{BrokerCluster, ClusterName, ValidatedCluster};
 
 use super::apply::apply_object;
 use super::backups;
@@ -17,6 +17,7 @@ use super::dereference::{DereferenceError, Observed, Platform, platform};
 use super::failures::{Failures, RESYNC_AFTER, ReconcileError};
 use super::gateways::{self, summarize};
 use crate::model::assignment::{Gateways, Problem, Target};
+use crate::model::backups::Backups;
 use crate::model::names::{GROUP_LABEL, Names, client_tls_secret};
 
 /// The state of the shared objects after they were applied.
@@ -29,7 +30,7 @@ pub(crate) struct Shared {
     /// Whether each joining cluster has the first set's initial user. Clusters without a user Secret are omitted.
     pub(crate) has_same_user: BTreeMap<String, bool>,
     pub(crate) gateways: Option<Gateways>,
-    pub(crate) backup: Option<BackupStatus>,
+    pub(crate) backup: Option<Backups>,
     pub(crate) problem: Option<Problem>,
 }
 
@@ -58,7 +59,7 @@ async fn schedule_backups(
     target: &Target,
     sets: &[ClusterName],
     errors: &mut Vec<ReconcileError>,
-) -> Result<Option<BackupStatus>, ReconcileError> {
+) -> Result<Option<Backups>, ReconcileError> {
     let cluster = &target.cluster;
     let mut observed = Observed { backups: backups::observe(client, cluster).await?, ..Observed::default() };
     errors.extend(observed.backups.missing.clone().map(ReconcileError::from));
@@ -70,7 +71,7 @@ async fn schedule_backups(
         apply_object(client, cluster, &object).await?;
     }
     errors.extend(failures.into_iter().map(ReconcileError::from));
-    Ok(cluster.backup.as_ref().and(observed.backups.cron_job.as_ref()).map(backups::summarize))
+    Ok(cluster.backup.as_ref().and(observed.backups.cron_job.as_ref()).map(Backups::of))
 }
 
 async fn steps(

@@ -1,6 +1,6 @@
 //! The conditions, each from a snapshot. Pure.
 
-use understudy_crds::ConditionStatus;
+use understudy_crds::{BrokerClusterStatus, ConditionStatus};
 use understudy_election::{Decision, Register, WaitReason};
 
 use crate::model::scale_down::HeldFor;
@@ -40,7 +40,7 @@ const NEEDS_A_PERSON: [&str; 26] = [
 ];
 
 /// In the order in which people read them. `Reconciling` and `Stalled` are there while they are true, as kstatus has it.
-pub(super) fn all(snapshot: &Snapshot<'_>) -> Vec<Verdict> {
+pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus>) -> Vec<Verdict> {
     let available = available(snapshot);
     let durable = durable(snapshot, &available);
     let ready = ready(snapshot, &available);
@@ -49,7 +49,7 @@ pub(super) fn all(snapshot: &Snapshot<'_>) -> Vec<Verdict> {
     let control_plane = control_plane_reachable(snapshot);
     let resources = resources_available(snapshot);
     let all = [available, ready, durable, progressing, control_plane, resources];
-    all.into_iter().chain(standing).chain(volumes_grown(snapshot)).chain(warnings::all(snapshot)).collect()
+    all.into_iter().chain(standing).chain(volumes_grown(snapshot)).chain(warnings::all(snapshot, previous)).collect()
 }
 
 /// While volumes are smaller than the spec says. All else is as it should be, and goes on: `Ready` does not speak of it.

@@ -16,7 +16,7 @@ mod shared_store;
 mod tests;
 #[cfg(test)]
 mod timing_tests;
-pub(crate) mod warnings;
+mod warnings;
 
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ pub(crate) fn assess(
 ) -> BrokerClusterStatus {
     let cluster = snapshot.cluster;
     let lease = snapshot.lease();
-    let verdicts = conditions::all(snapshot);
+    let verdicts = conditions::all(snapshot, previous);
     let in_sync: Vec<String> =
         lease.map(|lease| lease.in_sync().iter().map(|m| m.name.to_string()).collect()).unwrap_or_default();
     BrokerClusterStatus {
@@ -153,7 +153,7 @@ pub(crate) fn assess(
         definitions: snapshot.definitions.cloned(),
         last_switchover: snapshot.last_switchover.cloned().or_else(|| previous.and_then(|p| p.last_switchover.clone())),
         gateway: gateways::status(snapshot),
-        backup: cluster.backup.as_ref().map(|_| snapshot.workload.backup.clone().unwrap_or_default()),
+        backup: cluster.backup.as_ref().map(|_| snapshot.workload.backup.clone().unwrap_or_default().status),
         standby: remote::standby(snapshot),
         observers: remote::observers(snapshot),
         sealed: snapshot.serving().is_some_and(|primary| primary.sealed),

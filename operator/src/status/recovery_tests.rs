@@ -9,6 +9,7 @@ use understudy_proto as wire;
 use super::platform_tests::told;
 use super::tests::Case;
 use super::{Problem, pause_before};
+use crate::model::backups::Backups;
 use crate::model::node::{NodeFacts, Nodes};
 use crate::model::pod::PodFacts;
 use crate::model::scene::{name, pod, status};
@@ -94,11 +95,20 @@ fn a_failed_backup_is_a_warning_until_one_succeeds() {
     {
         let (last_success_time, last_schedule_time) =
             (success.map(Timestamp::from_unix_ms), Some(Timestamp::from_unix_ms(2000)));
-        case.workload.backup = Some(BackupStatus { last_success_time, last_schedule_time, running });
+        let status = BackupStatus { last_success_time, last_schedule_time, running };
+        case.workload.backup = Some(Backups { status: status.clone(), overdue_at: None });
         assert_eq!(told(&case, "ScheduledBackupSucceeded").is_some(), is_failed, "{success:?}");
-        assert_eq!(case.assess(None, 0).backup, case.workload.backup);
+        assert_eq!(case.assess(None, 0).backup, Some(status));
         assert_eq!(reason(&case, "Ready").unwrap(), "AsSpecified");
     }
+    let mut status = BackupStatus { last_schedule_time: Some(Timestamp::from_unix_ms(2000)), ..Default::default() };
+    case.workload.backup = Some(Backups { status: status.clone(), overdue_at: None });
+    let failed = case.assess(None, 0);
+    status.running = true;
+    case.workload.backup = Some(Backups { status, overdue_at: Some(1_000) });
+    assert_eq!(reason(&case, "ScheduledBackupSucceeded").unwrap(), "BackupOverdue");
+    let retrying = case.assess(Some(&failed), 0);
+    assert_eq!(super::tests::condition(&retrying, "ScheduledBackupSucceeded").reason, "BackupFailed");
 }
 
 #[test]

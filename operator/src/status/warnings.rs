@@ -1,24 +1,24 @@
 //! Conditions that warn of a risk. They are present only while false, and do not affect `Ready`. Pure.
 
-use understudy_crds::{BackupStatus, BrokerClusterStatus, ClusterName, Condition, ConditionStatus};
+use understudy_crds::{BrokerClusterStatus, Condition, ConditionStatus};
 
 use super::{Snapshot, Verdict};
-use crate::model::names::Names;
+use crate::model::backups::BACKED_UP;
 
 const SPREAD: &str = "ReplicasSpread";
 const DRAIN: &str = "DrainTolerated";
-pub(crate) const BACKED_UP: &str = "ScheduledBackupSucceeded";
 const LINKS: &str = "LinksResumed";
 const REPLACED: &str = "BackupReplaced";
 
-pub(super) fn all(snapshot: &Snapshot<'_>) -> impl Iterator<Item = Verdict> {
+pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus>) -> impl Iterator<Item = Verdict> {
     let replacement = snapshot.replacement.map(|plan| (plan.reason(), plan.to_string()));
     let backup = snapshot.workload.backup.as_ref().filter(|_| snapshot.cluster.backup.is_some());
+    let before = previous.and_then(|status| Some((status.backup.as_ref()?, status.conditions.as_slice())));
     let findings = [
         (SPREAD, spread(snapshot)),
         (DRAIN, drain(snapshot)),
         (REPLACED, replacement),
-        (BACKED_UP, backup.and_then(|backup| failed_backup(backup, &snapshot.cluster.name))),
+        (BACKED_UP, backup.and_then(|backup| backup.problem(&snapshot.cluster.name, before, snapshot.unix_now))),
         (LINKS, paused_links(snapshot)),
     ];
     findings.into_iter().filter_map(|(kind, finding)| {
@@ -73,19 +73,6 @@ fn drain(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)> {
              sync again: add a replica or lower minInSync"
         );
         ("NoSpareReplica", message)
-    })
-}
-
-/// The last scheduled backup has ended, and none has succeeded since its start.
-pub(crate) fn failed_backup(backup: &BackupStatus, owner: &ClusterName) -> Option<(&'static str, String)> {
-    let scheduled = backup.last_schedule_time.as_ref().filter(|_| !backup.running)?;
-    // Timestamps have one format, so they sort as text.
-    backup.last_success_time.as_ref().is_none_or(|success| success.0 < scheduled.0).then(|| {
-        let name = Names::of(owner).backup();
-        (
-            "BackupFailed",
-            format!("the backup that was scheduled for {scheduled} failed: see the logs of CronJob {name}'s last Job"),
-        )
     })
 }
 

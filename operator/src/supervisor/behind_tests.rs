@@ -46,7 +46,7 @@ fn task(is_behind: bool) -> Supervisor {
     task.observer.load(scene);
     for (ordinal, revision) in [(0, "new"), (1, "new"), (2, "old")] {
         let facts = pod(&format!("p{ordinal}"), &format!("c{ordinal}"));
-        task.observer.handle_pod(name(ordinal), PodFacts { revision: Some(revision.into()), ..facts });
+        task.observer.handle_pod(name(ordinal), PodFacts { revision: Some(revision.into()), ready: true, ..facts });
     }
     task
 }

@@ -10,6 +10,7 @@ use super::broker::Broker;
 use super::context::Context;
 use super::credentials::{Credentials, secret_name};
 use super::delete::delete_object;
+use super::links;
 use super::object::BrokerObject;
 use super::resource::{Kind, Resource, Spec};
 use super::status::{Problem, Reason, is_ready};
@@ -33,11 +34,17 @@ pub(super) async fn apply(cx: &Context, resource: &mut Resource) -> Result<(), P
         }
         credentials = Some(read);
     }
+    object.set_uris(links::read_uris(cx, resource).await?);
+    let is_verified = !live.as_ref().is_some_and(|live| object.hides_passwords(live));
     let differences = live.map_or_else(|| vec!["it was missing".to_owned()], |live| object.differences(&live));
     let was_ready = is_ready(resource.status(), resource.meta().generation);
     claim(cx, &broker, resource, &object, !differences.is_empty()).await?;
     if let Some(credentials) = credentials {
         credentials.store(cx).await?;
+    }
+    if differences.is_empty() && !is_verified {
+        // The Secret may have a new password. Setting a link to the value that it has does not restart it.
+        return broker.write(&object).await;
     }
     if differences.is_empty() {
         // An earlier attempt may have written the object without getting an answer.
@@ -51,8 +58,7 @@ pub(super) async fn apply(cx: &Context, resource: &mut Resource) -> Result<(), P
 
 /// The object that the spec describes now.
 async fn resolve(cx: &Context, broker: &Broker<'_>, resource: &Resource) -> Result<BrokerObject, Problem> {
-    let Spec::Permission(spec) = resource.spec()? else { return BrokerObject::of(resource, None) };
-    let Some(Reference { name }) = &spec.user_reference else { return BrokerObject::of(resource, None) };
+    let Some(Reference { name }) = resource.spec()?.user_reference() else { return BrokerObject::of(resource, None) };
     let user = cx.find(Kind::User, resource.namespace(), name).await?;
     if user.as_ref().is_some_and(|user| user.cluster() != resource.cluster()) {
         return Err(Reason::InvalidSpec
@@ -65,8 +71,9 @@ async fn resolve(cx: &Context, broker: &Broker<'_>, resource: &Resource) -> Resu
     let username =
         username.ok_or_else(|| Reason::DependencyMissing.with(format!("waiting for User {name} to be ready")))?;
     let status = resource.status();
-    if status.managed && status.username.as_ref() != Some(&username) && resource.deletes_object() {
-        // The User was recreated under another name, and the previous user must not keep the access.
+    let is_renamed = status.managed && status.username.as_ref() != Some(&username);
+    if is_renamed && resource.kind() == Kind::Permission && resource.deletes_object() {
+        // The User was recreated under another name. The previous user loses its access, but keeps its restrictions.
         delete_object(cx, broker, resource).await?;
     }
     BrokerObject::of(resource, Some(&username))

@@ -53,6 +53,13 @@ impl<'a> Broker<'a> {
                 resource.namespace()
             )));
         }
+        if resource.kind().needs_cluster_namespace() && resource.namespace() != cluster.namespace {
+            return Err(Reason::NamespaceNotAllowed.with(format!(
+                "a resource of kind {:?} must be in its cluster's namespace: create it in {}",
+                resource.kind(),
+                cluster.namespace
+            )));
+        }
         let broker = Self { brokers, key, cluster, caller: format!("operator ({resource})") };
         match (broker.cluster.orders.paused, broker.cluster.orders.hibernated) {
             (true, _) => Err(broker.unavailable("its reconciliation is paused")),
@@ -66,8 +73,7 @@ impl<'a> Broker<'a> {
     }
 
     pub(super) async fn read(&self, object: &BrokerObject) -> Result<Option<Value>, Problem> {
-        let location = object.location();
-        let response = self.send(Method::GET, location.path(), None, location).await?;
+        let response = self.send(Method::GET, object.read_path(), None, object.location()).await?;
         Ok(response.and_then(|response| object.select(response)))
     }
 

@@ -127,7 +127,7 @@ async fn find(cx: &Context, namespace: &str, name: &str) -> Result<Option<Secret
     kubernetes("read a Secret", Api::namespaced(cx.client(), namespace).get_opt(name)).await
 }
 
-async fn require(cx: &Context, namespace: &str, name: &str) -> Result<Secret, Problem> {
+pub(super) async fn require(cx: &Context, namespace: &str, name: &str) -> Result<Secret, Problem> {
     let missing = || Reason::DependencyMissing.with(format!("waiting for Secret {namespace}/{name} to be created"));
     find(cx, namespace, name).await?.ok_or_else(missing)
 }
@@ -136,7 +136,7 @@ fn has_key(secret: &Secret, key: &str) -> bool {
     secret.data.as_ref().is_some_and(|data| data.contains_key(key))
 }
 
-fn value(secret: &Secret, key: &'static str) -> Result<String, Problem> {
+pub(super) fn value(secret: &Secret, key: &'static str) -> Result<String, Problem> {
     text(secret, key).map_err(|error| Reason::InvalidSpec.with(error.to_string()))
 }
 

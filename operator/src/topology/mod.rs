@@ -1,5 +1,4 @@
-//! Keeps the virtual hosts, users, permissions, queues, exchanges, bindings and policies of the clusters as the topology
-//! resources describe them.
+//! Keeps the virtual hosts, users, queues and other objects of the clusters as the topology resources describe them.
 //!
 //! One reconciler serves all kinds. `object` turns a spec into management API requests, `claims` decides which resource
 //! manages an object, `apply` creates or repairs it, and `delete` removes it. Requests go to the primary over gRPC.
@@ -12,6 +11,7 @@ mod clusters;
 mod context;
 mod credentials;
 mod delete;
+mod links;
 mod object;
 mod resource;
 mod status;
@@ -39,7 +39,7 @@ use crate::model::assignment::{Assignment, ClusterKey};
 use crate::reconcile::triggers::NoPause;
 use crate::watch_retry::retried;
 
-/// Concurrent reconciliations of each kind. Each sends one request at a time, so a primary gets at most 28.
+/// Concurrent reconciliations of each kind. Each sends one request at a time, so a primary gets at most 48.
 const CONCURRENCY: u16 = 4;
 /// Interval at which a kind is tried again if its CRD or the rights to it are missing.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);

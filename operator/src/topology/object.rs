@@ -4,11 +4,14 @@
 use std::fmt;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use understudy_crds::topology::{
-    BindingSpec, DestinationType, ExchangeSpec, PermissionSpec, PolicySpec, QueueSpec, UserSpec, VhostSpec,
+    BindingSpec, DestinationType, ExchangeSpec, OperatorPolicySpec, PermissionSpec, PolicySpec, QueueSpec,
+    TopicPermissionSpec, UsageLimitSpec, UserSpec, VhostSpec,
 };
+use understudy_definitions::links::{SHOVEL, UPSTREAM};
 
+use super::links;
 use super::resource::{Kind, Resource, Spec};
 use super::status::{Problem, Reason};
 
@@ -67,8 +70,8 @@ impl fmt::Display for Location {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Identity {
     path: String,
-    /// Bindings between the same source and destination share a path.
-    binding: Option<Value>,
+    /// Tells apart the objects that share a path: bindings, and a user's topic permissions.
+    key: Option<Value>,
 }
 
 #[derive(Clone, Debug)]
@@ -82,7 +85,7 @@ pub(super) struct BrokerObject {
 }
 
 impl BrokerObject {
-    /// `referenced_user` is the name that a Permission's `userReference` resolves to.
+    /// `referenced_user` is the name that the spec's `userReference` resolves to.
     pub(super) fn of(resource: &Resource, referenced_user: Option<&str>) -> Result<Self, Problem> {
         match resource.spec()? {
             Spec::Vhost(spec) => Self::vhost(spec),
@@ -92,6 +95,13 @@ impl BrokerObject {
             Spec::Exchange(spec) => Self::exchange(spec),
             Spec::Binding(spec) => Self::binding(spec),
             Spec::Policy(spec) => Self::policy(spec),
+            Spec::TopicPermission(spec) => Self::topic_permission(spec, referenced_user),
+            Spec::OperatorPolicy(spec) => Self::operator_policy(spec),
+            Spec::UsageLimit(spec) => Self::limit(spec, referenced_user),
+            Spec::Shovel(spec) => Self::link(Kind::Shovel, SHOVEL, &spec.vhost, &spec.name, &links::shovel(spec)),
+            Spec::Federation(spec) => {
+                Self::link(Kind::Federation, UPSTREAM, &spec.vhost, &spec.name, &links::upstream(spec))
+            }
         }
     }
 
@@ -129,8 +139,7 @@ impl BrokerObject {
     }
 
     fn permission(spec: &PermissionSpec, referenced_user: Option<&str>) -> Result<Self, Problem> {
-        let no_user = || Reason::InvalidSpec.with("set exactly one of user and userReference");
-        let (vhost, user) = (&spec.vhost, spec.user.as_deref().or(referenced_user).ok_or_else(no_user)?);
+        let (vhost, user) = (&spec.vhost, chosen_user(spec.user.as_deref(), referenced_user)?);
         let description = format!("permission of user {user:?} in virtual host {vhost:?}");
         let location = Location::new("permissions", &[vhost, user], description)?;
         let needs = vec![Location::vhost(vhost)?, Location::user(user)?];
@@ -186,6 +195,52 @@ impl BrokerObject {
         Ok(Self::new(Kind::Policy, location, fields, vec![Location::vhost(vhost)?]))
     }
 
+    fn topic_permission(spec: &TopicPermissionSpec, referenced_user: Option<&str>) -> Result<Self, Problem> {
+        let (vhost, user) = (&spec.vhost, chosen_user(spec.user.as_deref(), referenced_user)?);
+        let exchange = &spec.permissions.exchange;
+        let description =
+            format!("topic permission of user {user:?} on exchange {exchange:?} in virtual host {vhost:?}");
+        let location = Location::new("topic-permissions", &[vhost, user], description)?;
+        let needs = vec![Location::vhost(vhost)?, Location::user(user)?];
+        let object = Self::new(Kind::TopicPermission, location, json!(spec.permissions), needs);
+        Ok(Self { username: Some(user.to_owned()), ..object })
+    }
+
+    fn operator_policy(spec: &OperatorPolicySpec) -> Result<Self, Problem> {
+        let OperatorPolicySpec { vhost, name, .. } = spec;
+        let description = format!("operator policy {name:?} in virtual host {vhost:?}");
+        let location = Location::new("operator-policies", &[vhost, name], description)?;
+        let fields = json!({
+            "pattern": spec.pattern, "apply-to": spec.apply_to, "priority": spec.priority, "definition": spec.definition,
+        });
+        Ok(Self::new(Kind::OperatorPolicy, location, fields, vec![Location::vhost(vhost)?]))
+    }
+
+    fn limit(spec: &UsageLimitSpec, referenced_user: Option<&str>) -> Result<Self, Problem> {
+        let (collection, owner, need, username) = match &spec.vhost {
+            Some(vhost) => ("vhost-limits", vhost.as_str(), Location::vhost(vhost)?, None),
+            None => {
+                let user = chosen_user(spec.user.as_deref(), referenced_user)?;
+                ("user-limits", user, Location::user(user)?, Some(user.to_owned()))
+            }
+        };
+        let name = spec.name.as_str();
+        let mut location = Location::new(collection, &[owner], format!("limit {name} of the {need}"))?;
+        location.path = format!("{}/{name}", location.path);
+        Ok(Self { username, ..Self::new(Kind::UsageLimit, location, json!({"value": spec.value}), vec![need]) })
+    }
+
+    fn link(kind: Kind, component: &str, vhost: &str, name: &str, value: &Value) -> Result<Self, Problem> {
+        let description = format!("{component} {name:?} in virtual host {vhost:?}");
+        let location = Location::new(&format!("parameters/{component}"), &[vhost, name], description)?;
+        Ok(Self::new(kind, location, json!({"value": value}), vec![Location::vhost(vhost)?]))
+    }
+
+    /// Completes the value of a link.
+    pub(super) fn set_uris(&mut self, uris: Map<String, Value>) {
+        uris.into_iter().for_each(|(name, list)| self.fields["value"][name] = list);
+    }
+
     /// `hash` is an Argon2id hash in PHC format.
     pub(super) fn set_password_hash(&mut self, hash: String) {
         self.fields["password_hash"] = hash.into();
@@ -208,36 +263,64 @@ impl BrokerObject {
         &self.needs
     }
 
-    /// Of a user or a permission.
+    /// Of a user, or of the user that the object applies to.
     pub(super) fn username(&self) -> Option<&str> {
         self.username.as_deref()
     }
 
     pub(super) fn identity(&self) -> Identity {
-        Identity {
-            path: self.location.path.clone(),
-            binding: (self.kind == Kind::Binding).then(|| self.fields.clone()),
-        }
+        let key = match self.kind {
+            Kind::Binding => Some(self.fields.clone()),
+            Kind::TopicPermission => Some(self.fields["exchange"].clone()),
+            _ => None,
+        };
+        Identity { path: self.location.path.clone(), key }
     }
 
-    /// Finds this object in the response to a read of its path.
+    /// A limit can be read only together with the others of its virtual host or user.
+    pub(super) fn read_path(&self) -> &str {
+        let path = self.location.path();
+        path.rsplit_once('/').filter(|_| self.kind == Kind::UsageLimit).map_or(path, |(all, _)| all)
+    }
+
+    /// Finds this object in the response to a read of [`Self::read_path`].
     pub(super) fn select(&self, response: Value) -> Option<Value> {
         match (self.kind, response) {
             (Kind::Binding, Value::Array(all)) => all.into_iter().find(|live| self.differences(live).is_empty()),
-            (Kind::Binding, _) => None,
+            (Kind::TopicPermission, Value::Array(all)) => {
+                all.into_iter().find(|live| live["exchange"] == self.fields["exchange"])
+            }
+            (Kind::Binding | Kind::TopicPermission, _) => None,
+            (Kind::UsageLimit, all) => {
+                let (_, name) = self.location.path.rsplit_once('/')?;
+                Some(json!({"value": all[0]["value"].get(name)?}))
+            }
             (_, live) => Some(live),
         }
     }
 
     pub(super) fn deletion_path(&self, live: &Value) -> String {
-        match live["properties_key"].as_str() {
+        let key = if self.kind == Kind::TopicPermission { "exchange" } else { "properties_key" };
+        match live[key].as_str() {
             Some(key) => format!("{}/{}", self.location.path, encode(key)),
             None => self.location.path.clone(),
         }
     }
 
-    /// One phrase for each field in which `live` differs. None contains a password hash.
+    /// Whether `live` is a link whose passwords the broker does not return.
+    pub(super) fn hides_passwords(&self, live: &Value) -> bool {
+        self.is_link() && links::is_redacted(&live["value"])
+    }
+
+    fn is_link(&self) -> bool {
+        matches!(self.kind, Kind::Shovel | Kind::Federation)
+    }
+
+    /// One phrase for each field in which `live` differs. None contains a password or its hash.
     pub(super) fn differences(&self, live: &Value) -> Vec<String> {
+        if self.is_link() {
+            return links::differences(&live["value"], &self.fields["value"]);
+        }
         let difference = |(name, wanted): (&String, &Value)| {
             let actual = match (self.kind, name.as_str()) {
                 (Kind::Queue, "arguments") => queue_arguments(live, wanted),
@@ -281,9 +364,13 @@ impl BrokerObject {
                     namespace_tag(resource.namespace())
                 )))
             }
-            Kind::Vhost | Kind::Permission | Kind::Binding | Kind::Policy => Ok(()),
+            _ => Ok(()),
         }
     }
+}
+
+fn chosen_user<'a>(named: Option<&'a str>, referenced: Option<&'a str>) -> Result<&'a str, Problem> {
+    named.or(referenced).ok_or_else(|| Reason::InvalidSpec.with("set exactly one of user and userReference"))
 }
 
 fn encode(name: &str) -> String {

@@ -8,8 +8,9 @@ use kube::api::{ApiResource, DynamicObject};
 use serde::Deserialize;
 use serde_json::Value;
 use understudy_crds::topology::{
-    self as crds, BindingSpec, ClusterReference, DeletionPolicy, ExchangeSpec, PermissionSpec, PolicySpec, QueueSpec,
-    TopologyStatus, UserSpec, VhostSpec,
+    self as crds, BindingSpec, ClusterReference, DeletionPolicy, ExchangeSpec, FederationSpec, OperatorPolicySpec,
+    PermissionSpec, PolicySpec, QueueSpec, Reference, ShovelSpec, TopicPermissionSpec, TopologyStatus, UsageLimitSpec,
+    UserSpec, VhostSpec,
 };
 
 use super::status::{Problem, Reason};
@@ -27,11 +28,33 @@ pub(super) enum Kind {
     Exchange,
     Binding,
     Policy,
+    TopicPermission,
+    OperatorPolicy,
+    UsageLimit,
+    Shovel,
+    Federation,
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 7] =
-        [Self::Vhost, Self::User, Self::Permission, Self::Queue, Self::Exchange, Self::Binding, Self::Policy];
+    pub(super) const ALL: [Self; 12] = [
+        Self::Vhost,
+        Self::User,
+        Self::Permission,
+        Self::Queue,
+        Self::Exchange,
+        Self::Binding,
+        Self::Policy,
+        Self::TopicPermission,
+        Self::OperatorPolicy,
+        Self::UsageLimit,
+        Self::Shovel,
+        Self::Federation,
+    ];
+
+    /// Limits bind other namespaces. A link has full access, and can use the cluster's link credentials.
+    pub(super) fn needs_cluster_namespace(self) -> bool {
+        matches!(self, Self::OperatorPolicy | Self::UsageLimit | Self::Shovel | Self::Federation)
+    }
 
     pub(super) fn api_resource(self) -> ApiResource {
         match self {
@@ -42,6 +65,11 @@ impl Kind {
             Self::Exchange => ApiResource::erase::<crds::Exchange>(&()),
             Self::Binding => ApiResource::erase::<crds::Binding>(&()),
             Self::Policy => ApiResource::erase::<crds::Policy>(&()),
+            Self::TopicPermission => ApiResource::erase::<crds::TopicPermission>(&()),
+            Self::OperatorPolicy => ApiResource::erase::<crds::OperatorPolicy>(&()),
+            Self::UsageLimit => ApiResource::erase::<crds::UsageLimit>(&()),
+            Self::Shovel => ApiResource::erase::<crds::Shovel>(&()),
+            Self::Federation => ApiResource::erase::<crds::Federation>(&()),
         }
     }
 
@@ -54,6 +82,11 @@ impl Kind {
             Self::Exchange => Deserialize::deserialize(spec).map(Spec::Exchange),
             Self::Binding => Deserialize::deserialize(spec).map(Spec::Binding),
             Self::Policy => Deserialize::deserialize(spec).map(Spec::Policy),
+            Self::TopicPermission => Deserialize::deserialize(spec).map(Spec::TopicPermission),
+            Self::OperatorPolicy => Deserialize::deserialize(spec).map(Spec::OperatorPolicy),
+            Self::UsageLimit => Deserialize::deserialize(spec).map(Spec::UsageLimit),
+            Self::Shovel => Deserialize::deserialize(spec).map(Spec::Shovel),
+            Self::Federation => Deserialize::deserialize(spec).map(Spec::Federation),
         }
     }
 }
@@ -67,9 +100,23 @@ pub(super) enum Spec {
     Exchange(ExchangeSpec),
     Binding(BindingSpec),
     Policy(PolicySpec),
+    TopicPermission(TopicPermissionSpec),
+    OperatorPolicy(OperatorPolicySpec),
+    UsageLimit(UsageLimitSpec),
+    Shovel(ShovelSpec),
+    Federation(FederationSpec),
 }
 
 impl Spec {
+    pub(super) fn user_reference(&self) -> Option<&Reference> {
+        match self {
+            Self::Permission(spec) => spec.user_reference.as_ref(),
+            Self::TopicPermission(spec) => spec.user_reference.as_ref(),
+            Self::UsageLimit(spec) => spec.user_reference.as_ref(),
+            _ => None,
+        }
+    }
+
     fn shared_fields(&self) -> (&ClusterReference, DeletionPolicy) {
         match self {
             Self::Vhost(spec) => (&spec.cluster_reference, spec.deletion_policy),
@@ -78,6 +125,11 @@ impl Spec {
             Self::Queue(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::Binding(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::Policy(spec) => (&spec.cluster_reference, spec.deletion_policy),
+            Self::TopicPermission(spec) => (&spec.cluster_reference, spec.deletion_policy),
+            Self::OperatorPolicy(spec) => (&spec.cluster_reference, spec.deletion_policy),
+            Self::UsageLimit(spec) => (&spec.cluster_reference, spec.deletion_policy),
+            Self::Shovel(spec) => (&spec.cluster_reference, spec.deletion_policy),
+            Self::Federation(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::Exchange(spec) => {
                 let holds_messages = spec.exchange_type == DELAYED_EXCHANGE;
                 let default = if holds_messages { DeletionPolicy::Retain } else { DeletionPolicy::Delete };

@@ -15,7 +15,20 @@ use understudy_operator::validate::{Defaults, validate};
 
 type Grant = (String, String, String);
 
-const TOPOLOGY: [&str; 7] = ["vhosts", "users", "permissions", "queues", "exchanges", "bindings", "policies"];
+const TOPOLOGY: [&str; 12] = [
+    "vhosts",
+    "users",
+    "permissions",
+    "queues",
+    "exchanges",
+    "bindings",
+    "policies",
+    "topicpermissions",
+    "operatorpolicies",
+    "usagelimits",
+    "shovels",
+    "federations",
+];
 
 /// Group, resource, verbs, and where the code calls them. Adopting an object counts as `delete`.
 const CALLED: [(&str, &str, &str); 35] = [

@@ -132,7 +132,7 @@ fn selectors_keep_brokers_and_gateways_apart() {
             checked += 1;
         }
     }
-    assert_eq!(checked, 16);
+    assert_eq!(checked, 17);
 }
 
 #[tokio::test]
@@ -198,6 +198,23 @@ async fn updating_the_brokers_never_changes_the_deployment() {
         let writes = scene.api.take_writes();
         assert!(writes.contains(&format!("PATCH {SET}")), "{spec}: {writes:?}");
         assert!(writes.iter().all(|write| !write.ends_with("orders-gateway")), "{spec}: {writes:?}");
+    }
+}
+
+#[tokio::test]
+async fn gateways_of_the_release_get_the_zone_preference_only_when_they_are_replaced_anyway() {
+    const TERMS: &str = "/spec/affinity/podAntiAffinity/preferredDuringSchedulingIgnoredDuringExecution";
+    let scene = Scene::running(json!({"gateway": {}})).await;
+    scene.api.change(DEPLOYMENT, |live| {
+        let zones = live["spec"]["template"].pointer_mut(TERMS).unwrap().as_array_mut().unwrap().pop().unwrap();
+        assert_eq!(zones["podAffinityTerm"]["topologyKey"], "topology.kubernetes.io/zone");
+    });
+    let released = scene.template();
+    assert_eq!(scene.reconcile(json!({"gateway": {"replicas": 3}})).await, "");
+    assert_eq!(scene.template(), released);
+    for _ in 0..2 {
+        assert_eq!(scene.reconcile(json!({"gateway": {"image": "broker:2"}})).await, "");
+        assert_eq!(scene.template().pointer(TERMS).unwrap().as_array().unwrap().len(), 2);
     }
 }
 

@@ -5,6 +5,7 @@
 mod access;
 mod apply;
 mod backup;
+mod conventions;
 mod fake;
 mod gateway;
 mod links;

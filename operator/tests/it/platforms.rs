@@ -61,7 +61,7 @@ fn token_and_proxy_flags_are_passed_only_on_request() {
         assert_eq!([arguments(&pod, "--token"), arguments(&pod, "--proxy")].concat(), [""; 0]);
     }
     let oidc = json!({"issuer": "https://login.example.com", "audience": "$(POD_NAME)", "caSecretName": "login-ca",
-        "jwksUri": "https://login.example.com/keys"});
+        "audienceClaim": "client_id", "jwksUri": "https://login.example.com/keys"});
     let built = fresh(json!({
         "clients": {"tokens": {"serviceAccounts": {}, "oidc": oidc}, "proxyProtocol": {"from": ["10.0.0.0/24", "fd00::/64"]}},
         "gateway": {"proxyProtocol": {"from": ["10.1.0.0/24"]}},
@@ -71,6 +71,7 @@ fn token_and_proxy_flags_are_passed_only_on_request() {
         "--token-kubernetes-audience=understudy.dev/shop/orders",
         "--token-issuer=https://login.example.com",
         "--token-audience=$$(POD_NAME)",
+        "--token-audience-claim=client_id",
         "--token-jwks-url=https://login.example.com/keys",
         "--token-username-claim=sub",
         "--token-username-prefix=oidc:",
@@ -291,6 +292,11 @@ fn a_certificate_can_omit_internal_names_or_use_another_domain() {
         let expected = format!("--broker-server-name={verified}");
         assert_eq!(arguments(&gateway_pod(&built), "--broker-server-name"), [expected]);
     }
+    let common_name = |tls| object(&with(tls), "Certificate", "orders-client-tls")["spec"].get("commonName").cloned();
+    assert_eq!(
+        [json!({}), json!({"commonName": "mq.example.com"})].map(common_name),
+        [None, Some("mq.example.com".into())]
+    );
     let expected = names(&with(json!({}))).to_string().replace(".cluster.local", ".k8s.example");
     assert!(expected.contains("orders-gateway.shop.svc.k8s.example"), "{expected}");
     assert_eq!(names(&with(json!({"clusterDomain": "k8s.example"}))).to_string(), expected);
@@ -355,6 +361,36 @@ async fn existing_claims_are_patched_once() {
     assert_eq!(state("data-orders-0"), json!(["shop", "Prune=false,Delete=false"]));
     assert_eq!(state("data-orders-7"), json!(["shop", "Prune=confirm"]));
     assert_eq!(state("copy"), json!(["old", null]));
+}
+
+/// Amazon EKS adds its own region to `env` unless one is there, and `env` overrides `envFrom`.
+#[tokio::test]
+async fn the_region_of_the_credentials_secret_is_repeated_in_the_environment_of_both_jobs() {
+    let access = json!({"credentialsSecretName": "s3"});
+    let backup = json!({"schedule": "@daily", "destination": "s3://b/", "access": access});
+    let spec = json!({"backup": backup, "restore": {"source": "s3://b/one", "access": access}});
+    for (key, is_repeated) in [("AWS_REGION", true), ("AWS_DEFAULT_REGION", true), ("AWS_ENDPOINT", false)] {
+        let api = FakeApi::default();
+        api.put("/api/v1/namespaces/shop/secrets/s3", json!({"metadata": {}, "data": {key: "eA=="}}));
+        let mut observed = dereference(&api.client(), &parsed(spec.clone())).await.unwrap();
+        let claim = object(&built(spec.clone(), &observed), "PersistentVolumeClaim", "data-orders-0");
+        observed.claims.push(serde_json::from_value(claim).unwrap());
+        let built = built(spec.clone(), &observed);
+        let scheduled = object(&built, "CronJob", "orders-backup")["spec"]["jobTemplate"].take();
+        for job in [scheduled, object(&built, "Job", "orders-restore")] {
+            let variables = items(&job["spec"]["template"]["spec"]["containers"][0]["env"]);
+            let found = Vec::from_iter(variables.filter(|it| it["valueFrom"].is_object()).cloned());
+            let source = json!({"secretKeyRef": {"name": "s3", "key": key, "optional": true}});
+            assert_eq!(found, Vec::from_iter(is_repeated.then(|| json!({"name": key, "valueFrom": source}))));
+        }
+    }
+}
+
+#[test]
+fn the_example_for_a_load_balancer_delays_the_end_of_a_gateway() {
+    let pod = gateway_pod(&fresh(documented("acceptDelay")["spec"].clone()));
+    let delay = items(&pod["containers"][0]["env"]).find(|it| it["name"] == "UNDERSTUDY_GATEWAY_ACCEPT_DELAY_MS");
+    assert_eq!([&delay.unwrap()["value"], &pod["terminationGracePeriodSeconds"]], [&json!("180000"), &json!(370)]);
 }
 
 #[test]

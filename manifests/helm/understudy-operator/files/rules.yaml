@@ -64,6 +64,11 @@
   - exchanges
   - bindings
   - policies
+  - topicpermissions
+  - operatorpolicies
+  - usagelimits
+  - shovels
+  - federations
   verbs:
   - get
   - list
@@ -79,6 +84,11 @@
   - exchanges/status
   - bindings/status
   - policies/status
+  - topicpermissions/status
+  - operatorpolicies/status
+  - usagelimits/status
+  - shovels/status
+  - federations/status
   verbs:
   - patch
 - apiGroups:
@@ -91,6 +101,11 @@
   - exchanges/finalizers
   - bindings/finalizers
   - policies/finalizers
+  - topicpermissions/finalizers
+  - operatorpolicies/finalizers
+  - usagelimits/finalizers
+  - shovels/finalizers
+  - federations/finalizers
   verbs:
   - update
 - apiGroups:

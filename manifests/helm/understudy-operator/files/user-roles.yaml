@@ -9,7 +9,21 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [understudy.dev]
-    resources: [brokerclusters, brokergroups, vhosts, users, permissions, queues, exchanges, bindings, policies]
+    resources:
+      - brokerclusters
+      - brokergroups
+      - vhosts
+      - users
+      - permissions
+      - queues
+      - exchanges
+      - bindings
+      - policies
+      - topicpermissions
+      - operatorpolicies
+      - usagelimits
+      - shovels
+      - federations
     verbs: [get, list, watch]
   - apiGroups: [understudy.dev]
     resources:
@@ -24,6 +38,11 @@ rules:
       - exchanges/status
       - bindings/status
       - policies/status
+      - topicpermissions/status
+      - operatorpolicies/status
+      - usagelimits/status
+      - shovels/status
+      - federations/status
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -35,7 +54,21 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [understudy.dev]
-    resources: [brokerclusters, brokergroups, vhosts, users, permissions, queues, exchanges, bindings, policies]
+    resources:
+      - brokerclusters
+      - brokergroups
+      - vhosts
+      - users
+      - permissions
+      - queues
+      - exchanges
+      - bindings
+      - policies
+      - topicpermissions
+      - operatorpolicies
+      - usagelimits
+      - shovels
+      - federations
     verbs: [get, list, watch, create, update, patch, delete, deletecollection]
   - apiGroups: [understudy.dev]
     resources: [brokerclusters/scale, brokergroups/scale]

@@ -57,8 +57,9 @@ async fn one_job_backs_up_all_sets_that_have_joined() {
     assert!(world.cluster("shop-1").unwrap()["spec"]["backup"].is_null());
     let policy = object_of(&world, "shop-1", &Observed::default(), "NetworkPolicy");
     let grpc = policy["spec"]["ingress"].as_array().unwrap().iter().find(|rule| rule["ports"][0]["port"] == 7672);
-    let jobs = json!({"podSelector": {"matchLabels": pod["metadata"]["labels"]}});
-    assert!(grpc.unwrap()["from"].as_array().unwrap().contains(&jobs));
+    let labels = json!({"app.kubernetes.io/name": "understudy-backup", "app.kubernetes.io/instance": "shop"});
+    assert!(crate::reconcile::covers::covers(&pod["metadata"]["labels"], &labels));
+    assert!(grpc.unwrap()["from"].as_array().unwrap().contains(&json!({"podSelector": {"matchLabels": labels}})));
 
     world.set_spec(scheduled(3));
     world.settle().await;

@@ -8,8 +8,8 @@ use super::Prepared;
 pub(super) fn add(objects: &mut [Prepared], common: &CommonMetadata) {
     // Brokers and the supervisor write the EndpointSlices, so later changes would not reach them.
     for object in objects.iter_mut().filter(|object| object.resource.kind != "EndpointSlice") {
-        for pointer in ["/metadata", "/spec/template/metadata", "/spec/jobTemplate/spec/template/metadata"] {
-            if let Some(metadata) = object.value.pointer_mut(pointer) {
+        for part in ["", "/spec/template", "/spec/jobTemplate", "/spec/jobTemplate/spec/template"] {
+            if let Some(metadata) = object.value.pointer_mut(&format!("{part}/metadata")) {
                 add_to(metadata, common);
             }
         }

@@ -15,8 +15,8 @@ use crate::reconcile::dereference::certificate_resource;
 
 pub(super) fn certificate(cluster: &ValidatedCluster) -> Prepared {
     let names = Names::of(&cluster.name);
-    let issuer = cluster.clients.tls.as_ref().and_then(|tls| tls.issuer.as_ref());
-    let spec = issuer.map(|IssuerRef { name, kind, group }| {
+    let tls = cluster.clients.tls.as_ref();
+    let mut spec = tls.and_then(|tls| tls.issuer.as_ref()).map(|IssuerRef { name, kind, group }| {
         json!({
             "secretName": names.client_tls_secret(),
             "dnsNames": client_hosts(cluster),
@@ -24,6 +24,9 @@ pub(super) fn certificate(cluster: &ValidatedCluster) -> Prepared {
             "issuerRef": {"name": name, "kind": kind, "group": group},
         })
     });
+    if let Some((spec, name)) = spec.as_mut().zip(tls.and_then(|tls| tls.common_name.as_deref())) {
+        spec["commonName"] = name.into();
+    }
     object(certificate_resource(), metadata(cluster, names.client_tls_secret()), spec)
 }
 
@@ -44,8 +47,10 @@ fn monitor(
     pod_labels: &BTreeMap<String, String>,
 ) -> Prepared {
     let spec = given.map(|PodMonitor { interval, .. }| {
-        // The alerts and the dashboard want the cluster's name.
-        let relabelings = json!([{"targetLabel": "cluster", "replacement": cluster.name.as_str()}]);
+        // The alerts and the dashboard need these labels.
+        let name = cluster.name.as_str();
+        let labels = [("cluster", name), ("broker_cluster", name), ("broker_namespace", &cluster.namespace)];
+        let relabelings = labels.map(|(label, value)| json!({"targetLabel": label, "replacement": value}));
         let mut endpoint = json!({"port": "http", "path": "/metrics", "relabelings": relabelings});
         if let Some(interval) = interval {
             endpoint["interval"] = interval.clone().into();

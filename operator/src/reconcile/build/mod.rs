@@ -27,6 +27,7 @@ mod settings;
 mod standby;
 mod stateful_set;
 mod volumes;
+mod workload;
 
 use std::collections::BTreeMap;
 

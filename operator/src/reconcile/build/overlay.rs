@@ -5,8 +5,6 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::Value;
 use understudy_crds::PodTemplate;
 
-use super::BuildError;
-
 /// Lists whose items are told apart by a field.
 const KEYED_LISTS: [(&str, &str); 8] = [
     ("containers", "name"),
@@ -21,18 +19,17 @@ const KEYED_LISTS: [(&str, &str); 8] = [
 
 /// # Errors
 /// If the result is no pod template.
-pub(super) fn pod_template(made: PodTemplateSpec, over: &PodTemplate) -> Result<PodTemplateSpec, BuildError> {
+pub(super) fn pod_template(made: PodTemplateSpec, over: &PodTemplate) -> serde_json::Result<PodTemplateSpec> {
     if *over == PodTemplate::default() {
         return Ok(made);
     }
-    let failed = |source| BuildError::PodTemplate { source };
-    let mut template = serde_json::to_value(made).map_err(failed)?;
+    let mut template = serde_json::to_value(made)?;
     if let Some(spec) = &over.spec {
         merge(&mut template["spec"], spec, None);
     }
-    let metadata = serde_json::to_value(&over.metadata).map_err(failed)?;
+    let metadata = serde_json::to_value(&over.metadata)?;
     merge(&mut template["metadata"], &metadata, None);
-    serde_json::from_value(template).map_err(failed)
+    serde_json::from_value(template)
 }
 
 /// Null takes away. `list_key`: what tells items apart, where both are lists.
@@ -146,6 +143,6 @@ mod tests {
     #[test]
     fn what_makes_no_pod_is_an_error() {
         let over: PodTemplate = serde_json::from_value(json!({"spec": {"hostNetwork": "maybe"}})).unwrap();
-        assert!(matches!(pod_template(PodTemplateSpec::default(), &over), Err(BuildError::PodTemplate { .. })));
+        assert!(pod_template(PodTemplateSpec::default(), &over).is_err());
     }
 }

@@ -1,13 +1,14 @@
-//! Affinity and topology spread constraints of the broker pods.
+//! Affinity and topology spread constraints of brokers and gateways.
 
 use k8s_openapi::api::core::v1::{
     Affinity, PodAffinityTerm, PodAntiAffinity, TopologySpreadConstraint, WeightedPodAffinityTerm,
 };
-use understudy_crds::{Spread, ValidatedCluster, WhenUnsatisfiable};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use understudy_crds::{PodTemplate, Spread, ValidatedCluster, WhenUnsatisfiable};
 
-use crate::model::names::{group_selector, selector};
+use crate::model::names::{gateway_selector, group_selector, selector};
 
-pub(super) const HOSTNAME_KEY: &str = "kubernetes.io/hostname";
+const HOSTNAME_KEY: &str = "kubernetes.io/hostname";
 const ZONE_KEY: &str = "topology.kubernetes.io/zone";
 const NODE_WEIGHT: i32 = 100;
 /// Lower than `NODE_WEIGHT`, because sharing a node is worse than sharing a zone.
@@ -20,34 +21,50 @@ const GROUP_WEIGHT: i32 = 1;
 ///
 /// Zones use anti-affinity because a spread constraint would rank nodes without the zone label last.
 pub(super) fn affinity(cluster: &ValidatedCluster) -> Affinity {
-    let term = |key: &str| PodAffinityTerm {
-        label_selector: Some(selector(&cluster.name)),
-        topology_key: key.into(),
-        ..PodAffinityTerm::default()
-    };
-    let weighted = |weight, key| WeightedPodAffinityTerm { weight, pod_affinity_term: term(key) };
+    let brokers = selector(&cluster.name);
     let (required, mut preferred) = match cluster.scheduling.spread {
-        Spread::Preferred => (None, vec![weighted(NODE_WEIGHT, HOSTNAME_KEY)]),
-        Spread::Required => (Some(vec![term(HOSTNAME_KEY)]), Vec::new()),
+        Spread::Preferred => (None, vec![apart(&brokers, HOSTNAME_KEY, NODE_WEIGHT)]),
+        Spread::Required => (Some(vec![term(&brokers, HOSTNAME_KEY)]), Vec::new()),
     };
     let given = cluster.affinity.clone().unwrap_or_default();
-    if !has_own_constraints(cluster) && !prefers_a_zone(&given) {
-        preferred.push(weighted(ZONE_WEIGHT, ZONE_KEY));
+    let has_constraints = !cluster.scheduling.topology_spread_constraints.is_empty();
+    if !has_constraints && !has_own_constraints(&cluster.pod_template) && !prefers_a_zone(&given) {
+        preferred.push(apart(&brokers, ZONE_KEY, ZONE_WEIGHT));
     }
-    preferred.extend(cluster.group.as_ref().map(|group| WeightedPodAffinityTerm {
-        weight: GROUP_WEIGHT,
-        pod_affinity_term: PodAffinityTerm { label_selector: Some(group_selector(&group.name)), ..term(HOSTNAME_KEY) },
-    }));
-    let apart = PodAntiAffinity {
-        required_during_scheduling_ignored_during_execution: required,
-        preferred_during_scheduling_ignored_during_execution: Some(preferred).filter(|terms| !terms.is_empty()),
-    };
-    Affinity { pod_anti_affinity: given.pod_anti_affinity.or(Some(apart)), ..given }
+    let group = cluster.group.as_ref();
+    preferred.extend(group.map(|group| apart(&group_selector(&group.name), HOSTNAME_KEY, GROUP_WEIGHT)));
+    Affinity { pod_anti_affinity: given.pod_anti_affinity.or(Some(anti_affinity(required, preferred))), ..given }
 }
 
-fn has_own_constraints(cluster: &ValidatedCluster) -> bool {
-    let in_template = cluster.pod_template.spec.as_ref().and_then(|spec| spec.get("topologySpreadConstraints"));
-    !cluster.scheduling.topology_spread_constraints.is_empty() || in_template.is_some()
+/// Separates the gateways by node and, with `by_zone`, by zone. Nothing is required, because a rolling update needs room
+/// for one more pod.
+pub(super) fn gateway_affinity(cluster: &ValidatedCluster, overrides: &PodTemplate, by_zone: bool) -> Affinity {
+    let gateways = gateway_selector(&cluster.name);
+    let given = overrides.spec.as_ref().and_then(|spec| serde_json::from_value(spec.get("affinity")?.clone()).ok());
+    let mut preferred = vec![apart(&gateways, HOSTNAME_KEY, NODE_WEIGHT)];
+    if by_zone && !has_own_constraints(overrides) && !prefers_a_zone(&given.unwrap_or_default()) {
+        preferred.push(apart(&gateways, ZONE_KEY, ZONE_WEIGHT));
+    }
+    Affinity { pod_anti_affinity: Some(anti_affinity(None, preferred)), ..Affinity::default() }
+}
+
+fn anti_affinity(required: Option<Vec<PodAffinityTerm>>, preferred: Vec<WeightedPodAffinityTerm>) -> PodAntiAffinity {
+    PodAntiAffinity {
+        required_during_scheduling_ignored_during_execution: required,
+        preferred_during_scheduling_ignored_during_execution: Some(preferred).filter(|terms| !terms.is_empty()),
+    }
+}
+
+fn apart(pods: &LabelSelector, key: &str, weight: i32) -> WeightedPodAffinityTerm {
+    WeightedPodAffinityTerm { weight, pod_affinity_term: term(pods, key) }
+}
+
+fn term(pods: &LabelSelector, key: &str) -> PodAffinityTerm {
+    PodAffinityTerm { label_selector: Some(pods.clone()), topology_key: key.into(), ..PodAffinityTerm::default() }
+}
+
+fn has_own_constraints(overrides: &PodTemplate) -> bool {
+    overrides.spec.as_ref().is_some_and(|spec| spec.get("topologySpreadConstraints").is_some())
 }
 
 /// Whether the spec has a soft rule on zones, which the default would compete with.
@@ -60,17 +77,32 @@ fn prefers_a_zone(given: &Affinity) -> bool {
 }
 
 pub(super) fn spread_constraints(cluster: &ValidatedCluster) -> Vec<TopologySpreadConstraint> {
-    let constraint = |max_skew, key: &str, otherwise: WhenUnsatisfiable, min_domains| TopologySpreadConstraint {
-        max_skew,
-        min_domains,
-        topology_key: key.into(),
-        when_unsatisfiable: otherwise.as_str().into(),
-        label_selector: Some(selector(&cluster.name)),
-        ..TopologySpreadConstraint::default()
-    };
-    let given = &cluster.scheduling.topology_spread_constraints;
+    let (given, default) = (&cluster.scheduling.topology_spread_constraints, over_nodes(selector(&cluster.name)));
     if given.is_empty() {
-        return vec![constraint(1, HOSTNAME_KEY, WhenUnsatisfiable::ScheduleAnyway, None)];
+        return vec![default];
     }
-    given.iter().map(|it| constraint(it.max_skew, &it.topology_key, it.when_unsatisfiable, it.min_domains)).collect()
+    let constraint = |it: &understudy_crds::TopologySpread| TopologySpreadConstraint {
+        max_skew: it.max_skew,
+        min_domains: it.min_domains,
+        topology_key: it.topology_key.clone(),
+        when_unsatisfiable: it.when_unsatisfiable.as_str().into(),
+        ..default.clone()
+    };
+    given.iter().map(constraint).collect()
+}
+
+/// Counts only pods of the same revision, so that they are still spread when the old ones are gone.
+pub(super) fn gateway_spread_constraint(cluster: &ValidatedCluster) -> TopologySpreadConstraint {
+    let match_label_keys = Some(vec!["pod-template-hash".into()]);
+    TopologySpreadConstraint { match_label_keys, ..over_nodes(gateway_selector(&cluster.name)) }
+}
+
+fn over_nodes(pods: LabelSelector) -> TopologySpreadConstraint {
+    TopologySpreadConstraint {
+        max_skew: 1,
+        topology_key: HOSTNAME_KEY.into(),
+        when_unsatisfiable: WhenUnsatisfiable::ScheduleAnyway.as_str().into(),
+        label_selector: Some(pods),
+        ..TopologySpreadConstraint::default()
+    }
 }

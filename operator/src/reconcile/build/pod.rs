@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{
     ConfigMapVolumeSource, Container, ContainerPort, EnvVar, EnvVarSource, HTTPGetAction, KeyToPath,
-    LocalObjectReference, ObjectFieldSelector, PodSpec, Probe, ResourceRequirements, SecretVolumeSource, Toleration,
-    Volume, VolumeMount,
+    ObjectFieldSelector, PodSpec, Probe, ResourceRequirements, SecretVolumeSource, Toleration, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -19,8 +18,9 @@ use understudy_crds::{
 };
 
 use super::service::{ClientPort, client_ports};
-use super::{links, management, membership, placement, pull_policy, security, settings, standby};
-use crate::model::names::{AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names};
+use super::workload::Workload;
+use super::{links, management, membership, placement, pull_policy, settings, standby};
+use crate::model::names::{AMQP_PORT, AMQPS_PORT, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names};
 use crate::reconcile::dereference::Platform;
 use crate::reconcile::validate::Target;
 
@@ -58,23 +58,17 @@ pub(super) fn build(target: &Target, names: &Names, platform: Platform) -> PodSp
     standby::add_to_pod(cluster, &mut additions);
     links::add_to_pod(cluster, &mut additions);
     membership::add_to_pod(cluster, &mut additions);
+    let container = container(target, &additions);
     PodSpec {
         service_account_name: Some(names.broker_account()),
-        automount_service_account_token: Some(true), // brokers renew the Lease themselves
-        enable_service_links: Some(false),
         termination_grace_period_seconds: Some(GRACE_SECONDS),
-        image_pull_secrets: some_list(
-            cluster.image_pull_secrets.iter().map(|name| LocalObjectReference { name: name.clone() }),
-        ),
         node_selector: Some(cluster.scheduling.node_selector.clone()).filter(|labels| !labels.is_empty()),
         tolerations: some_list(cluster.scheduling.tolerations.iter().map(toleration)),
         priority_class_name: cluster.scheduling.priority_class_name.clone(),
         affinity: Some(placement::affinity(cluster)),
         topology_spread_constraints: Some(placement::spread_constraints(cluster)),
-        security_context: Some(security::pod(platform)),
-        containers: vec![container(target, &additions)],
         volumes: Some([volumes(cluster, names), additions.volumes].concat()),
-        ..PodSpec::default()
+        ..Workload::Broker.pod(container, &cluster.image_pull_secrets, platform)
     }
 }
 
@@ -105,20 +99,16 @@ fn container(target: &Target, additions: &Additions) -> Container {
     }
     mounts.extend(token_ca_secret(cluster).map(|_| mount(TOKEN_CA, TOKEN_CA_DIR, true)));
     mounts.extend(additions.mounts.iter().cloned());
+    let pull_policy = pull_policy::for_image(&target.image, cluster.image_pull_policy.as_str());
     Container {
-        name: BROKER_CONTAINER.into(),
-        image: Some(target.image.clone()),
-        image_pull_policy: Some(pull_policy::for_image(&target.image, cluster.image_pull_policy.as_str())),
         args: Some([arguments(cluster), additions.arguments.clone()].concat()),
         env: Some(environment.into_iter().chain(management::environment(cluster)).collect()),
         ports: Some(ports.chain(management::ports(cluster)).map(|(name, number)| port(name, number)).collect()),
-        resources: Some(requirements(&cluster.resources)),
-        security_context: Some(security::container()),
         volume_mounts: Some(mounts),
         startup_probe: Some(probe("/startupz", 1, 2, STARTUP_SECONDS)),
         readiness_probe: Some(probe("/readyz", 2, 2, 3)),
         liveness_probe: Some(probe("/livez", 10, 5, 6)),
-        ..Container::default()
+        ..Workload::Broker.container(target.image.clone(), pull_policy, &cluster.resources)
     }
 }
 
@@ -261,6 +251,7 @@ fn token_arguments(tokens: &TokenSettings) -> Vec<String> {
         options.extend([
             ("issuer", Some(oidc.issuer)),
             ("audience", Some(oidc.audience)),
+            ("audience-claim", oidc.audience_claim),
             ("jwks-url", oidc.jwks_uri),
             ("username-claim", Some(oidc.username_claim)),
             ("username-prefix", Some(oidc.username_prefix)),

@@ -1,4 +1,4 @@
-//! Security contexts of broker and gateway pods. They meet the restricted Pod Security Standard and fix no user ID for
+//! Security contexts of all generated pods. They meet the restricted Pod Security Standard and fix no user ID for
 //! the operator's own containers: the image has a numeric user, and OpenShift assigns another.
 
 use k8s_openapi::api::core::v1::{Capabilities, PodSecurityContext, PodTemplateSpec, SeccompProfile, SecurityContext};

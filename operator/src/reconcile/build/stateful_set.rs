@@ -7,12 +7,11 @@
 use k8s_openapi::api::apps::v1::{
     StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy, StatefulSetSpec, StatefulSetUpdateStrategy,
 };
-use k8s_openapi::api::core::v1::PodTemplateSpec;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use understudy_crds::WhatToDo;
 
-use super::{BuildError, overlay, pod, security, volumes};
-use crate::model::names::{BROKER_CONTAINER, GROUP_LABEL, Names, labels, metadata, selector};
+use super::workload::Workload;
+use super::{BuildError, pod, volumes};
+use crate::model::names::{GROUP_LABEL, Names, labels, metadata, selector};
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
 
@@ -28,12 +27,8 @@ pub(super) fn build(target: &Target, observed: &Observed) -> Result<StatefulSet,
     };
     let mut labels = labels(&cluster.name);
     labels.extend(cluster.group.as_ref().map(|group| (GROUP_LABEL.to_owned(), group.name.to_string())));
-    let template = PodTemplateSpec {
-        metadata: Some(ObjectMeta { labels: Some(labels), ..ObjectMeta::default() }),
-        spec: Some(pod::build(target, &names, observed.platform)),
-    };
-    let mut template = overlay::pod_template(template, &cluster.pod_template)?;
-    security::default_sidecar_user(&mut template, BROKER_CONTAINER, observed.platform);
+    let pod = pod::build(target, &names, observed.platform);
+    let template = Workload::Broker.template(labels, pod, &cluster.pod_template, observed.platform)?;
     Ok(StatefulSet {
         metadata: metadata(cluster, names.stateful_set()),
         spec: Some(StatefulSetSpec {

@@ -6,16 +6,13 @@ use understudy_crds::{BrokerClusterStatus, ConditionStatus, FailoverRecord};
 
 use crate::metrics::{
     CERTIFICATE_EXPIRY, CLUSTER_CONDITION, CLUSTER_EPOCH, CLUSTER_IN_SYNC, CLUSTER_MIN_IN_SYNC, FAILOVER_SECONDS,
-    FAILOVERS, REPLICA_IN_SYNC, REPLICA_LAG, REPLICA_PRIMARY,
+    FAILOVERS, REPLICA_IN_SYNC, REPLICA_LAG, REPLICA_PRIMARY, Sample, Series, last_backup,
 };
 
-#[derive(Debug)]
 pub(super) struct Gauges {
     namespace: String,
     cluster: String,
-    replicas: BTreeSet<String>,
-    conditions: BTreeSet<String>,
-    certificates: BTreeSet<&'static str>,
+    series: Series,
     /// The label values used in the failover metrics.
     reasons: BTreeSet<String>,
     parts: BTreeSet<&'static str>,
@@ -29,9 +26,7 @@ impl Gauges {
         Self {
             namespace: namespace.into(),
             cluster: cluster.into(),
-            replicas: BTreeSet::new(),
-            conditions: BTreeSet::new(),
-            certificates: BTreeSet::new(),
+            series: Series::default(),
             reasons: BTreeSet::new(),
             parts: BTreeSet::new(),
             told: None,
@@ -44,37 +39,28 @@ impl Gauges {
         min_in_sync: u8,
         certificates_end: &BTreeMap<&'static str, i64>,
     ) {
-        let labels = [self.namespace.as_str(), &self.cluster];
-        CLUSTER_EPOCH.with_label_values(&labels).set(status.epoch.unwrap_or(0));
-        CLUSTER_IN_SYNC.with_label_values(&labels).set(status.in_sync_replicas.into());
-        CLUSTER_MIN_IN_SYNC.with_label_values(&labels).set(min_in_sync.into());
-        let now: BTreeSet<String> = status.replica_statuses.iter().map(|replica| replica.name.clone()).collect();
-        self.replicas.difference(&now).for_each(|name| self.forget_replica(name));
-        self.replicas = now;
+        let (namespace, cluster) = (self.namespace.as_str(), self.cluster.as_str());
+        let mut samples = vec![
+            Sample::new(&CLUSTER_EPOCH, &[namespace, cluster], status.epoch.unwrap_or(0)),
+            Sample::new(&CLUSTER_IN_SYNC, &[namespace, cluster], status.in_sync_replicas.into()),
+            Sample::new(&CLUSTER_MIN_IN_SYNC, &[namespace, cluster], min_in_sync.into()),
+        ];
         for replica in &status.replica_statuses {
-            let labels = [self.namespace.as_str(), &self.cluster, &replica.name];
-            REPLICA_IN_SYNC.with_label_values(&labels).set(replica.in_sync.into());
+            let labels = [namespace, cluster, &replica.name];
             let is_primary = status.primary.as_ref() == Some(&replica.name);
-            REPLICA_PRIMARY.with_label_values(&labels).set(is_primary.into());
-            match replica.lag {
-                Some(lag) => REPLICA_LAG.with_label_values(&labels).set(lag),
-                None => _ = REPLICA_LAG.remove_label_values(&labels),
-            }
+            samples.push(Sample::new(&REPLICA_IN_SYNC, &labels, replica.in_sync.into()));
+            samples.push(Sample::new(&REPLICA_PRIMARY, &labels, is_primary.into()));
+            samples.extend(replica.lag.map(|lag| Sample::new(&REPLICA_LAG, &labels, lag)));
         }
-        let now: BTreeSet<String> = status.conditions.iter().map(|condition| condition.kind.clone()).collect();
-        self.conditions.difference(&now).for_each(|kind| self.forget_condition(kind));
-        self.conditions = now;
         for condition in &status.conditions {
-            let labels = [self.namespace.as_str(), &self.cluster, &condition.kind];
             let holds = condition.status == ConditionStatus::True;
-            CLUSTER_CONDITION.with_label_values(&labels).set(holds.into());
+            samples.push(Sample::new(&CLUSTER_CONDITION, &[namespace, cluster, &condition.kind], holds.into()));
         }
-        let now: BTreeSet<&'static str> = certificates_end.keys().copied().collect();
-        self.certificates.difference(&now).for_each(|which| self.forget_certificate(which));
-        self.certificates = now;
         for (which, end) in certificates_end {
-            CERTIFICATE_EXPIRY.with_label_values(&[self.namespace.as_str(), &self.cluster, which]).set(*end);
+            samples.push(Sample::new(&CERTIFICATE_EXPIRY, &[namespace, cluster, which], *end));
         }
+        samples.extend(last_backup(namespace, cluster, status.backup.as_ref()));
+        self.series.replace(samples);
         self.count(&status.failovers);
     }
 
@@ -104,35 +90,15 @@ impl Gauges {
             self.told = Some((counted.max(newest), newest));
         }
     }
-
-    fn forget_replica(&self, name: &str) {
-        for gauge in [&REPLICA_IN_SYNC, &REPLICA_LAG, &REPLICA_PRIMARY] {
-            _ = gauge.remove_label_values(&[self.namespace.as_str(), &self.cluster, name]); // the series may not exist
-        }
-    }
-
-    fn forget_certificate(&self, which: &str) {
-        _ = CERTIFICATE_EXPIRY.remove_label_values(&[self.namespace.as_str(), &self.cluster, which]);
-    }
-
-    fn forget_condition(&self, kind: &str) {
-        _ = CLUSTER_CONDITION.remove_label_values(&[self.namespace.as_str(), &self.cluster, kind]);
-    }
 }
 
 impl Drop for Gauges {
     fn drop(&mut self) {
-        self.replicas.iter().for_each(|name| self.forget_replica(name));
-        self.conditions.iter().for_each(|kind| self.forget_condition(kind));
-        self.certificates.iter().for_each(|which| self.forget_certificate(which));
         for reason in &self.reasons {
             _ = FAILOVERS.remove_label_values(&[self.namespace.as_str(), &self.cluster, reason]);
         }
         for part in &self.parts {
             _ = FAILOVER_SECONDS.remove_label_values(&[self.namespace.as_str(), &self.cluster, part]);
-        }
-        for gauge in [&CLUSTER_EPOCH, &CLUSTER_IN_SYNC, &CLUSTER_MIN_IN_SYNC] {
-            _ = gauge.remove_label_values(&[self.namespace.as_str(), &self.cluster]);
         }
     }
 }

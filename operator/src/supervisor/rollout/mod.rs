@@ -116,6 +116,7 @@ impl Rollout {
                 uid: pod.map(|pod| pod.uid.clone()),
                 outdated: pod.is_some_and(is_outdated),
                 in_sync: health == ReplicaHealth::InSync,
+                ready: pod.is_some_and(|pod| pod.ready),
                 busy: health != ReplicaHealth::InSync && !is_over,
                 stuck: health == ReplicaHealth::Stuck,
                 refused: health == ReplicaHealth::Absent && is_over && makes_room,

@@ -19,13 +19,15 @@ pub(super) struct FakeBroker(Mutex<State>);
 pub(super) struct State {
     /// The spec of the BrokerCluster, if it exists.
     pub(super) cluster: Option<Value>,
-    /// By path below `/api/`. The path of a binding has a list.
+    /// By path below `/api/`. The path of a binding or a topic permission has a list.
     pub(super) objects: BTreeMap<String, Value>,
     pub(super) writes: Vec<String>,
     pub(super) is_down: bool,
     /// Changes are applied and can be read, but are not committed, so their requests fail.
     pub(super) holds_commits: bool,
     pub(super) refusal: Option<&'static str>,
+    /// As with `--redact-link-passwords`.
+    pub(super) redacts: bool,
 }
 
 impl FakeBroker {
@@ -38,7 +40,7 @@ impl State {
     fn answer(&mut self, Request { method, path, body, .. }: Request) -> (u32, Value) {
         let path = path.strip_prefix("/api/").unwrap();
         if method == Method::GET {
-            return self.objects.get(path).map_or((404, Value::Null), |object| (200, object.clone()));
+            return self.read(path).map_or((404, Value::Null), |object| (200, object));
         }
         if let Some(reason) = self.refusal {
             return (400, json!({"reason": reason}));
@@ -50,8 +52,30 @@ impl State {
         if self.holds_commits { (503, json!({"reason": "the primary changed"})) } else { (204, Value::Null) }
     }
 
+    fn read(&self, path: &str) -> Option<Value> {
+        if path.starts_with("vhost-limits/") || path.starts_with("user-limits/") {
+            let limit = |(key, body): (&String, &Value)| {
+                Some((key.strip_prefix(path)?.strip_prefix('/')?.to_owned(), body["value"].clone()))
+            };
+            return Some(json!([{"value": self.objects.iter().filter_map(limit).collect::<Value>()}]));
+        }
+        let mut object = self.objects.get(path)?.clone();
+        if self.redacts {
+            understudy_definitions::links::redact(&mut object);
+        }
+        Some(object)
+    }
+
     fn change(&mut self, method: &Method, path: &str, mut body: Value) {
-        if method == Method::PUT {
+        if path.starts_with("topic-permissions/") {
+            let (path, exchange) = match *method {
+                Method::PUT => (path, body["exchange"].as_str().unwrap()),
+                _ => path.rsplit_once('/').unwrap(),
+            };
+            let all = self.objects.entry(path.to_owned()).or_insert(json!([])).as_array_mut().unwrap();
+            all.retain(|it| it["exchange"] != exchange);
+            all.extend((method == Method::PUT).then_some(body));
+        } else if method == Method::PUT {
             self.objects.insert(path.to_owned(), body);
         } else if method == Method::POST {
             body["properties_key"] = body["routing_key"].clone();

@@ -4,6 +4,7 @@
 mod connection;
 mod deletion;
 mod fake_broker;
+mod limits_and_links;
 mod objects;
 mod users;
 

@@ -746,6 +746,10 @@ spec:
     relabelings:
     - replacement: orders
       targetLabel: cluster
+    - replacement: orders
+      targetLabel: broker_cluster
+    - replacement: shop
+      targetLabel: broker_namespace
   selector:
     matchLabels:
       app.kubernetes.io/instance: orders

@@ -100,6 +100,13 @@ spec:
                   app.kubernetes.io/name: understudy-gateway
               topologyKey: kubernetes.io/hostname
             weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: orders
+                  app.kubernetes.io/name: understudy-gateway
+              topologyKey: topology.kubernetes.io/zone
+            weight: 50
       automountServiceAccountToken: false
       containers:
       - args:
@@ -231,6 +238,10 @@ spec:
     relabelings:
     - replacement: orders
       targetLabel: cluster
+    - replacement: orders
+      targetLabel: broker_cluster
+    - replacement: shop
+      targetLabel: broker_namespace
   selector:
     matchLabels:
       app.kubernetes.io/instance: orders

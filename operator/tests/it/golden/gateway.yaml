@@ -130,6 +130,13 @@ spec:
                   app.kubernetes.io/name: understudy-gateway
               topologyKey: kubernetes.io/hostname
             weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: orders
+                  app.kubernetes.io/name: understudy-gateway
+              topologyKey: topology.kubernetes.io/zone
+            weight: 50
       automountServiceAccountToken: false
       containers:
       - args:

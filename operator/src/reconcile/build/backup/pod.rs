@@ -1,26 +1,28 @@
 //! The pod of a backup or restore Job. It runs where the brokers may run, and gets no Kubernetes API token.
 
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, EnvFromSource, EnvVar, LocalObjectReference, PodSpec, PodTemplateSpec, SecretEnvSource,
-    Volume, VolumeMount,
+    Affinity, Container, EnvFromSource, EnvVar, EnvVarSource, PodSpec, PodTemplateSpec, SecretEnvSource,
+    SecretKeySelector, Volume, VolumeMount,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use understudy_crds::ObjectStoreAccess;
 
 use crate::model::names::JobKind;
-use crate::reconcile::build::pod::{literal, mount, requirements, secret_volume, some_list};
-use crate::reconcile::build::{BuildError, overlay, pull_policy, security, stateful_set};
+use crate::reconcile::build::pod::{literal, mount, secret_volume, some_list};
+use crate::reconcile::build::workload::Workload;
+use crate::reconcile::build::{BuildError, pull_policy, stateful_set};
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
 
 const PROGRAM: &str = "/usr/local/bin/understudy";
-const CONTAINER: &str = "backup";
 const STORE_CA: &str = "store-ca";
 const STORE_CA_DIR: &str = "/etc/understudy/store-ca";
 
 pub(super) struct Task<'a> {
     pub(super) kind: JobKind,
     pub(super) access: &'a ObjectStoreAccess,
+    /// The key of the credentials Secret that names the region. It is repeated in `env`, because Amazon EKS otherwise adds
+    /// its own region there, which overrides `envFrom`.
+    pub(super) region_key: Option<&'static str>,
     pub(super) arguments: Vec<String>,
     pub(super) variable: Option<EnvVar>,
     pub(super) volume: Volume,
@@ -43,44 +45,36 @@ pub(super) fn template(target: &Target, task: Task<'_>, observed: &Observed) -> 
         secret_ref: Some(SecretEnvSource { name, optional: None }),
         ..EnvFromSource::default()
     });
+    let workload = Workload::Job(task.kind);
+    let region = access.credentials_secret_name.clone().zip(task.region_key).map(|(name, key)| from_secret(name, key));
+    let pull_policy = pull_policy::for_image(&target.image, cluster.image_pull_policy.as_str());
     let container = Container {
-        name: CONTAINER.into(),
-        image: Some(target.image.clone()),
-        image_pull_policy: Some(pull_policy::for_image(&target.image, cluster.image_pull_policy.as_str())),
         command: Some(vec![PROGRAM.into()]),
         args: Some(task.arguments.iter().map(|argument| literal(argument)).collect()),
-        env: some_list(ca_variable.into_iter().chain(task.variable)),
+        env: some_list(ca_variable.into_iter().chain(task.variable).chain(region)),
         env_from: some_list(credentials.into_iter()),
-        // Like a broker, the command keeps an entry for each queued message in memory.
-        resources: Some(requirements(&cluster.resources)),
-        security_context: Some(security::container()),
         termination_message_policy: Some("FallbackToLogsOnError".into()),
         volume_mounts: some_list([task.mount].into_iter().chain(ca_mount)),
-        ..Container::default()
+        // Like a broker, the command keeps an entry for each queued message in memory.
+        ..workload.container(target.image.clone(), pull_policy, &cluster.resources)
     };
-    let pull_secrets = cluster.image_pull_secrets.iter().map(|name| LocalObjectReference { name: name.clone() });
-    let spec = PodSpec {
+    let pod = PodSpec {
         restart_policy: Some("Never".into()),
         service_account_name: access.service_account_name.clone(),
-        automount_service_account_token: Some(false),
-        enable_service_links: Some(false),
-        image_pull_secrets: some_list(pull_secrets),
         node_selector: broker.node_selector,
         tolerations: broker.tolerations,
         affinity: node_affinity.map(|nodes| Affinity { node_affinity: Some(nodes), ..Affinity::default() }),
-        security_context: Some(security::pod(platform)),
-        containers: vec![container],
         volumes: some_list([task.volume].into_iter().chain(ca)),
-        ..PodSpec::default()
+        ..workload.pod(container, &cluster.image_pull_secrets, platform)
     };
-    let metadata = ObjectMeta { labels: Some(task.kind.pod_labels(&cluster.name)), ..ObjectMeta::default() };
-    let made = PodTemplateSpec { metadata: Some(metadata), spec: Some(spec) };
-    let mut template = overlay::pod_template(made, &access.pod_template).map_err(|error| match error {
-        BuildError::PodTemplate { source } => BuildError::JobPodTemplate { field: task.kind.as_str(), source },
-        other => other,
-    })?;
-    security::default_sidecar_user(&mut template, CONTAINER, platform);
-    Ok(template)
+    workload.template(task.kind.pod_labels(&cluster.name), pod, &access.pod_template, platform)
+}
+
+/// The key is optional, so that removing it from the Secret does not stop the pod.
+fn from_secret(name: String, key: &str) -> EnvVar {
+    let secret_key_ref = Some(SecretKeySelector { name, key: key.into(), optional: Some(true) });
+    let value_from = Some(EnvVarSource { secret_key_ref, ..EnvVarSource::default() });
+    EnvVar { name: key.into(), value: None, value_from }
 }
 
 /// The brokers' pod with `spec.podTemplate` merged in. If that fails, the brokers keep their template, so the Job uses it too.

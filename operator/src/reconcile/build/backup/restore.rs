@@ -166,6 +166,7 @@ fn job(target: &Target, restore: &Restore, observed: &Observed, claim_name: Stri
     let task = Task {
         kind: JobKind::Restore,
         access: &restore.access,
+        region_key: observed.restore.region_key,
         arguments: arguments.map(str::to_owned).into(),
         // Selects this cluster's file in the backup of a group. Released images would refuse a flag.
         variable: Some(EnvVar {

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
 use k8s_openapi::api::core::v1::{KeyToPath, ProjectedVolumeSource, SecretProjection, Volume, VolumeProjection};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 use understudy_crds::{Backup, ClusterName};
 
@@ -75,6 +76,7 @@ fn cron_job(
     let task = Task {
         kind: JobKind::Backup,
         access: &backup.access,
+        region_key: observed.backups.region_key,
         arguments,
         variable: None,
         volume,
@@ -87,6 +89,7 @@ fn cron_job(
         ..JobSpec::default()
     };
     let has_no_primary = cluster.orders.hibernated || cluster.replica_of.is_some() || !is_restored;
+    let job_metadata = ObjectMeta { labels: Some(JobKind::Backup.pod_labels(&cluster.name)), ..ObjectMeta::default() };
     let spec = CronJobSpec {
         schedule: backup.schedule.clone(),
         time_zone: Some("Etc/UTC".into()),
@@ -94,7 +97,7 @@ fn cron_job(
         suspend: Some(backup.suspend || has_no_primary || observed.backups.missing.is_some()),
         successful_jobs_history_limit: Some(1),
         failed_jobs_history_limit: Some(1),
-        job_template: JobTemplateSpec { metadata: None, spec: Some(job) },
+        job_template: JobTemplateSpec { metadata: Some(job_metadata), spec: Some(job) },
         ..CronJobSpec::default()
     };
     Ok(CronJob { metadata: metadata(cluster, names.backup()), spec: Some(spec), status: None })

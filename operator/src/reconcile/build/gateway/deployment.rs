@@ -5,15 +5,16 @@
 //! ready they follow the brokers' instead, so that correcting a wrong `spec.image` also repairs the gateways.
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment};
-use k8s_openapi::api::core::v1::PodTemplateSpec;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
+use serde_json::json;
 use understudy_crds::GatewaySettings;
 
 use super::pod::{self, Image};
-use crate::model::names::{GATEWAY_CONTAINER, gateway_metadata, gateway_selector};
-use crate::reconcile::build::{BuildError, overlay, pull_policy, security};
+use crate::model::names::{gateway_metadata, gateway_selector};
+use crate::reconcile::build::workload::Workload;
+use crate::reconcile::build::{BuildError, pull_policy};
+use crate::reconcile::covers::covers;
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::gateways::{container, pod_spec, summarize};
 use crate::reconcile::validate::Target;
@@ -28,15 +29,17 @@ pub(super) fn build(target: &Target, gateway: &GatewaySettings, observed: &Obser
         existing.filter(|live| live.annotations().contains_key(IMAGE_PINNED_ANNOTATION) || summarize(live).ready > 0);
     let mut metadata = gateway_metadata(cluster);
     metadata.annotations = pinned.map(|_| [(IMAGE_PINNED_ANNOTATION.to_owned(), "true".to_owned())].into());
-    let template = PodTemplateSpec {
-        metadata: Some(ObjectMeta { labels: metadata.labels.clone(), ..ObjectMeta::default() }),
-        spec: Some(pod::build(cluster, gateway, image(target, gateway, pinned), observed.platform)),
+    let image = image(target, gateway, pinned);
+    let template = |by_zone| {
+        let pod = pod::build(cluster, gateway, &image, by_zone, observed.platform);
+        let labels = metadata.labels.clone().unwrap_or_default();
+        Workload::Gateway.template(labels, pod, &gateway.pod_template, observed.platform)
     };
-    let mut template = overlay::pod_template(template, &gateway.pod_template).map_err(|error| match error {
-        BuildError::PodTemplate { source } => BuildError::GatewayPodTemplate { source },
-        other => other,
-    })?;
-    security::default_sidecar_user(&mut template, GATEWAY_CONTAINER, observed.platform);
+    // The gateways of 0.1.1 have no zone preference. They get it when they are replaced for another reason.
+    let without_zones = template(false)?;
+    let live = pinned.and_then(|live| live.spec.as_ref());
+    let is_unchanged = live.is_some_and(|live| covers(&json!(live.template), &json!(without_zones)));
+    let template = if is_unchanged { without_zones } else { template(true)? };
     Ok(Deployment {
         metadata,
         spec: Some(DeploymentSpec {

@@ -3,20 +3,17 @@
 //! Of the brokers' settings it may depend only on which client listeners exist and on their TLS settings: every other
 //! dependency would make an update of the brokers disconnect the gateways' clients.
 
-use k8s_openapi::api::core::v1::{
-    Affinity, Container, LocalObjectReference, PodAffinityTerm, PodAntiAffinity, PodSpec, TopologySpreadConstraint,
-    WeightedPodAffinityTerm,
-};
-use understudy_crds::{GatewaySettings, LogFormat, TlsVersion, ValidatedCluster, WhenUnsatisfiable};
+use k8s_openapi::api::core::v1::{Container, EnvVar, PodSpec};
+use understudy_crds::{GatewaySettings, LogFormat, TlsVersion, ValidatedCluster};
 
 use super::client_ports;
-use crate::model::names::{AMQP_PORT, AMQPS_PORT, GATEWAY_CONTAINER, HTTP_PORT, Names, gateway_selector};
-use crate::reconcile::build::placement::HOSTNAME_KEY;
+use crate::model::names::{AMQP_PORT, AMQPS_PORT, HTTP_PORT, Names};
+use crate::reconcile::build::placement;
 use crate::reconcile::build::pod::{
     CLIENT_TLS, CLIENT_TLS_DIR, client_tls_volume, dual_stack, mount, port, probe, proxy_protocol_argument,
-    requirements, secret_volume, some_list,
+    secret_volume, some_list,
 };
-use crate::reconcile::build::security;
+use crate::reconcile::build::workload::Workload;
 use crate::reconcile::dereference::Platform;
 use crate::reconcile::gateways::broker_ca;
 
@@ -35,7 +32,8 @@ pub(super) struct Image {
 pub(super) fn build(
     cluster: &ValidatedCluster,
     gateway: &GatewaySettings,
-    image: Image,
+    image: &Image,
+    by_zone: bool,
     platform: Platform,
 ) -> PodSpec {
     let (mut volumes, mut mounts) = (Vec::new(), Vec::new());
@@ -45,34 +43,30 @@ pub(super) fn build(
         mounts.extend([mount(CLIENT_TLS, CLIENT_TLS_DIR, true), mount(BROKER_CA, BROKER_CA_DIR, true)]);
     }
     let ports = client_ports(cluster, gateway).into_iter().chain([("http", HTTP_PORT)]);
+    // A variable, because a gateway of 0.1.1 would refuse the flag.
+    let accept_delay = gateway.accept_delay.map(|delay| EnvVar {
+        name: "UNDERSTUDY_GATEWAY_ACCEPT_DELAY_MS".into(),
+        value: Some(delay.as_millis().to_string()),
+        value_from: None,
+    });
     let container = Container {
-        name: GATEWAY_CONTAINER.into(),
-        image: Some(image.name),
-        image_pull_policy: Some(image.pull_policy),
         command: Some(vec![PROGRAM.into()]),
         args: Some(arguments(cluster, gateway)),
-        env: Some(vec![dual_stack()]),
+        env: Some([dual_stack()].into_iter().chain(accept_delay).collect()),
         ports: Some(ports.map(|(name, number)| port(name, number)).collect()),
-        resources: Some(requirements(&gateway.resources)),
-        security_context: Some(security::container()),
         volume_mounts: some_list(mounts.into_iter()),
         readiness_probe: Some(probe("/readyz", 2, 2, 3)),
         // Lenient, because a restart disconnects every client.
         liveness_probe: Some(probe("/healthz", 10, 5, 6)),
-        ..Container::default()
+        ..Workload::Gateway.container(image.name.clone(), image.pull_policy.clone(), &gateway.resources)
     };
     let drain_seconds = i64::try_from(gateway.drain_timeout.as_millis().div_ceil(1_000)).unwrap_or(i64::MAX);
     PodSpec {
-        automount_service_account_token: Some(false),
-        enable_service_links: Some(false),
         termination_grace_period_seconds: Some(drain_seconds.saturating_add(EXIT_SECONDS)),
-        image_pull_secrets: some_list(image.pull_secrets.into_iter().map(|name| LocalObjectReference { name })),
-        affinity: Some(anti_affinity(cluster)),
-        topology_spread_constraints: Some(vec![spread(cluster)]),
-        security_context: Some(security::pod(platform)),
-        containers: vec![container],
+        affinity: Some(placement::gateway_affinity(cluster, &gateway.pod_template, by_zone)),
+        topology_spread_constraints: Some(vec![placement::gateway_spread_constraint(cluster)]),
         volumes: some_list(volumes.into_iter()),
-        ..PodSpec::default()
+        ..Workload::Gateway.pod(container, &image.pull_secrets, platform)
     }
 }
 
@@ -125,31 +119,4 @@ fn arguments(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<Strin
         }
     }
     arguments
-}
-
-/// Preferred, not required: a rolling update needs room for one more pod.
-fn anti_affinity(cluster: &ValidatedCluster) -> Affinity {
-    let pod_affinity_term = PodAffinityTerm {
-        label_selector: Some(gateway_selector(&cluster.name)),
-        topology_key: HOSTNAME_KEY.into(),
-        ..PodAffinityTerm::default()
-    };
-    let terms = vec![WeightedPodAffinityTerm { weight: 100, pod_affinity_term }];
-    let apart = PodAntiAffinity {
-        preferred_during_scheduling_ignored_during_execution: Some(terms),
-        ..PodAntiAffinity::default()
-    };
-    Affinity { pod_anti_affinity: Some(apart), ..Affinity::default() }
-}
-
-fn spread(cluster: &ValidatedCluster) -> TopologySpreadConstraint {
-    TopologySpreadConstraint {
-        max_skew: 1,
-        topology_key: HOSTNAME_KEY.into(),
-        when_unsatisfiable: WhenUnsatisfiable::ScheduleAnyway.as_str().into(),
-        label_selector: Some(gateway_selector(&cluster.name)),
-        // Counts only pods of the same revision, so that they are still spread when the old ones are gone.
-        match_label_keys: Some(vec!["pod-template-hash".into()]),
-        ..TopologySpreadConstraint::default()
-    }
 }
