@@ -1,4 +1,4 @@
-# Scrapes the brokers of all clusters. Use this or each cluster's `spec.monitoring.podMonitor`, not both.
+# Scrapes the brokers and gateways of all clusters. Use this or each cluster's `spec.monitoring.podMonitor`, not both.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -9,12 +9,16 @@ spec:
   namespaceSelector:
     any: true
   selector:
-    matchLabels:
-      app.kubernetes.io/name: understudy
+    matchExpressions:
+      - { key: app.kubernetes.io/name, operator: In, values: [understudy, understudy-gateway] }
   podMetricsEndpoints:
     - port: http
       path: /metrics
       relabelings:
-        # The alerts and the dashboard require the `cluster` label.
+        # The alerts and the dashboard require these labels.
+        - sourceLabels: [__meta_kubernetes_namespace]
+          targetLabel: broker_namespace
+        - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_instance]
+          targetLabel: broker_cluster
         - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_instance]
           targetLabel: cluster

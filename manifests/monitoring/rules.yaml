@@ -1,4 +1,6 @@
 # Alerts for the Prometheus Operator. Cluster alerts use the operator's metrics, and broker alerts use the brokers'.
+# GKE and OpenShift overwrite the labels `namespace` and `cluster`, so `broker_namespace` and `broker_cluster` identify a
+# cluster. Alerts keep both pairs.
 # Each alert has a section in docs/troubleshooting.md. `make monitoring-check` runs the tests in rules.test.yaml.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -13,33 +15,33 @@ spec:
         - alert: UnderstudyNoPrimary
           # Excludes hibernated clusters, which are Ready without a primary.
           expr: |
-            max by (namespace, cluster) (understudy_operator_cluster_condition{condition="Available"}) == 0
-            unless on (namespace, cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
+            max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_condition{condition="Available"}) == 0
+            unless on (broker_namespace, broker_cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
           for: 30s
           labels: { severity: critical }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has no primary"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has no primary"
             description: The cluster is not serving clients. The Available condition of the BrokerCluster gives the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#no-primary
         - alert: UnderstudyBelowMinInSync
           expr: |
-            max by (namespace, cluster) (understudy_operator_cluster_in_sync_replicas)
-            < max by (namespace, cluster) (understudy_operator_cluster_min_in_sync_replicas)
-            unless on (namespace, cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
+            max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_in_sync_replicas)
+            < max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_min_in_sync_replicas)
+            unless on (broker_namespace, broker_cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
           for: 1m
           labels: { severity: critical }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has fewer in-sync replicas ({{ $value }}) than minInSync"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has fewer in-sync replicas ({{ $value }}) than minInSync"
             description: Publishers receive no confirms until enough replicas are in sync. Run `understudy status` to see which replicas are missing.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#below-mininsync
         - alert: UnderstudyReplicaNotInSync
           expr: |
-            max by (namespace, cluster, replica) (understudy_operator_replica_in_sync) == 0
-            unless on (namespace, cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
+            max by (broker_namespace, broker_cluster, namespace, cluster, replica) (understudy_operator_replica_in_sync) == 0
+            unless on (broker_namespace, broker_cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
           for: 10m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.replica }} has been out of sync for 10 minutes"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.replica }} has been out of sync for 10 minutes"
             description: The replica cannot take over if the primary fails. Run `understudy status` to see its state and the cause.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#replica-not-in-sync
         - alert: UnderstudyCatchUpStuck
@@ -49,42 +51,64 @@ spec:
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "The catch-up of {{ $labels.namespace }}/{{ $labels.replica }} is not progressing"
+            summary: "The catch-up of {{ $labels.broker_namespace }}/{{ $labels.replica }} is not progressing"
             description: "The replica still has {{ $value | humanize1024 }}B to copy, unchanged for 10 minutes. Check its log and the primary's."
             runbook_url: https://understudy.dev/docs/troubleshooting.md#catch-up-stuck
         - alert: UnderstudyLeaseNotRenewed
           expr: |
-            max by (namespace, cluster) (understudy_operator_cluster_condition{condition="ControlPlaneReachable"}) == 0
-            and on (namespace, cluster) understudy_operator_cluster_condition{condition="Available"} == 1
+            max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_condition{condition="ControlPlaneReachable"}) == 0
+            and on (broker_namespace, broker_cluster) understudy_operator_cluster_condition{condition="Available"} == 1
           for: 1m
           labels: { severity: warning }
           annotations:
-            summary: "The primary of {{ $labels.namespace }}/{{ $labels.cluster }} is not renewing its Lease"
+            summary: "The primary of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} is not renewing its Lease"
             description: The primary still serves clients, but the in-sync set cannot change, so confirms stop if a replica fails. Check its access to the API server.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#lease-not-renewed
         - alert: UnderstudyManyFailovers
-          expr: max by (namespace, cluster) (delta(understudy_operator_cluster_epoch[1h])) > 3
+          # `delta` extrapolates, so three changes give slightly more than 3.
+          expr: round(max by (broker_namespace, broker_cluster, namespace, cluster) (delta(understudy_operator_cluster_epoch[1h]))) > 3
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} changed its primary {{ $value | humanize }} times in the last hour"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} changed its primary {{ $value | humanize }} times in the last hour"
             description: Each change disconnects all clients. The BrokerCluster lists the last ten with their reasons in status.failovers.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#many-failovers
         - alert: UnderstudyStalled
-          expr: max by (namespace, cluster) (understudy_operator_cluster_condition{condition="Stalled"}) == 1
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_condition{condition="Stalled"}) == 1
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} needs manual intervention"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} needs manual intervention"
             description: The operator cannot make progress by itself. The Stalled condition of the BrokerCluster gives the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#stalled
+        - alert: UnderstudyGroupStalled
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_group_condition{condition="Stalled"}) == 1
+          for: 5m
+          labels: { severity: warning }
+          annotations:
+            summary: "The group {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} needs manual intervention"
+            description: The operator cannot make progress by itself. The Stalled condition of the BrokerGroup gives the reason.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#groups
+        - alert: UnderstudyBackupsFailing
+          # The condition exists only while the last backup has failed or the next one is overdue.
+          expr: |
+            max by (broker_namespace, broker_cluster, namespace, cluster) (
+              understudy_operator_cluster_condition{condition="ScheduledBackupSucceeded"}
+              or understudy_operator_group_condition{condition="ScheduledBackupSucceeded"}
+            ) == 0
+          for: 15m
+          labels: { severity: warning }
+          annotations:
+            summary: "The scheduled backup of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has failed or is overdue"
+            description: The ScheduledBackupSucceeded condition gives the reason, and status.backup the time of the last success.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#backups-failing
     - name: understudy-brokers
       rules:
         - alert: UnderstudyConfirmsHeld
-          expr: max by (namespace, cluster) (understudy_confirms_held) == 1
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_confirms_held) == 1
           for: 1m
           labels: { severity: critical }
           annotations:
-            summary: "Publishers to {{ $labels.namespace }}/{{ $labels.cluster }} are not receiving confirms"
+            summary: "Publishers to {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} are not receiving confirms"
             description: The primary is withholding confirms. The Durable condition of the BrokerCluster and the primary's log give the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#confirms-held
         - alert: UnderstudyMemoryAlarm
@@ -92,7 +116,7 @@ spec:
           for: 1m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} is above its memory watermark"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} is above its memory watermark"
             description: Publishers are blocked while this broker is the primary or in sync. Consumers continue. Drain the queues or raise the memory limit.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#memory-alarm
         - alert: UnderstudyDiskAlarm
@@ -100,7 +124,7 @@ spec:
           for: 1m
           labels: { severity: critical }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} is below its free disk space watermark"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} is below its free disk space watermark"
             description: Publishers are blocked while this broker is the primary or in sync. Consumers continue. Drain the queues or increase spec.storage.size.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#disk-alarm
         - alert: UnderstudyDiskFilling
@@ -108,14 +132,14 @@ spec:
           for: 15m
           labels: { severity: warning }
           annotations:
-            summary: "The volume of {{ $labels.namespace }}/{{ $labels.pod }} is predicted to be full within 4 hours"
+            summary: "The volume of {{ $labels.broker_namespace }}/{{ $labels.pod }} is predicted to be full within 4 hours"
             description: The prediction uses the last hour's trend. Drain the queues or increase spec.storage.size before publishers are blocked.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#disk-filling
         - alert: UnderstudyInconsistency
           expr: increase(understudy_inconsistencies_total[1h]) > 0
           labels: { severity: critical }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} diverged from its primary"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} diverged from its primary"
             description: The replica leaves the in-sync set and resyncs. This indicates a disk fault or a bug, so save its log and the primary's.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#inconsistency
         - alert: UnderstudyUpgradeNeeded
@@ -123,48 +147,81 @@ spec:
           for: 15m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} runs a broker version that is incompatible with its cluster"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} runs a broker version that is incompatible with its cluster"
             description: The replica cannot join the cluster until it runs a compatible image. Its log names the version that it needs.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#upgrade-needed
         - alert: UnderstudyGroupDegraded
-          expr: max by (namespace, cluster) (understudy_group_sets_unreachable + understudy_group_sets_with_problems) > 0
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_group_sets_unreachable + understudy_group_sets_with_problems) > 0
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "A set in the group of {{ $labels.namespace }}/{{ $labels.cluster }} is unreachable or reports a problem"
+            summary: "A set in the group of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} is unreachable or reports a problem"
             description: It may still apply earlier passwords and permissions. `kubectl understudy group status` names the set and the cause.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#groups
         - alert: UnderstudyMoveStuck
-          expr: max by (namespace, cluster) (understudy_group_move_in_progress) == 1
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_group_move_in_progress) == 1
           for: 1h
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has been moving virtual hosts for an hour"
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has been moving virtual hosts for an hour"
             description: "`kubectl understudy group status` shows the progress, and why the last attempt failed."
             runbook_url: https://understudy.dev/docs/troubleshooting.md#groups
+        - alert: UnderstudyLinksFailing
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster, state) (understudy_links{state=~"failing|stopped"}) > 0
+          for: 10m
+          labels: { severity: warning }
+          annotations:
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has {{ $labels.state }} shovels or federation links ({{ $value }})"
+            description: Their messages stay at the source. `kubectl understudy link list` names each link and its problem.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#links-failing
+        - alert: UnderstudyStandbyLagging
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_standby_lag_seconds) > 60
+          for: 5m
+          labels: { severity: warning }
+          annotations:
+            summary: "The standby {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} is {{ $value | humanizeDuration }} behind its source"
+            description: An emergency promotion would lose the messages of that time. The Ready condition of the standby gives the reason.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#standbys
+        - alert: UnderstudyTokenKeysMissing
+          expr: min by (broker_namespace, broker_cluster, namespace, cluster, issuer) (understudy_token_keys) == 0
+          for: 10m
+          labels: { severity: warning }
+          annotations:
+            summary: "A broker of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has no keys for {{ $labels.issuer }} tokens"
+            description: It refuses these tokens whenever it is the primary. Its log says why it cannot fetch the keys.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#clients-cannot-connect
+    - name: understudy-gateways
+      rules:
+        - alert: UnderstudyResumesFailing
+          expr: sum by (broker_namespace, broker_cluster, namespace, cluster, reason) (increase(understudy_gateway_failed_resumes_total{reason!="access_revoked"}[15m])) > 0
+          labels: { severity: warning }
+          annotations:
+            summary: "The gateways of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} could not resume sessions ({{ $labels.reason }})"
+            description: Their clients were disconnected with reply code 320. The gateways' logs give the cause.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#clients-are-disconnected
     - name: understudy-queues
       # Only the primary reports these metrics. Dropping `pod` keeps an alert's identity across a failover.
       rules:
         - alert: UnderstudyQueueMessagesOld
           expr: |
-            max by (namespace, cluster, vhost, queue) (understudy_queue_oldest_message_age_seconds) > 3600
-            and max by (namespace, cluster, vhost, queue) (understudy_queue_consumers) > 0
+            max by (broker_namespace, broker_cluster, namespace, cluster, vhost, queue) (understudy_queue_oldest_message_age_seconds) > 3600
+            and max by (broker_namespace, broker_cluster, namespace, cluster, vhost, queue) (understudy_queue_consumers) > 0
           for: 10m
           labels: { severity: warning }
           annotations:
-            summary: "The oldest message in queue {{ $labels.queue }} (vhost {{ $labels.vhost }}) of {{ $labels.namespace }}/{{ $labels.cluster }} is {{ $value | humanizeDuration }} old"
+            summary: "The oldest message in queue {{ $labels.queue }} (vhost {{ $labels.vhost }}) of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} is {{ $value | humanizeDuration }} old"
             description: Its consumers are too slow or stuck. Run `understudy queue show` and `understudy queue peek` to find the cause.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#old-messages
         - alert: UnderstudyQueueWithoutConsumers
           # Excludes queues that are polled with basic.get.
           expr: |
-            max by (namespace, cluster, vhost, queue) (understudy_queue_messages_ready) > 0
-            and max by (namespace, cluster, vhost, queue) (understudy_queue_consumers) == 0
-            unless sum by (namespace, cluster, vhost, queue) (rate(understudy_queue_delivered_total[5m])) > 0
+            max by (broker_namespace, broker_cluster, namespace, cluster, vhost, queue) (understudy_queue_messages_ready) > 0
+            and max by (broker_namespace, broker_cluster, namespace, cluster, vhost, queue) (understudy_queue_consumers) == 0
+            unless sum by (broker_namespace, broker_cluster, namespace, cluster, vhost, queue) (rate(understudy_queue_delivered_total[5m])) > 0
           for: 30m
           labels: { severity: warning }
           annotations:
-            summary: "Queue {{ $labels.queue }} (vhost {{ $labels.vhost }}) of {{ $labels.namespace }}/{{ $labels.cluster }} has ready messages ({{ $value }}) and no consumers"
+            summary: "Queue {{ $labels.queue }} (vhost {{ $labels.vhost }}) of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has ready messages ({{ $value }}) and no consumers"
             description: No client has taken a message from the queue for 30 minutes. Start its consumers, or move or purge the messages.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#queue-without-consumers
     - name: understudy-certificates
@@ -179,19 +236,25 @@ spec:
               and understudy_amqps_certificate_not_after_seconds - time()
                 < 0.3 * max_over_time((understudy_amqps_certificate_not_after_seconds - time())[30d:1h])
             )
+            or (
+              understudy_gateway_amqps_certificate_not_after_seconds - time() < 14 * 86400
+              and understudy_gateway_amqps_certificate_not_after_seconds - time()
+                < 0.3 * max_over_time((understudy_gateway_amqps_certificate_not_after_seconds - time())[30d:1h])
+            )
+            or understudy_peer_certificate_not_after_seconds - time() < 14 * 86400
           for: 10m
           labels: { severity: warning }
           annotations:
-            summary: "A certificate of {{ $labels.namespace }}/{{ $labels.cluster }} expires in {{ $value | humanizeDuration }}"
+            summary: "A certificate of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} expires in {{ $value | humanizeDuration }}"
             description: Renewal is overdue. Check the operator or the certificate's issuer, because TLS connections fail once it expires.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
         - alert: UnderstudyCertificateUnusable
-          expr: understudy_amqps_certificate_unusable == 1
+          expr: understudy_amqps_certificate_unusable == 1 or understudy_gateway_amqps_certificate_unusable == 1
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot load its new TLS certificate for clients"
-            description: The broker keeps using the previous certificate. Its log says what is wrong with the new one.
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} cannot load its new TLS certificate for clients"
+            description: It keeps using the previous certificate. Its log says what is wrong with the new one.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
     - name: understudy-operator
       rules:
@@ -206,12 +269,12 @@ spec:
         - alert: UnderstudyClusterUnattended
           # Brokers are scraped but no operator reports their cluster, for example if a namespaced operator is down.
           expr: |
-            count by (namespace, cluster) (understudy_confirms_held)
-            unless on (namespace, cluster) understudy_operator_cluster_condition{condition="Ready"}
+            count by (broker_namespace, broker_cluster, namespace, cluster) (understudy_confirms_held{broker_cluster!=""})
+            unless on (broker_namespace, broker_cluster) understudy_operator_cluster_condition{condition="Ready"}
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "No operator is managing {{ $labels.namespace }}/{{ $labels.cluster }}"
+            summary: "No operator is managing {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }}"
             description: Brokers still fail over by themselves, but only after the Lease expires. Spec changes, rolling updates and certificate renewals are not applied.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#operator-down
         - alert: UnderstudyReconciliationFails
@@ -222,3 +285,16 @@ spec:
             summary: The Understudy operator repeatedly fails to reconcile
             description: Spec changes may not be applied. The operator's log and the Ready condition of the affected clusters give the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#reconciliation-fails
+        - alert: UnderstudyLabelsMissing
+          expr: |
+            count by (job) (
+              understudy_confirms_held{broker_cluster=""} or understudy_confirms_held{broker_namespace=""}
+              or understudy_gateway_primary_known{broker_cluster=""} or understudy_gateway_primary_known{broker_namespace=""}
+              or understudy_operator_cluster_epoch{broker_cluster=""}
+            )
+          for: 15m
+          labels: { severity: warning }
+          annotations:
+            summary: "The metrics of the scrape job {{ $labels.job }} lack broker_namespace or broker_cluster"
+            description: The alerts and the dashboard cannot tell clusters apart. Update the scrape configuration, and upgrade the operator to 0.2.0.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#labels-missing

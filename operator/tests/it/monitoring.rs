@@ -81,6 +81,29 @@ fn every_alert_says_what_to_do() {
     }
 }
 
+/// GKE and OpenShift overwrite `namespace` and `cluster`, so these alone would merge clusters.
+#[test]
+fn clusters_are_identified_by_labels_that_no_platform_reserves() {
+    for rule in rules() {
+        let (expression, text) = (rule["expr"].as_str().unwrap(), rule.to_string());
+        for (_, rest) in [" by (", " on ("]
+            .iter()
+            .flat_map(|clause| expression.match_indices(clause))
+            .map(|(at, _)| expression.split_at(at))
+        {
+            let labels = rest.split(')').next().unwrap();
+            assert!(
+                !labels.contains("cluster") || labels.contains("(broker_namespace, broker_cluster"),
+                "{expression}"
+            );
+            assert!(!labels.starts_with(" on ") || !labels.contains(" namespace"), "{expression}");
+        }
+        assert!(!text.contains("$labels.namespace") && !text.contains("$labels.cluster"), "{text}");
+    }
+    let dashboard = dashboard().to_string().replace("broker_namespace=", "").replace("broker_cluster=", "");
+    assert!(!dashboard.contains("namespace=") && !dashboard.contains("cluster="));
+}
+
 /// Every word for machines that a condition may say has its line.
 #[test]
 fn every_reason_of_a_condition_is_explained() {
@@ -88,6 +111,7 @@ fn every_reason_of_a_condition_is_explained() {
     let sources = [
         "operator/src/status/conditions.rs",
         "operator/src/reconcile/failures.rs",
+        "operator/src/model/backups.rs",
         "operator/src/model/rollout.rs",
         "operator/src/model/replacement.rs",
         "operator/src/status/pods.rs",
