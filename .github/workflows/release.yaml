@@ -84,8 +84,6 @@ jobs:
           username: ${{ github.actor }}
           password: ${{ github.token }}
       - run: tools/push-images publish
-      - name: Package the chart
-        run: helm package manifests/helm/understudy-operator --version "$TAG" --app-version "$TAG" --destination target/install
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -5,8 +5,12 @@ namespaced: false
 crd:
   # Install and upgrade the CRDs with the chart. Uninstalling keeps them, because deleting a CRD deletes its resources.
   install: true
-  # Include the CRDs Vhost, User, Permission, Queue, Exchange, Binding and Policy.
+  # Include the CRDs of the topology resources, such as Vhost, User and Queue.
   topology: true
+
+rbac:
+  # Create the operator's role and its binding. Only a cluster administrator has the rights to do that.
+  create: true
 
 userRoles:
   # Add Understudy's resources to the built-in roles admin, edit and view. Has no effect if `namespaced` is true and
@@ -28,7 +32,7 @@ image:
   repository: understudy/operator
   # Tag of the operator image. Empty means `dev`.
   tag: ""
-  # Empty means Never for the default repository, and IfNotPresent for any other.
+  # Empty means Never for the repository understudy/operator, and IfNotPresent for any other.
   pullPolicy: ""
 
 # Default broker image. Changing it starts a rolling update of every BrokerCluster that does not set spec.image.

@@ -87,8 +87,12 @@ fn chart() -> PathBuf {
 }
 
 fn templated(arguments: &[&str]) -> Objects {
+    rendered(&chart(), arguments)
+}
+
+fn rendered(chart: &Path, arguments: &[&str]) -> Objects {
     let mut helm = tool("HELM");
-    helm.args(["template", "any", "--namespace", NAMESPACE, "--kube-version", "1.34.0"]).arg(chart()).args(arguments);
+    helm.args(["template", "any", "--namespace", NAMESPACE, "--kube-version", "1.34.0"]).arg(chart).args(arguments);
     let mut objects = objects(&output(&mut helm));
     for object in objects.values_mut() {
         assert_eq!(object.pointer("/metadata/namespace").is_some(), is_namespaced(object), "{object}");
@@ -227,7 +231,7 @@ fn the_operator_accepts_any_user_id_and_spreads_over_nodes_and_zones() {
 #[test]
 fn every_object_fits_client_side_apply() {
     let objects = objects(&read("install.yaml"));
-    assert_eq!(names(&objects, "CustomResourceDefinition").len(), 9);
+    assert_eq!(names(&objects, "CustomResourceDefinition").len(), 14);
     for (key, object) in objects {
         // kubectl escapes these three characters as `\\u003c` and so on.
         let text = object.to_string();
@@ -253,11 +257,41 @@ fn the_chart_can_leave_out_cluster_scoped_objects() {
     assert!(for_tenant.values().all(is_namespaced));
 }
 
+/// The built-in role `admin` lacks some of the operator's rights, and so cannot create its Role.
+#[test]
+#[ignore = "needs helm"]
+fn an_administrator_can_create_the_role_for_a_tenants_release() {
+    let tenant = "crd.install=false,namespaced=true";
+    let mut objects = templated(&["--set", tenant, "--set", "rbac.create=false"]);
+    let by_administrator = templated(&["--set", tenant, "--show-only", "templates/access.yaml"]);
+    assert_eq!(Vec::from_iter(by_administrator.keys().map(|key| key.0.as_str())), ["Role", "RoleBinding"]);
+    assert!(by_administrator.keys().all(|key| !objects.contains_key(key)));
+    objects.extend(by_administrator);
+    assert_eq!(objects, templated(&["--set", tenant]));
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn the_packaged_chart_names_its_images_and_works_as_a_dependency() {
+    let parent = tempfile::tempdir().unwrap();
+    let charts = parent.path().join("charts");
+    std::fs::create_dir(&charts).unwrap();
+    let mut package = Command::new(manifests().join("../tools/package-chart"));
+    let archive = output(package.args(["registry.example/understudy", "0.2.0"]).arg(&charts));
+    let expected = templated(&["--set", OWN_IMAGES]);
+    assert_eq!(rendered(Path::new(archive.trim()), &[]), expected);
+
+    let dependency = json!({"name": "understudy-operator", "version": "*", "condition": "understudy-operator.enabled"});
+    let metadata = json!({"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": [dependency]});
+    std::fs::write(parent.path().join("Chart.yaml"), metadata.to_string()).unwrap();
+    assert_eq!(rendered(parent.path(), &["--set", "understudy-operator.enabled=true"]), expected);
+}
+
 /// `helm upgrade --reuse-values` passes only the values that the earlier chart had.
 #[test]
 #[ignore = "needs helm"]
 fn the_chart_renders_without_the_values_added_since_the_release() {
-    let removed = "crd.topology=null,userRoles=null,flowSchema=null,topologySpreadConstraints=null";
+    let removed = "crd.topology=null,rbac=null,userRoles=null,flowSchema=null,topologySpreadConstraints=null";
     assert_eq!(templated(&["--set", removed]), templated(&[]));
 }
 
@@ -374,6 +408,24 @@ fn the_objects_for_prometheus_are_as_its_operator_has_them() {
     assert_eq!(brokers("/spec/podMetricsEndpoints/0/relabelings/0"), ["sourceLabels", "targetLabel"]);
     assert_eq!(fields("PrometheusRule", "understudy", "/spec"), ["groups"]);
     assert_eq!(objects.len(), 3);
+}
+
+/// Google's managed Prometheus refuses a configuration that writes one of its own labels.
+#[test]
+#[ignore = "needs kustomize"]
+fn the_objects_for_gke_have_the_same_rules_and_write_no_reserved_label() {
+    let (usual, gke) = (objects(&kustomized("monitoring")), objects(&kustomized("monitoring-gke")));
+    let key = |kind: &str, name: &str| (kind.to_owned(), name.to_owned());
+    assert_eq!(gke.len(), 3);
+    for object in gke.values() {
+        assert!(object["apiVersion"] == "monitoring.googleapis.com/v1" && object["metadata"]["namespace"].is_null());
+    }
+    assert_eq!(gke[&key("ClusterRules", "understudy")]["spec"], usual[&key("PrometheusRule", "understudy")]["spec"]);
+    let brokers = &gke[&key("ClusterPodMonitoring", "understudy-brokers")]["spec"];
+    assert_eq!(brokers["selector"], usual[&key("PodMonitor", "understudy-brokers")]["spec"]["selector"]);
+    let written =
+        [&brokers["targetLabels"]["fromPod"][0]["to"], &brokers["endpoints"][0]["metricRelabeling"][0]["targetLabel"]];
+    assert_eq!(written, ["broker_cluster", "broker_namespace"]);
 }
 
 /// Read as Kubernetes' own type and written again, nothing is missing.

@@ -1,15 +1,6 @@
 {{- /* files/rules.yaml comes from manifests/base/access.yaml: `make generate`. */ -}}
 {{- $prefix := ternary "" "Cluster" .Values.namespaced }}
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: understudy-operator
-  namespace: {{ .Release.Namespace }}
-  {{- with .Values.serviceAccount.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
----
+{{- if dig "create" true (.Values.rbac | default dict) }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $prefix }}Role
 metadata:
@@ -39,3 +30,4 @@ subjects:
   - kind: ServiceAccount
     name: understudy-operator
     namespace: {{ .Release.Namespace }}
+{{- end }}
