@@ -37,6 +37,7 @@ install: release ## Install the commands and the kubectl plugin into PREFIX/bin 
 	@echo "installed understudy, understudy-broker, understudy-gateway, understudy-bench and kubectl-understudy in $(BINDIR)"
 	@[ "$$(command -v understudy)" -ef "$(BINDIR)/understudy" ] || echo 'to use them, run: export PATH="$(BINDIR):$$PATH"'
 
+dist: export UNDERSTUDY_STATIC = 1
 dist: release ## Write a versioned archive and its checksum to target/dist
 	@tools/dist
 
@@ -206,8 +207,8 @@ METRIC_SCRAPES = UNDERSTUDY_BROKER_METRICS="$(abspath $(TARGET))/broker.prom" \
 	UNDERSTUDY_GATEWAY_METRICS="$(abspath $(TARGET))/gateway.prom" \
 	UNDERSTUDY_OPERATOR_METRICS="$(abspath $(TARGET))/operator.prom"
 
-generate: need ## Regenerate the CRD, the Helm chart's copies, and reference.md, flags.md and metrics.md in docs/
-	UPDATE_EXPECT=1 tools/test-module schema::
+generate: need ## Regenerate the CRDs, the Helm chart's copies, and reference.md, flags.md and metrics.md in docs/
+	UPDATE_EXPECT=1 tools/test-module ::the_committed_
 	UPDATE_EXPECT=1 tools/test-module reference::
 	UPDATE_EXPECT=1 $(TEST) --test it -- --quiet manifests::the_chart
 	UPDATE_EXPECT=1 $(TEST) --lib -- --quiet config::reference::

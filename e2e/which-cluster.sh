@@ -8,6 +8,8 @@ ROOT=$(cd "$E2E/.." && pwd)
 die() { printf '%s: %s\n' "$(basename "$0")" "$*" >&2; exit 1; }
 say() { printf '%s: %s\n' "$(basename "$0")" "$*" >&2; }
 
+[ "$(uname -s)" = Linux ] || die "the test cluster runs this machine's binaries, so it needs Linux; see docs/install.md for other clusters"
+
 if [ -z "${UNDERSTUDY_CLUSTER:-}" ]; then
   UNDERSTUDY_CLUSTER=hermetic
   if command -v docker >/dev/null && docker info >/dev/null 2>&1; then UNDERSTUDY_CLUSTER=kind; fi
