@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
-.PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check oldest-kubernetes cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -73,7 +73,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
 		"programs PROGRAMS='--seed $$seed'" \
-		object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check
+		object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes
 
 test: clients transparent unit ## Run the Rust tests and the client library tests; needs no Kubernetes
 
@@ -111,6 +111,10 @@ dist-check: dist ## Run the demo from the archive, outside the checkout
 push-check: need ## Run `make push` with buildah, prebuilt binaries and a registry on loopback; needs root
 	tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench
 	e2e/push-check target/release
+
+oldest-kubernetes: need ## Install the manifests and the chart on the oldest supported API server, and run the operator there; needs root
+	tools/release understudy-operator
+	e2e/oldest-kubernetes target/release/understudy-operator
 
 cargo-install-check: need ## Install the last commit with `cargo install --git` and run the demo outside the checkout
 	e2e/installed cargo
