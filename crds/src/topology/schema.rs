@@ -47,23 +47,24 @@ const LIMIT_RULES: [Rule; 2] = [
         "a virtual host has the limits max-connections and max-queues, and a user max-connections and max-channels",
     ),
 ];
+/// Refuses a `:` and a later `@` within one URI of a list, that is, without `//` between them.
+macro_rules! without_password {
+    ($field:literal) => {
+        (
+            concat!("!has(self.", $field, ") || !self.", $field, ".matches('://([^/]|/[^/])*:([^/]|/[^/])*/?@')"),
+            concat!($field, " contains a password: move it to the uriSecret"),
+        )
+    };
+}
 const SHOVEL_RULES: [Rule; 5] = [
     ("has(self.srcQueue) != has(self.srcExchange)", "set exactly one of srcQueue and srcExchange"),
     ("!has(self.destQueue) || !has(self.destExchange)", "set only one of destQueue and destExchange"),
     ("has(self.uriSecret) || (has(self.srcUri) && has(self.destUri))", "set uriSecret, or both srcUri and destUri"),
-    (
-        "!has(self.srcUri) || !self.srcUri.matches('://[^/@]*:[^/]*@')",
-        "srcUri contains a password: move it to the uriSecret",
-    ),
-    (
-        "!has(self.destUri) || !self.destUri.matches('://[^/@]*:[^/]*@')",
-        "destUri contains a password: move it to the uriSecret",
-    ),
+    without_password!("srcUri"),
+    without_password!("destUri"),
 ];
-const FEDERATION_RULES: [Rule; 2] = [
-    ("has(self.uri) != has(self.uriSecret)", "set exactly one of uri and uriSecret"),
-    ("!has(self.uri) || !self.uri.matches('://[^/@]*:[^/]*@')", "uri contains a password: move it to the uriSecret"),
-];
+const FEDERATION_RULES: [Rule; 2] =
+    [("has(self.uri) != has(self.uriSecret)", "set exactly one of uri and uriSecret"), without_password!("uri")];
 
 /// The CRDs of all topology kinds, as JSON.
 pub fn definitions() -> Vec<Value> {

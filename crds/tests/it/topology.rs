@@ -49,3 +49,17 @@ fn tables_keep_nested_values() {
         assert!(table["x-kubernetes-preserve-unknown-fields"] == true && table["additionalProperties"].is_null());
     }
 }
+
+#[test]
+fn the_api_server_refuses_every_uri_with_a_password() {
+    let crd = definitions().into_iter().find(|crd| crd["spec"]["names"]["kind"] == "Federation").unwrap();
+    let rule = spec(&crd)["x-kubernetes-validations"][1]["rule"].as_str().unwrap();
+    let has_password = regex::Regex::new(rule.split('\'').nth(1).unwrap()).unwrap();
+    for uri in ["amqp://u:p@h", "amqp://me@corp:p@h/v", "amqp://u:a/b@h", "amqp://u:a/@h", "amqp://,amqps://u:a,b@h:1"]
+    {
+        assert!(has_password.is_match(uri), "{uri}");
+    }
+    for uri in ["amqp://", "amqp://u@h:5672/v?credentials=c", "amqp://a:5672/v,amqp://u@b:5672", "amqp://u@[::1]:1"] {
+        assert!(!has_password.is_match(uri), "{uri}");
+    }
+}

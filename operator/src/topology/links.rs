@@ -55,16 +55,23 @@ pub(super) async fn read_uris(cx: &Context, resource: &Resource) -> Result<Map<S
     };
     let read = |(name, key, given): (&str, &'static str, &Option<String>)| {
         let list = match (given, &secret) {
-            (Some(list), _) if list.split(',').any(has_password) => {
+            (Some(list), _) if split(list).into_iter().any(has_password) => {
                 return Err(Reason::InvalidSpec.with(format!("{key} contains a password: move it to the uriSecret")));
             }
             (Some(list), _) => list.clone(),
             (None, Some(secret)) => value(secret, key)?,
             (None, None) => return Err(Reason::InvalidSpec.with(format!("set {key} or uriSecret"))),
         };
-        Ok((name.to_owned(), list.split(',').map(str::trim).collect()))
+        Ok((name.to_owned(), split(&list).into()))
     };
     fields.into_iter().map(read).collect()
+}
+
+/// Only a comma before a scheme separates two URIs, because a password may contain one.
+fn split(list: &str) -> Vec<&str> {
+    let is_scheme = |rest: &str| ["amqp://", "amqps://"].iter().any(|scheme| rest.trim_start().starts_with(scheme));
+    let ends = list.match_indices(',').map(|(at, _)| at).filter(|at| is_scheme(&list[at + 1..])).chain([list.len()]);
+    ends.scan(0, |start, end| Some(list[std::mem::replace(start, end + 1)..end].trim())).collect()
 }
 
 fn has_password(uri: &str) -> bool {

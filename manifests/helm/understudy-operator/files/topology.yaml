@@ -2103,9 +2103,9 @@ spec:
             - message: set uriSecret, or both srcUri and destUri
               rule: has(self.uriSecret) || (has(self.srcUri) && has(self.destUri))
             - message: 'srcUri contains a password: move it to the uriSecret'
-              rule: '!has(self.srcUri) || !self.srcUri.matches(''://[^/@]*:[^/]*@'')'
+              rule: '!has(self.srcUri) || !self.srcUri.matches(''://([^/]|/[^/])*:([^/]|/[^/])*/?@'')'
             - message: 'destUri contains a password: move it to the uriSecret'
-              rule: '!has(self.destUri) || !self.destUri.matches(''://[^/@]*:[^/]*@'')'
+              rule: '!has(self.destUri) || !self.destUri.matches(''://([^/]|/[^/])*:([^/]|/[^/])*/?@'')'
             - fieldPath: .clusterReference
               message: 'clusterReference cannot be changed: delete this Shovel and create a new one'
               rule: 'has(self.clusterReference) ? has(oldSelf.clusterReference) && self.clusterReference == oldSelf.clusterReference : !has(oldSelf.clusterReference)'
@@ -2348,7 +2348,7 @@ spec:
             - message: set exactly one of uri and uriSecret
               rule: has(self.uri) != has(self.uriSecret)
             - message: 'uri contains a password: move it to the uriSecret'
-              rule: '!has(self.uri) || !self.uri.matches(''://[^/@]*:[^/]*@'')'
+              rule: '!has(self.uri) || !self.uri.matches(''://([^/]|/[^/])*:([^/]|/[^/])*/?@'')'
             - fieldPath: .clusterReference
               message: 'clusterReference cannot be changed: delete this Federation and create a new one'
               rule: 'has(self.clusterReference) ? has(oldSelf.clusterReference) && self.clusterReference == oldSelf.clusterReference : !has(oldSelf.clusterReference)'

@@ -96,7 +96,7 @@ async fn a_link_follows_its_secret_and_no_status_or_event_shows_a_password() {
         resync().await;
         assert_eq!(scene.take_broker_writes().is_empty(), !redacts);
 
-        for changed in ["amqp://u:hunter3@a", "amqp://u:hunter4@a"] {
+        for changed in ["amqp://u:hunter3@a", "amqp://u:hunter,4@a"] {
             scene.put_secret("shop/far", &[("destUri", changed)]);
             resync().await;
             assert!(scene.is_ready(SHOVEL));
