@@ -108,7 +108,10 @@ impl Upload {
     }
 
     async fn send(&mut self, part: PutPayload) -> anyhow::Result<()> {
-        ensure!(self.parts < MAX_PARTS, "the backup needs more than {MAX_PARTS} parts; raise --part-size-mib");
+        ensure!(
+            self.parts < MAX_PARTS,
+            "the backup needs more than {MAX_PARTS} parts; raise --part-size-mib or UNDERSTUDY_PART_SIZE_MIB"
+        );
         self.await_in_flight(PARTS_IN_FLIGHT - 1).await?;
         self.in_flight.spawn(self.upload.put_part(part));
         self.parts += 1;

@@ -48,14 +48,17 @@ impl Backups {
     ) -> Option<(&'static str, String)> {
         let (status, name) = (&self.status, Names::of(owner).backup());
         let success = status.last_success_time.as_ref();
+        let unchanged = before.filter(|(before, _)| before.last_success_time.as_ref() == success);
+        // A Job that had to wait for its predecessor was scheduled before that one succeeded.
+        let was_running = unchanged.is_some_and(|(before, _)| before.running);
         // Timestamps have one format, so they sort as text.
-        let unsuccessful = status.last_schedule_time.as_ref().filter(|at| success.is_none_or(|it| it.0 < at.0));
+        let unsuccessful =
+            status.last_schedule_time.as_ref().filter(|at| was_running || success.is_none_or(|it| it.0 < at.0));
         if let Some(scheduled) = unsuccessful.filter(|_| !status.running) {
             let advice = format!("see the logs of CronJob {name}'s last Job");
             return Some((FAILED, format!("the backup that was scheduled for {scheduled} failed: {advice}")));
         }
-        // The CronJob does not record a failure, so the previous condition does while a later Job runs.
-        let unchanged = before.filter(|(before, _)| status.running && before.last_success_time.as_ref() == success);
+        // The CronJob does not record a failure, so the previous condition does until the next success.
         let mut conditions = unchanged.into_iter().flat_map(|(_, conditions)| conditions);
         if let Some(failed) = conditions.find(|it| it.kind == BACKED_UP && it.reason == FAILED) {
             return Some((FAILED, failed.message.clone()));
@@ -125,6 +128,13 @@ mod tests {
         assert_eq!(reason(&daily(Some(25), 72, true), Some(&failed), 72), Some(FAILED), "a later Job runs");
         assert_eq!(reason(&daily(Some(73), 72, false), Some(&failed), 73), None);
         assert_eq!(reason(&daily(Some(73), 96, true), Some(&failed), 96), None, "the success was not observed");
+    }
+
+    #[test]
+    fn the_failure_of_a_job_that_started_late_is_reported() {
+        let late = |running| backups(every("@daily"), Some(49), Some(48), running);
+        assert_eq!(reason(&late(false), Some(&late(true)), 50), Some(FAILED));
+        assert_eq!(reason(&late(false), Some(&backups(every("@daily"), Some(1), Some(24), true)), 50), None);
     }
 
     /// With `Forbid`, the next Job starts as soon as a hung one reaches its deadline.

@@ -24,6 +24,18 @@ fn an_unschedulable_pod_stalls_the_cluster_only_after_five_minutes() {
 }
 
 #[test]
+fn a_pod_that_holds_up_a_rolling_update_stalls_the_cluster_after_ten_minutes() {
+    let mut case = Case::new();
+    case.rollout = RolloutStep::Wait { outdated: 2, reason: RolloutWait::NotReady(vec![name(2)]) };
+    for (since, kind, expected) in
+        [(401, "Reconciling", "Rolling"), (400, "Stalled", "PodFailing: orders-2 is in sync")]
+    {
+        case.scene.observed.handle_pod(&name(2), PodFacts { ready: false, readiness_since: since, ..pod("p2", "c2") });
+        assert!(told(&case, kind).is_some_and(|text| text.starts_with(expected)), "{:?}", told(&case, "Ready"));
+    }
+}
+
+#[test]
 fn a_deleted_pod_stalls_the_cluster_only_after_its_grace_period() {
     let mut case = Case::new();
     case.rollout = RolloutStep::Wait { outdated: 0, reason: RolloutWait::PodsAbsent(vec![name(2)]) };

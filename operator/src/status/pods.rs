@@ -3,12 +3,28 @@
 use super::Snapshot;
 use crate::model::pod::PodFacts;
 use crate::model::replacement::Step;
+use crate::model::rollout::{RolloutStep, RolloutWait};
 
 type Finding = Option<(&'static str, String)>;
 
-/// A pod that does not run and needs an administrator.
+/// Seconds for which a rolling update waits for a pod's `Ready` condition before it needs an administrator. A cloud load
+/// balancer can take five minutes to register a pod.
+const READY_WITHIN: i64 = 600;
+
+/// A pod that needs an administrator, because it does not run or holds up a rolling update.
 pub(super) fn failing(snapshot: &Snapshot<'_>) -> Finding {
-    troubled(snapshot).find(|(_, pod)| pod.is_failing(snapshot.unix_now)).map(|(text, _)| ("PodFailing", text))
+    let troubled = troubled(snapshot).find(|(_, pod)| pod.is_failing(snapshot.unix_now)).map(|(text, _)| text);
+    troubled.or_else(|| never_ready(snapshot)).map(|text| ("PodFailing", text))
+}
+
+fn never_ready(snapshot: &Snapshot<'_>) -> Option<String> {
+    let RolloutStep::Wait { reason: RolloutWait::NotReady(awaited), .. } = snapshot.rollout else { return None };
+    let is_late = |pod: &PodFacts| snapshot.unix_now.saturating_sub(pod.readiness_since) >= READY_WITHIN;
+    let (name, _) = pods(snapshot).find(|(name, pod)| awaited.iter().any(|it| it.as_str() == name) && is_late(pod))?;
+    Some(format!(
+        "{name} is in sync but not Ready, so the rolling update waits: check its other containers and readiness gates \
+         with kubectl describe pod"
+    ))
 }
 
 /// A pod that does not run yet, for example while an autoscaler adds a node.

@@ -35,7 +35,7 @@ pub(super) fn build(target: &Target, gateway: &GatewaySettings, observed: &Obser
         let labels = metadata.labels.clone().unwrap_or_default();
         Workload::Gateway.template(labels, pod, &gateway.pod_template, observed.platform)
     };
-    // The gateways of 0.1.1 have no zone preference. They get it when they are replaced for another reason.
+    // The gateways of 0.1.1 have no zone preference. They get it when a new image or setting replaces them anyway.
     let without_zones = template(false)?;
     let live = pinned.and_then(|live| live.spec.as_ref());
     let is_unchanged = live.is_some_and(|live| covers(&json!(live.template), &json!(without_zones)));
