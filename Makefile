@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
-.PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check oldest-kubernetes cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -73,7 +73,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
 		"programs PROGRAMS='--seed $$seed'" \
-		object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes
+		object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
 
 test: clients transparent unit ## Run the Rust tests and the client library tests; needs no Kubernetes
 
@@ -115,6 +115,9 @@ push-check: need ## Run `make push` with buildah, prebuilt binaries and a regist
 oldest-kubernetes: need ## Install the manifests and the chart on the oldest supported API server, and run the operator there; needs root
 	tools/release understudy-operator
 	e2e/oldest-kubernetes target/release/understudy-operator
+
+apple-check: need ## Type-check the command line, the broker, the gateway and the benchmark for macOS
+	tools/check-apple
 
 cargo-install-check: need ## Install the last commit with `cargo install --git` and run the demo outside the checkout
 	e2e/installed cargo
@@ -274,7 +277,7 @@ e2e-ipv6: need ## Run the main end-to-end tests on a single-stack IPv6 cluster
 	UNDERSTUDY_CLUSTER=hermetic UNDERSTUDY_E2E_IP_FAMILY=ipv6 e2e/run --exact $(MAIN_SCENARIOS) \
 		network_policy::a_foreign_pod_reaches_amqp_but_not_grpc
 
-failovers: need ## Time twenty failovers of each kind on Kubernetes (about 20 minutes): FAILOVERS="twenty::nodes_freeze"
+failovers: need ## Time twenty failovers of each kind on Kubernetes, direct and through a gateway (about 30 minutes): FAILOVERS="twenty::nodes_freeze"
 	UNDERSTUDY_E2E_LIMIT=5400 e2e/run $(or $(FAILOVERS),twenty::)
 
 scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent", or "--sets 50" for a group
