@@ -19,6 +19,7 @@ const COUNT_VARIABLE: &str = "UNDERSTUDY_E2E_ROUNDS";
 const COUNT: u32 = 20;
 
 const PARTS: usize = 4;
+const GATEWAY_GOAL: Duration = Duration::from_millis(250);
 
 /// # Errors
 /// If the environment says something else than a number.
@@ -31,7 +32,7 @@ pub fn rounds_wanted() -> Result<u32> {
 /// The rounds of one kind so far.
 pub struct Rounds {
     kind: &'static str,
-    goal: Goal,
+    limit: Option<Duration>,
     gaps: Vec<i64>,
     /// Detect, elect, promote, route: in milliseconds, of those rounds in which the operator saw them.
     parts: [Vec<i64>; PARTS],
@@ -41,7 +42,12 @@ pub struct Rounds {
 
 impl Rounds {
     pub fn new(kind: &'static str, goal: Goal) -> Self {
-        Self { kind, goal, gaps: Vec::new(), parts: Default::default(), confirmed: 0, lost: 0 }
+        Self { kind, limit: goal.limit(), gaps: Vec::new(), parts: Default::default(), confirmed: 0, lost: 0 }
+    }
+
+    /// The rounds of a client that a gateway keeps connected.
+    pub fn through_gateway(kind: &'static str) -> Self {
+        Self { limit: Some(GATEWAY_GOAL), ..Self::new(kind, Goal::None) }
     }
 
     /// `gap`: what the client felt. `status`: after a failover from the primary of `epoch`.
@@ -88,7 +94,7 @@ impl Rounds {
 
     fn missed_goal(&self) -> bool {
         let reaches = |limit: Duration| self.gaps.iter().any(|gap| u128::from(gap.unsigned_abs()) >= limit.as_millis());
-        self.goal.limit().is_some_and(reaches)
+        self.limit.is_some_and(reaches)
     }
 
     fn row(&self) -> String {
@@ -97,13 +103,13 @@ impl Rounds {
             let text = median_and_most(values).map_or("-".to_owned(), |(median, most)| format!("{median}/{most}"));
             let _ = write!(line, " {text:>11}"); // writing to a String does not fail
         }
-        let verdict = match self.goal.limit() {
+        let verdict = match self.limit {
             Some(limit) if !self.gaps.is_empty() => {
-                format!("{} (< {} s)", if self.missed_goal() { "MISSED" } else { "met" }, limit.as_secs())
+                format!("{} (< {} s)", if self.missed_goal() { "MISSED" } else { "met" }, limit.as_secs_f64())
             }
             _ => "-".to_owned(),
         };
-        let _ = writeln!(line, "  {verdict:<14} {:>9} {:>5}", self.confirmed, self.lost);
+        let _ = writeln!(line, "  {verdict:<17} {:>9} {:>5}", self.confirmed, self.lost);
         line
     }
 }

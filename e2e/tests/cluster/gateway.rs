@@ -147,7 +147,7 @@ async fn tls_gateways_are_added_and_removed() {
     .await;
 }
 
-fn with_gateways(replicas: u8) -> Value {
+pub(crate) fn with_gateways(replicas: u8) -> Value {
     let mut spec = small();
     spec["gateway"] = json!({ "replicas": replicas, "resources": spec["resources"] });
     spec

@@ -1,5 +1,4 @@
-//! Twenty failovers of each kind, one after the other, under a constant load: how long each part took, and what a client of the
-//! failover Service felt. What must never happen is asserted, as everywhere; how long it took is told.
+//! Times twenty failovers of each kind under a constant load, for a client of the failover Service or of a gateway.
 //!
 //! No part of a usual run: `make failovers`, or `e2e/run twenty::`.
 
@@ -13,36 +12,26 @@ use understudy_e2e::{
     operator_node, rounds_wanted, with_temp_ns,
 };
 
+use crate::gateway::{undisturbed, with_gateways};
 use crate::scaling::evict;
 use crate::{PATIENCE, recovered, small};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
 async fn processes_are_killed() {
-    repeat("twenty_killed", Rounds::new("process killed", Goal::KilledProcess), async |cluster, load| {
-        let primary = cluster.primary().await?.name.to_string();
-        let failure = kill_process(cluster, &[primary])?;
-        load.recovery(failure).await.map(Some)
-    })
-    .await;
+    repeat("twenty_killed", Route::Direct, Rounds::new("process killed", Goal::KilledProcess), kill).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
 async fn pods_are_deleted() {
-    repeat("twenty_deleted", Rounds::new("pod deleted", Goal::KilledProcess), async |cluster, load| {
-        let primary = cluster.primary().await?.name.to_string();
-        cluster.delete_pod(&primary).await?;
-        load.recovery(Failure::now()).await?;
-        Ok(None)
-    })
-    .await;
+    repeat("twenty_deleted", Route::Direct, Rounds::new("pod deleted", Goal::KilledProcess), delete).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
 async fn nodes_freeze() {
-    repeat("twenty_frozen", Rounds::new("node frozen", Goal::LostNode), async |cluster, load| {
+    repeat("twenty_frozen", Route::Direct, Rounds::new("node frozen", Goal::LostNode), async |cluster, load| {
         node_lost(cluster, load, Outage::freeze).await
     })
     .await;
@@ -51,7 +40,7 @@ async fn nodes_freeze() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
 async fn nodes_are_cut_off() {
-    repeat("twenty_cut_off", Rounds::new("node cut off", Goal::LostNode), async |cluster, load| {
+    repeat("twenty_cut_off", Route::Direct, Rounds::new("node cut off", Goal::LostNode), async |cluster, load| {
         node_lost(cluster, load, Outage::cut_off).await
     })
     .await;
@@ -60,7 +49,7 @@ async fn nodes_are_cut_off() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
 async fn roles_are_handed_over() {
-    repeat("twenty_handed_over", Rounds::new("switchover", Goal::Switchover), async |cluster, load| {
+    repeat("twenty_handed_over", Route::Direct, Rounds::new("switchover", Goal::Switchover), async |cluster, load| {
         let heir = cluster.backup().await?;
         let answer = cluster.ask(SWITCHOVER_ANNOTATION, &heir).await?;
         ensure!(answer.outcome == SwitchoverOutcome::Done && answer.to == heir, "{answer:?}");
@@ -73,16 +62,55 @@ async fn roles_are_handed_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
 async fn nodes_are_drained() {
-    repeat("twenty_drained", Rounds::new("node drained", Goal::Switchover), async |cluster, load| {
-        let (primary, epoch) = (cluster.primary().await?.name.to_string(), cluster.epoch().await?);
-        let cordon = Cordon::begin(&cluster.client, &node_of(cluster, &primary).await?).await?;
-        cluster.epoch_after(epoch).await?;
-        evict(cluster, &primary).await?;
-        load.confirms(RATE, PATIENCE).await?;
-        cordon.end().await?;
-        Ok(None)
-    })
-    .await;
+    repeat("twenty_drained", Route::Direct, Rounds::new("node drained", Goal::Switchover), drain).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster, and minutes: make failovers"]
+async fn through_a_gateway_processes_are_killed() {
+    repeat("twenty_gateway_killed", Route::Gateway, Rounds::through_gateway("gateway: killed"), kill).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster, and minutes: make failovers"]
+async fn through_a_gateway_pods_are_deleted() {
+    repeat("twenty_gateway_deleted", Route::Gateway, Rounds::through_gateway("gateway: deleted"), delete).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster, and minutes: make failovers"]
+async fn through_a_gateway_nodes_are_drained() {
+    repeat("twenty_gateway_drained", Route::Gateway, Rounds::through_gateway("gateway: drained"), drain).await;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Route {
+    Direct,
+    Gateway,
+}
+
+async fn kill(cluster: &Cluster, load: &Load) -> Result<Option<Duration>> {
+    let primary = cluster.primary().await?.name.to_string();
+    let failure = kill_process(cluster, &[primary])?;
+    load.recovery(failure).await.map(Some)
+}
+
+async fn delete(cluster: &Cluster, load: &Load) -> Result<Option<Duration>> {
+    let primary = cluster.primary().await?.name.to_string();
+    cluster.delete_pod(&primary).await?;
+    load.recovery(Failure::now()).await?;
+    Ok(None)
+}
+
+/// Evicts only the primary. A gateway on that node would disconnect its clients.
+async fn drain(cluster: &Cluster, load: &Load) -> Result<Option<Duration>> {
+    let (primary, epoch) = (cluster.primary().await?.name.to_string(), cluster.epoch().await?);
+    let cordon = Cordon::begin(&cluster.client, &node_of(cluster, &primary).await?).await?;
+    cluster.epoch_after(epoch).await?;
+    evict(cluster, &primary).await?;
+    load.confirms(RATE, PATIENCE).await?;
+    cordon.end().await?;
+    Ok(None)
 }
 
 /// The node of a primary, which is not the operator's: one that was lost with it is another matter (`lost_node`).
@@ -99,15 +127,16 @@ async fn node_lost(cluster: &Cluster, load: &Load, lose: impl Fn(&str) -> Result
 /// is no moment of failure, and the longest silence counts.
 async fn repeat(
     name: &'static str,
+    route: Route,
     mut rounds: Rounds,
     fail: impl AsyncFn(&Cluster, &Load) -> Result<Option<Duration>>,
 ) {
     with_temp_ns(name, |space| async move {
         let wanted = rounds_wanted()?;
-        let cluster = space.ready_cluster(small()).await?;
+        let cluster = space.ready_cluster(if route == Route::Gateway { with_gateways(1) } else { small() }).await?;
         let mut done = Ok(());
         for round in 1..=wanted {
-            done = one(&cluster, &mut rounds, &fail).await.with_context(|| format!("round {round}"));
+            done = one(&cluster, route, &mut rounds, &fail).await.with_context(|| format!("round {round}"));
             if done.is_err() {
                 break;
             }
@@ -121,16 +150,20 @@ async fn repeat(
 
 async fn one(
     cluster: &Cluster,
+    route: Route,
     rounds: &mut Rounds,
     fail: &impl AsyncFn(&Cluster, &Load) -> Result<Option<Duration>>,
 ) -> Result<()> {
     let operator = operator_node(cluster).await?;
     let (primary, _) = lead_from(cluster, |_, node| node != operator).await?;
     let epoch = cluster.epoch().await?;
-    let load = Load::start(&cluster.target().await?, "work").await?;
+    let load = match route {
+        Route::Direct => Load::start(&cluster.target().await?, "work").await?,
+        Route::Gateway => Load::start_patient(&cluster.gateway_target().await?, "work").await?,
+    };
     let gap = fail(cluster, &load).await?;
     cluster.ready_after(epoch).await?;
-    let aftermath = load.finish().await?;
+    let aftermath = if route == Route::Gateway { undisturbed(load).await? } else { load.finish().await? };
     let status = recovered(cluster, epoch, &aftermath).await?;
     ensure!(cluster.epoch().await? > epoch, "the epoch did not change");
     rounds.add(gap.unwrap_or(aftermath.longest_silence), epoch, &status, &aftermath.account)?;
