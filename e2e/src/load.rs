@@ -224,7 +224,8 @@ impl Published {
         let account = self.ledger.account();
         ensure!(
             account.is_clean() && drained && account.foreign == 0,
-            "the ledger is not clean:\n{account}{account:?}"
+            "the ledger is not clean:\n{account}{account:?}\n{}",
+            self.ledger.describe_first_duplicate().unwrap_or_default()
         );
         ensure!(account.unflagged == 0, "second deliveries did not say so:\n{account}");
         let PublisherReport { longest_silence, reconnects, errors, .. } = self.report;

@@ -247,6 +247,7 @@ impl Task {
         if let Some(tag) = latest {
             book.deliver(connection, arrivals);
             book.acknowledge(connection, now, tag.0);
+            book.note_newest_message(connection, self.newest);
             self.shared.delivered.store(self.report.delivered, Ordering::Release);
             self.shared.newest.store(u64::try_from(self.newest.as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
         }

@@ -97,6 +97,13 @@ impl Ledger {
         self.book().account()
     }
 
+    /// The times around the first duplicate, from the start of the run. If a message that was published well after the
+    /// acknowledgement arrived on the same connection, the broker lost a committed acknowledgement. Otherwise, its
+    /// commit may only have taken longer than the grace period.
+    pub fn describe_first_duplicate(&self) -> Option<String> {
+        self.book().describe_first_duplicate()
+    }
+
     /// Whether a publisher of this run created the message.
     pub fn owns(&self, body: &Body) -> bool {
         Stamp::decode(body).is_some_and(|stamp| stamp.run == self.run())

@@ -75,6 +75,8 @@ struct Connection {
     acks: Vec<(u64, Duration)>,
     opened: Duration,
     last_traffic: Duration,
+    /// When the newest message that the consumer has received was published.
+    newest_message: Duration,
     end: Option<End>,
 }
 
@@ -172,6 +174,10 @@ impl Book {
         self.connection(connection).last_traffic = now;
     }
 
+    pub(crate) fn note_newest_message(&mut self, connection: ConnectionId, published: Duration) {
+        self.connection(connection).newest_message = published;
+    }
+
     /// All deliveries up to `tag` are acknowledged.
     pub(crate) fn acknowledge(&mut self, connection: ConnectionId, now: Duration, tag: u64) {
         let acks = &mut self.connection(connection).acks;
@@ -226,6 +232,23 @@ impl Book {
             }
         }
         account
+    }
+
+    pub(crate) fn describe_first_duplicate(&self) -> Option<String> {
+        let repeat = self.repeats.iter().find(|repeat| !self.is_excused(repeat.earlier))?;
+        let connection = &self.connections[repeat.earlier.connection.get() as usize - 1];
+        let acknowledged = connection.acknowledged(repeat.earlier.tag);
+        let acknowledged = acknowledged.map_or_else(|| "never".to_owned(), |at| format!("at {at:.3?}"));
+        let end = match connection.end {
+            None => "is still open".to_owned(),
+            Some(End::Closed) => "was closed".to_owned(),
+            Some(End::Lost(at)) => format!("was lost at {at:.3?}"),
+        };
+        Some(format!(
+            "message {} was acknowledged {acknowledged}; its connection last received data at {:.3?} and {end}; \
+             its newest message was published at {:.3?}; failures were noted at {:.3?}",
+            repeat.sequence.0, connection.last_traffic, connection.newest_message, self.failures
+        ))
     }
 
     fn repeat(&mut self, arrival: &Arrival, earlier: Receipt) {
@@ -317,6 +340,25 @@ mod tests {
 
     fn arrival(sequence: u64, tag: u64, redelivered: bool) -> Arrival {
         Arrival { producer: ProducerId(0), sequence: Sequence(sequence), tag, redelivered }
+    }
+
+    #[test]
+    fn a_duplicate_is_described_with_its_times() {
+        let (mut book, ..) = book();
+        let first = book.open_connection(ms(0));
+        book.deliver(first, &[arrival(2, 1, false)]);
+        book.acknowledge(first, ms(10), 1);
+        book.note_newest_message(first, ms(5));
+        book.note_traffic(first, ms(200));
+        book.lose(first, ms(300));
+        assert_eq!(book.describe_first_duplicate(), None);
+        let second = book.open_connection(ms(400));
+        book.deliver(second, &[arrival(2, 1, true)]);
+        assert_eq!(
+            book.describe_first_duplicate().unwrap(),
+            "message 2 was acknowledged at 10.000ms; its connection last received data at 200.000ms and was lost at \
+             300.000ms; its newest message was published at 5.000ms; failures were noted at []"
+        );
     }
 
     #[test]
