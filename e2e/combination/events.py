@@ -245,6 +245,9 @@ def cancelled_promotion(scene: Scene) -> None:
     for relay in relays:
         relay.stall()
     scene.send()
+    # On an unchanged primary, the first session to resume gets a ready message, whatever its rank (docs/sessions.md).
+    if scene.workload.has_ranked_clients():
+        scene.workload.await_rest()
     try:
         standby.administer("promote", "--source-dir", scene.cluster.focus_directory(), "--timeout", "1")
     except brokers.BrokerError as error:

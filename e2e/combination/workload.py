@@ -158,6 +158,11 @@ class Workload:
     def has_lost_a_client(self) -> bool:
         return self._connections > sum(client.is_open for client in self.clients)
 
+    def has_ranked_clients(self) -> bool:
+        """Whether consumer priorities decide between two connections in any queue."""
+        ranked = [it for it in self.queues if not it.pooled and not it.has("x-single-active-consumer")]
+        return any(len({channel.client.name for channel, _ in self.consumers(queue)}) > 1 for queue in ranked)
+
     def consumers(self, queue: Queue) -> list[tuple[Channel, Consumer]]:
         return [(channel, it) for channel in self.channels() for it in channel.consumers.values() if it.queue is queue]
 

@@ -350,6 +350,20 @@ fn the_consumer_timeout_does_not_apply_while_a_session_has_no_connection() {
 }
 
 #[test]
+fn a_consumer_of_lower_priority_is_served_while_a_session_has_no_connection() {
+    let high = [("x-priority", 1_i32.into())];
+    let mut story = of_ben([declare("q", "durable")], [consume("q", "high", "")]);
+    attach(&mut story, 3, "ben", 2);
+    story.say(3, 1, [restore("high", &high), start(1)]);
+    let text = story.say(1, 1, [consume("q", "low", "no-ack"), publish("q", "one")]).take_text();
+    assert!(text.contains("to high: 'one'"), "{text}");
+
+    assert!(story.core.detach(ConnectionId(3)));
+    let text = story.say(1, 1, [publish("q", "two")]).take_text();
+    assert!(text.contains("to low: 'two'"), "{text}");
+}
+
+#[test]
 fn a_late_direct_reply_does_not_reach_a_later_consumer_with_the_same_tag() {
     let pseudo_queue = "amq.rabbitmq.reply-to";
     let properties = BasicProperties { reply_to: Some(short(pseudo_queue)), ..BasicProperties::default() };
