@@ -81,7 +81,7 @@ async fn limits_and_links_are_applied_follow_their_secret_and_survive_a_failover
         for (kind, name, _) in &resources {
             await_ready(&cluster, kind, name).await?;
         }
-        let limits = async |path| anyhow::Ok(request(&cluster, "GET", path).await?.1[0]["value"].take());
+        let limits = async |path| anyhow::Ok(request(&cluster, "GET", path).await?.1[0]["value"].clone());
         ensure!(limits("vhost-limits/far").await? == json!({ "max-queues": 50 }));
 
         let epoch = cluster.epoch().await?;
@@ -120,7 +120,8 @@ async fn limits_and_links_are_applied_follow_their_secret_and_survive_a_failover
         }
         api(&cluster, GROUP_VERSION, "UsageLimit").delete("queues", &DeleteParams::default()).await?;
         eventually("the limit to be removed", PATIENCE, async || {
-            ensure!(limits("vhost-limits/far").await?.is_null());
+            let (status, left) = request(&cluster, "GET", "vhost-limits/far").await?;
+            ensure!(status == 200 && left == json!([]), "{status}: {left}");
             Ok(())
         })
         .await
@@ -163,8 +164,8 @@ fn resource(kind: &str, name: &str, mut spec: Value) -> Value {
 async fn set_password(cluster: &Cluster, password: &str) -> Result<()> {
     let uri = format!("amqp://mover:{password}@orders.{}.svc/far", cluster.namespace);
     let data = json!({ "password": password, "destUri": uri, "uri": uri });
-    let secret = Patch::Apply(json!({ "apiVersion": "v1", "kind": "Secret", "stringData": data }));
-    cluster.api::<Secret>().patch("far", &PatchParams::apply("e2e").force(), &secret).await?;
+    let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "far" }, "stringData": data });
+    cluster.api::<Secret>().patch("far", &PatchParams::apply("e2e").force(), &Patch::Apply(secret)).await?;
     Ok(())
 }
 
