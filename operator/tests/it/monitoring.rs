@@ -150,8 +150,14 @@ fn every_reason_of_a_condition_is_explained() {
 #[ignore = "needs a scrape"]
 fn every_metric_that_is_asked_for_is_there() {
     let scrape = std::fs::read_to_string(std::env::var("SCRAPE").expect("use `make monitoring-check`")).unwrap();
-    let known: BTreeSet<&str> =
+    let mut known: BTreeSet<&str> =
         scrape.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
+    // The scraped brokers have no standby and no token issuer, so these come from the scrape of the unit test.
+    let complete = std::fs::read_to_string(std::env::var("UNDERSTUDY_BROKER_METRICS").unwrap()).unwrap();
+    for metric in ["understudy_observer_lag_seconds", "understudy_standby_lag_seconds", "understudy_token_keys"] {
+        assert!(complete.contains(&format!("# TYPE {metric} ")), "the broker does not define {metric}");
+        known.insert(metric);
+    }
     let asked = metrics_in(&rules().iter().map(|rule| rule["expr"].as_str().unwrap().to_owned()).collect::<String>());
     let shown = metrics_in(&(dashboard_expressions().join("\n") + &dashboard()["templating"].to_string()));
     assert!(asked.len() >= 12 && shown.len() >= 20, "{asked:?} {shown:?}");
