@@ -11,7 +11,7 @@ use understudy_protocol::{ChannelId, ClientConnection, ClientEnd, ClientEvent, s
 
 use super::handshake::login;
 use super::{Gateway, assert_closed};
-use crate::harness::{CHANNEL, Client, Cluster, PATIENCE, Single, short};
+use crate::harness::{CHANNEL, Client, Cluster, PATIENCE, Single, await_true, short};
 
 /// A stopped gateway's sessions outlast any test.
 const LONG_TIMEOUT: &str = "--session-timeout-ms=300000";
@@ -93,19 +93,20 @@ fn a_session_keeps_its_connection_and_channels_whatever_the_limits_are_now() {
 
 #[test]
 fn a_resume_assumes_the_last_limits_and_negotiates_if_they_have_changed() {
-    let mut cluster = Cluster::start();
-    let gateway = Gateway::start(&cluster.addresses(), &[LONG_TIMEOUT]);
+    // Only the first attempt assumes them, and only after the primary's own report. So there is no backup that could report
+    // first, and the gateway cannot reach the old process while it dies.
+    let mut broker = Single::start();
+    let gateway = Gateway::start(&[broker.amqp()], &[LONG_TIMEOUT]);
     let mut client = gateway.client();
     client.declare("work").unwrap();
-    for backup in cluster.backups() {
-        cluster.brokers[backup].kill();
-        cluster.brokers[backup].settings.extra.push("--channel-max=100".into());
-        cluster.brokers[backup].restart();
-        cluster.await_all_in_sync();
-    }
-    let (_, new) = cluster.fail_over();
+    gateway.signal(Signal::STOP);
+    broker.kill();
+    gateway.signal(Signal::CONT);
+    await_true("the gateway has lost the broker", || gateway.log().contains("cannot watch a broker"));
+    broker.settings.extra.push("--channel-max=100".into());
+    broker.restart();
     client.declare("work").unwrap();
-    cluster.brokers[new].await_log("negotiated channel_max = 2047 is higher than the maximum allowed value (100)");
+    broker.await_log("negotiated channel_max = 2047 is higher than the maximum allowed value (100)");
 }
 
 #[test]
