@@ -35,7 +35,7 @@ async fn a_changed_spec_is_rolled_out() {
     .await;
 }
 
-/// The test stands in for a load balancer's controller, which sets such a condition once it has registered the pod.
+/// The test sets the pod's condition itself, as a load balancer's controller does once it has registered the pod.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn an_update_waits_for_readiness_gates() {
