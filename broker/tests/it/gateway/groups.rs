@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use understudy_client::{Connection, ConsumeOptions, Event, Failover, Message, QueueOptions};
 use understudy_protocol::{ClientConfig, ClientEnd, PROTOCOL_HEADER};
 
 use super::{Gateway, assert_closed};
 use crate::harness::raw::Raw;
-use crate::harness::{Client, Dev, PATIENCE, Places, await_true, understudy};
+use crate::harness::{Client, Dev, PATIENCE, Places, await_true, send_signal, understudy};
 
 /// Three sets of two brokers.
 const BROKERS: usize = 6;
@@ -59,7 +59,7 @@ impl Group {
 }
 
 fn signal(broker: &Value, signal: Signal) {
-    kill_process(Pid::from_raw(broker["pid"].as_i64().unwrap().try_into().unwrap()).unwrap(), signal).unwrap();
+    send_signal(Pid::from_raw(broker["pid"].as_i64().unwrap().try_into().unwrap()).unwrap(), signal).unwrap();
 }
 
 fn connect(address: SocketAddr, vhost: &str) -> Result<Client, ClientEnd> {

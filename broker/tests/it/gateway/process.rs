@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use tempfile::NamedTempFile;
 
-use crate::harness::{Client, PATIENCE, await_some, await_true, free_ports, loopback};
+use crate::harness::{Client, PATIENCE, await_some, await_true, free_ports, loopback, send_signal};
 
 /// Dropping it kills the process and checks that it did not panic.
 pub(crate) struct Gateway {
@@ -65,7 +65,7 @@ impl Gateway {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        send_signal(Pid::from_child(&self.child), signal).unwrap();
     }
 
     pub(super) fn await_exit(&mut self) -> ExitStatus {

@@ -6,7 +6,6 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use serde_json::{Value, json};
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 use understudy_proto::set_backups_client::SetBackupsClient;
@@ -288,6 +287,6 @@ fn a_primary_that_may_have_been_replaced_does_not_complete_a_cut() {
     let (primary, at) = (set.primary(), set.primary_at());
     cut(primary, &steps, || {}).unwrap();
     let backups = set.brokers().iter().enumerate().filter(|(other, _)| *other != at);
-    let outcome = cut(primary, &steps, || backups.for_each(|(_, backup)| backup.signal(Signal::STOP)));
+    let outcome = cut(primary, &steps, || backups.for_each(|(_, backup)| backup.freeze()));
     assert_eq!(outcome.unwrap_err().code(), tonic::Code::Unavailable);
 }

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
 
-use super::{Client, Places, await_some, await_true, free_ports, write_certificates};
+use super::{Client, Places, await_some, await_true, free_ports, send_signal, write_certificates};
 
 /// An answer over HTTP takes microseconds, except from a process that is stopped.
 const HTTP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -247,7 +247,7 @@ impl Broker {
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a process id");
         // It may have ended by itself; who expects otherwise sees it by what follows.
-        _ = kill_process(pid, signal);
+        _ = send_signal(pid, signal);
     }
 
     /// `kill -9`; it is gone on return.
@@ -262,11 +262,6 @@ impl Broker {
         let lock = std::fs::File::open(self.settings.lease.join("lease.lock")).ok();
         lock.iter().for_each(|lock| lock.lock().unwrap());
         self.signal(Signal::STOP);
-        await_true("the process has stopped", || {
-            let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
-            let mut states = tasks.flatten().filter_map(|task| std::fs::read_to_string(task.path().join("stat")).ok());
-            states.all(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T')))
-        });
     }
 
     pub(crate) fn thaw(&self) {

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use understudy_testkit::DevProcess;
 
 use super::command_line::command;
-use super::{PATIENCE, await_some, understudy};
+use super::{PATIENCE, await_some, send_signal, understudy};
 
 pub(crate) struct Dev {
     dir: PathBuf,
@@ -59,7 +59,7 @@ impl Dev {
     pub(crate) fn signal_first(&self, signal: Signal) {
         let file: Value = serde_json::from_slice(&std::fs::read(self.dir.join("cluster.json")).unwrap()).unwrap();
         let pid = i32::try_from(file["brokers"][0]["pid"].as_i64().unwrap()).unwrap();
-        kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
+        send_signal(Pid::from_raw(pid).unwrap(), signal).unwrap();
     }
 
     pub(crate) fn log(&self) -> String {
