@@ -1,22 +1,26 @@
 //! Publishes this replica's role in Kubernetes: as a pod label and, on the primary, in the failover Service's
 //! EndpointSlices, which the operator also updates. Safety depends on neither, only on the Lease.
 
+mod role_label;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointSlice};
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, PostParams};
 use kube::{Client, Error};
-use serde_json::json;
+use tokio::sync::watch;
 use understudy_lease::api_error_text;
 use understudy_record::Epoch;
 
 use understudy_node::{NodeStatus, RoleStatus, Shared};
 
+use self::role_label::RoleLabel;
+
 const EPOCH_ANNOTATION: &str = "understudy.dev/epoch";
-const ROLE_LABEL: &str = "understudy.dev/role";
+const PRIMARY: &str = "primary";
 
 /// Set by the operator. They are not flags, because a 0.1.0 broker must be able to ignore them.
 const POD_IPS_VARIABLE: &str = "UNDERSTUDY_POD_IPS";
@@ -40,57 +44,38 @@ pub(crate) struct Announcer {
     pub(crate) pod: String,
     pub(crate) pod_ip: Option<String>,
     pub(crate) node: Option<String>,
+    /// The Services of the group port and the standby port select the primary by its role label.
+    pub(crate) label_is_selector: bool,
     pub(crate) shared: Arc<Shared>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Announcement {
-    role: &'static str,
-    /// Set only on the primary.
-    epoch: Option<Epoch>,
-}
-
-impl Announcement {
-    fn of(status: &NodeStatus) -> Self {
-        let role = match &status.role {
-            RoleStatus::Primary { .. } => "primary",
-            RoleStatus::Backup { catch_up: Some(_), .. } => "catching-up",
-            RoleStatus::Backup { primary: Some(_), .. } => "backup",
-            RoleStatus::Backup { .. }
-            | RoleStatus::Recovering
-            | RoleStatus::Outdated
-            | RoleStatus::Fenced
-            | RoleStatus::Ended => "idle",
-        };
-        Self { role, epoch: (role == "primary").then_some(status.epoch) }
+fn role_name(status: &NodeStatus) -> &'static str {
+    match &status.role {
+        RoleStatus::Primary { .. } => PRIMARY,
+        RoleStatus::Backup { catch_up: Some(_), .. } => "catching-up",
+        RoleStatus::Backup { primary: Some(_), .. } => "backup",
+        RoleStatus::Backup { .. }
+        | RoleStatus::Recovering
+        | RoleStatus::Outdated
+        | RoleStatus::Fenced
+        | RoleStatus::Ended => "idle",
     }
 }
 
 impl Announcer {
+    /// The label and the slices have separate tasks, so that a slow update of the pod does not delay clients.
     pub(crate) async fn run(self) {
-        let mut status = self.shared.status.subscribe();
-        let (mut published, mut labelled) = (None, None);
-        let slices = self.slices();
-        loop {
-            let wanted = Announcement::of(&status.borrow_and_update());
-            if wanted.epoch.is_some() && published != wanted.epoch {
-                match bounded(slices.publish(wanted.epoch.unwrap_or_default())).await {
-                    Ok(()) => published = wanted.epoch,
-                    Err(error) => tracing::warn!("cannot update the failover Service's EndpointSlice: {error}"),
-                }
-            }
-            if labelled != Some(wanted.role) {
-                match bounded(self.label(wanted.role)).await {
-                    Ok(()) => labelled = Some(wanted.role),
-                    Err(error) => tracing::warn!("cannot update the pod's role label: {error}"),
-                }
-            }
-            let settled = labelled == Some(wanted.role) && (wanted.epoch.is_none() || published == wanted.epoch);
-            if !settled {
-                tokio::time::sleep(RETRY).await;
-            } else if status.wait_for(|status| Announcement::of(status) != wanted).await.is_err() {
-                return;
-            }
+        let mut statuses = self.shared.status.subscribe();
+        let (roles, epochs) = (watch::Sender::new(role_name(&statuses.borrow())), watch::Sender::new(None));
+        let pods = Api::namespaced(self.client.clone(), &self.namespace);
+        tokio::spawn(RoleLabel::new(pods, self.pod.clone(), self.label_is_selector).follow(roles.subscribe()));
+        tokio::spawn(self.slices().follow(epochs.subscribe()));
+        let mut known = None;
+        while let Ok(status) = statuses.wait_for(|status| known != Some((role_name(status), status.epoch))).await {
+            let role = role_name(&status);
+            known = Some((role, status.epoch));
+            epochs.send_replace((role == PRIMARY).then_some(status.epoch));
+            roles.send_replace(role);
         }
     }
 
@@ -112,12 +97,6 @@ impl Announcer {
             },
         }
     }
-
-    async fn label(&self, role: &str) -> Result<(), Error> {
-        let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.namespace);
-        let patch = Patch::Merge(json!({ "metadata": { "labels": { ROLE_LABEL: role } } }));
-        api.patch_metadata(&self.pod, &PatchParams::default(), &patch).await.map(drop)
-    }
 }
 
 /// The failover Service's EndpointSlices, one for each IP family. The operator creates them.
@@ -130,6 +109,20 @@ struct Slices {
 }
 
 impl Slices {
+    /// Publishes each epoch in which this replica is the primary, until the sender is dropped.
+    async fn follow(self, mut epochs: watch::Receiver<Option<Epoch>>) {
+        let mut published = None;
+        while let Ok(Some(epoch)) = epochs.wait_for(|it| it.is_some() && *it != published).await.map(|it| *it) {
+            match bounded(self.publish(epoch)).await {
+                Ok(()) => published = Some(epoch),
+                Err(error) => {
+                    tracing::warn!("cannot update the failover Service's EndpointSlice: {error}");
+                    tokio::time::sleep(RETRY).await;
+                }
+            }
+        }
+    }
+
     async fn publish(&self, epoch: Epoch) -> Result<(), Error> {
         for suffix in SLICE_SUFFIXES.iter().take(self.ips.len()) {
             let (name, mut conflicts) = (format!("{}-{suffix}", self.cluster), 0);
@@ -176,6 +169,7 @@ async fn bounded(request: impl Future<Output = Result<(), Error>>) -> Result<(),
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use understudy_testkit::{Access, FakeApi, Fault};
 
     use super::*;
@@ -207,6 +201,20 @@ mod tests {
         for (name, ip) in [("orders-primary", "2001:db8::7"), ("orders-primary-2", "192.0.2.7")] {
             let endpoint = &api.get(&format!("{SLICES}/{name}")).unwrap()["endpoints"][0];
             assert_eq!((&endpoint["addresses"], &endpoint["targetRef"]["uid"]), (&json!([ip]), &json!("p-1")));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_update_is_retried_only_by_a_primary() {
+        for (later, expected) in [(Some(Epoch(5)), "5"), (None, "4")] {
+            let (api, epochs) = (FakeApi::default(), watch::Sender::new(Some(Epoch(5))));
+            api.fail_next(Access::Write, Fault::Status(500));
+            tokio::spawn(dual_stack(&api).follow(epochs.subscribe()));
+            tokio::time::sleep(RETRY / 2).await;
+            epochs.send_replace(later);
+            tokio::time::sleep(RETRY).await;
+            let slice = api.get(&format!("{SLICES}/orders-primary")).unwrap();
+            assert_eq!(slice["metadata"]["annotations"][EPOCH_ANNOTATION], expected);
         }
     }
 

@@ -439,6 +439,7 @@ impl Broker {
             pod: self.config.name.to_string(),
             pod_ip: pod_ip.clone(),
             node: node.clone(),
+            label_is_selector: self.config.group.is_some() || self.config.standby.listen.is_some(),
             shared: self.shared.clone(),
         };
         tokio::spawn(announcer.run());
