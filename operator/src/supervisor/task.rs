@@ -268,7 +268,7 @@ impl Supervisor {
             epoch: self.known_epoch(),
             now: self.cx.now(),
         };
-        let job = self.status.step(&self.cx, &snapshot);
+        let job = self.status.step(&self.cx, &snapshot, &self.changes);
         drop(nodes);
         self.spawn(job, Done::StatusWritten);
     }

@@ -138,6 +138,22 @@ impl Stage {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_status_waits_only_briefly_for_a_failover() {
+    let mut stage = Stage::new(&json!({}), &json!({"update": {"strategy": "Supervised"}}));
+    stage.turn().await;
+    stage.after(1, &[0, 1, 2]);
+    stage.turn().await;
+    let before = stage.task.status.written().cloned();
+    assert!(before.is_some());
+    stage.task.observer.handle_lost(&name(0), Loss::Reset, stage.task.cx.now());
+    stage.turn().await;
+    assert_eq!(stage.task.status.written(), before.as_ref());
+    stage.after(1, &[1, 2]);
+    stage.turn().await;
+    assert_ne!(stage.task.status.written(), before.as_ref());
+}
+
 /// One reset between the primary and the only backup that is in sync, while `minInSync` holds the roll.
 #[tokio::test]
 async fn a_backup_that_has_lost_the_primary_for_a_moment_is_not_replaced() {

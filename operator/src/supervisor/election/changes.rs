@@ -61,6 +61,11 @@ impl PrimaryChanges {
         self.history.records()
     }
 
+    /// `None` unless the primary is unreachable, or a new one does not yet serve behind the Service.
+    pub(crate) fn phase_began(&self) -> Option<Duration> {
+        self.history.phase_began()
+    }
+
     pub(crate) fn expect_switchover(&mut self, change: ExpectedChange) {
         self.expected = Some(change);
     }

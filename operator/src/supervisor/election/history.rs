@@ -45,6 +45,12 @@ impl History {
         self.missed.is_some()
     }
 
+    /// When the current phase of a change of primary began: the election, or the new primary's start and routing.
+    pub(super) fn phase_began(&self) -> Option<Duration> {
+        let is_unfinished = self.records.first().is_some_and(|it| it.promote_ms.is_none() || it.route_ms.is_none());
+        self.elected_at.filter(|_| is_unfinished).max(self.missed.as_ref().map(|(_, last_contact)| *last_contact))
+    }
+
     pub(super) fn note_missed(&mut self, at: Timestamp, last_contact: Duration) {
         self.missed.get_or_insert((at, last_contact));
     }
@@ -143,6 +149,21 @@ mod tests {
         assert_eq!((record.detect_ms, record.elect_ms), (Some(400), Some(20)));
         assert_eq!((record.promote_ms, record.route_ms), (Some(50), Some(20)));
         assert_eq!(record.noticed_at, Some(at(1_000)));
+    }
+
+    #[test]
+    fn a_change_lasts_until_the_primary_serves_and_is_routed() {
+        let mut history = History::default();
+        assert_eq!(history.phase_began(), None);
+        history.note_missed(at(1_000), ms(900));
+        history.note_missed(at(1_100), ms(1_000));
+        assert_eq!(history.phase_began(), Some(ms(900)));
+        history.begin(ms(1_320), at(1_320), change(4, true));
+        history.note_reachable();
+        history.note_serving(ms(1_340), at(1_340), Epoch(4));
+        assert_eq!(history.phase_began(), Some(ms(1_320)));
+        history.note_routed(ms(1_370), Epoch(4));
+        assert_eq!(history.phase_began(), None);
     }
 
     /// What brokers did among themselves was not decided here.

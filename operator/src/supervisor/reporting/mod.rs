@@ -19,6 +19,10 @@ use crate::status::{self, CHANGES_EVERY, Snapshot, Turned};
 /// A new supervisor waits this long for the brokers before it reports them as unreachable.
 pub(crate) const STARTUP_GRACE: Duration = Duration::from_secs(2);
 
+/// The longest wait for each phase of a change of primary. A status write is expensive for the API server, and would
+/// compete with the updates of the Lease and the EndpointSlice, for which clients wait.
+const FAILOVER_HEAD_START: Duration = Duration::from_millis(500);
+
 pub(crate) struct Written(Box<BrokerClusterStatus>, Result<(), String>);
 
 pub(crate) struct StatusWriter {
@@ -68,6 +72,7 @@ impl StatusWriter {
         &mut self,
         cx: &Context,
         snapshot: &Snapshot<'_>,
+        changes: &PrimaryChanges,
     ) -> Option<impl Future<Output = Written> + use<>> {
         let (now, cluster) = (snapshot.now, cx.cluster());
         let status = status::assess(snapshot, self.written.as_ref(), &timestamp());
@@ -82,7 +87,8 @@ impl StatusWriter {
             Some(written) => status::pause_before(written, &status)?,
             None => Duration::ZERO,
         };
-        self.due_at = self.job.retry_at().max(self.attempted_at + pause);
+        let held_until = changes.phase_began().map_or(Duration::ZERO, |began| began + FAILOVER_HEAD_START);
+        self.due_at = self.job.retry_at().max(self.attempted_at + pause).max(held_until);
         if now < self.due_at || !self.job.try_start(now) {
             return None;
         }
