@@ -13,6 +13,8 @@ say() { printf '%s: %s\n' "$(basename "$0")" "$*" >&2; }
 if [ -z "${UNDERSTUDY_CLUSTER:-}" ]; then
   UNDERSTUDY_CLUSTER=hermetic
   if command -v docker >/dev/null && docker info >/dev/null 2>&1; then UNDERSTUDY_CLUSTER=kind; fi
+  # The private engine of cluster/kind-engine.sh.
+  if [ -d /run/understudy-kind ]; then UNDERSTUDY_CLUSTER=kind; fi
 fi
 
 case $UNDERSTUDY_CLUSTER in
@@ -22,8 +24,7 @@ case $UNDERSTUDY_CLUSTER in
     EXEC_WORDS="e2e/cluster/hermetic exec"
     ;;
   kind)
-    command -v kind >/dev/null || die "a Docker engine runs, but there is no kind: install it (https://kind.sigs.k8s.io), or set UNDERSTUDY_CLUSTER=hermetic"
-    KUBECTL_WORDS="kubectl --context kind-understudy"
+    KUBECTL_WORDS="e2e/cluster/kind kubectl"
     EXEC_WORDS="$KUBECTL_WORDS run client -it --rm --image=IMAGE --"
     ;;
   *) die "UNDERSTUDY_CLUSTER is '$UNDERSTUDY_CLUSTER': it must be kind or hermetic" ;;
