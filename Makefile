@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
-.PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -48,16 +48,27 @@ push: ## Build and push the images, and write the manifests for them to target/i
 CHECKS = fmt-check docs demo bench-instructions lint manifests-check interface-check dist-check test
 
 check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check docs demo combination management-fuzz bench-instructions 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
+	@tools/run-steps fmt-check docs builds demo combination management-fuzz bench-instructions 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
 		lint-scripts deny manifests-check interface-check dist-check test-and-lint
 
+# Runs the first command, and meanwhile the second at the lowest priority. The output of the second follows at the end.
+meanwhile = log=$$(mktemp); status=0; \
+	nice -n 19 env $(2) >"$$log" 2>&1 & second=$$!; \
+	$(1) || status=1; \
+	wait $$second || status=1; \
+	cat "$$log"; rm "$$log"; exit $$status
+
+# Each build alone leaves processors idle while it waits for one large crate.
+builds: need ## Build the commands, the operator and the simulator in release mode, and meanwhile the tests
+	@$(call meanwhile,tools/release understudy $(addprefix understudy-,broker gateway bench operator sim),$(TEST) --no-run)
+
 # The tests leave much CPU time unused. The linters have their own directory, because Cargo locks the one that it builds in.
+# They link nothing, so an empty file replaces jemalloc.
+LINT_APART = CARGO_TARGET_DIR=$(TARGET)/lint CARGO_BUILD_JOBS=1 JEMALLOC_OVERRIDE="$(abspath $(TARGET))/lint/libunused.so"
+
 test-and-lint: need ## Run `make test`, and meanwhile Clippy and rustdoc at the lowest priority
-	@log=$$(mktemp); status=0; \
-	CARGO_TARGET_DIR=$(TARGET)/lint CARGO_BUILD_JOBS=1 nice -n 19 make --no-print-directory lint-rust doc >"$$log" 2>&1 & lint=$$!; \
-	make --no-print-directory test || status=1; \
-	wait $$lint || status=1; \
-	echo "== make lint-rust doc"; cat "$$log"; rm "$$log"; exit $$status
+	@mkdir -p $(TARGET)/lint && touch $(TARGET)/lint/libunused.so
+	@$(call meanwhile,make --no-print-directory test,$(LINT_APART) make --no-print-directory lint-rust doc)
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
@@ -111,6 +122,14 @@ dist-check: dist ## Run the demo from the archive, outside the checkout
 push-check: need ## Run `make push` with buildah, prebuilt binaries and a registry on loopback; needs root
 	tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench
 	e2e/push-check target/release
+
+install-check: need ## Compile the Dockerfile, push to loopback, install the manifests and the chart, and follow the tutorial; needs root
+	e2e/install-check
+
+FIRST_RUN ?= demo test
+
+first-run: need ## Time `make demo` and `make test` as a user with sudo in a minimal Debian 12; needs root: FIRST_RUN=demo
+	e2e/first-run $(FIRST_RUN)
 
 oldest-kubernetes: need ## Install the manifests and the chart on the oldest supported API server, and run the operator there; needs root
 	tools/release understudy-operator
@@ -252,6 +271,9 @@ down: ## Delete the local Kubernetes cluster
 
 e2e: need ## Run all end-to-end tests on a temporary Kubernetes cluster
 	e2e/run
+
+e2e-kind: need ## Run all end-to-end tests on kind, with a private Docker engine if none is running; needs root
+	UNDERSTUDY_CLUSTER=kind e2e/run
 
 QUICK_SCENARIOS = \
 	apply::an_applied_cluster_becomes_ready \
