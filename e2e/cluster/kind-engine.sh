@@ -14,6 +14,7 @@ engine_answers() { docker info >/dev/null 2>&1; }
 
 # Points docker, kind and kubectl at the private engine.
 engine_select() {
+  unset DOCKER_CONTEXT
   export DOCKER_HOST=unix://$ENGINE_RUN/docker.sock KUBECONFIG=$ENGINE_RUN/kubeconfig
   PATH=$ENGINE_FILES/bin:$PATH:/usr/sbin:/sbin
 }
