@@ -114,6 +114,22 @@ fn the_primarys_own_address_is_preferred_to_a_load_balancer() {
 }
 
 #[test]
+fn a_promotion_that_a_load_balancer_reports_first_leads_to_the_primarys_own_address() {
+    let from_b = |epoch, primary| Announcement {
+        host: Some("b:1".into()),
+        known_hosts: vec!["b:1".into()],
+        ..says("b", epoch, primary)
+    };
+    let mut story = Story::new();
+    story.hear(1, from_b(1, "a"));
+    story.view.handle_resolved("b:1", Ok(vec![at(4)]));
+    story.hear(4, from_b(1, "a"));
+    assert_eq!(story.hear(1, from_b(2, "b")), Some((2, 4)));
+    assert_eq!(story.hear(4, says("c", 1, "a")), Some((2, 1)), "another broker has taken that address");
+    assert_eq!(story.lose(4), Some((2, 1)), "only the load balancer is reachable");
+}
+
+#[test]
 fn another_clusters_broker_at_an_announced_address_is_ignored() {
     let mut story = Story::new();
     story.hear(1, Announcement { known_hosts: vec!["b:1".into()], ..says("a", 1, "a") });

@@ -293,13 +293,15 @@ impl View {
         self.reports.retain(|address, _| watched.contains(address));
     }
 
-    /// The report of a primary with the highest epoch. The primary's own is preferred, and among those the one from its
-    /// announced address, because the next connection to a load balancer may reach another broker.
+    /// The report of a primary with the highest epoch, preferably the primary's own. It comes with the broker's announced
+    /// address if the broker answers there, because the next connection to a load balancer may reach another one.
     fn best_report(&self) -> Option<(SocketAddr, &Announcement)> {
-        self.members().filter(|(_, report)| report.primary.is_some()).max_by_key(|(address, report)| {
-            let own = report.host.as_ref().and_then(|host| self.hosts.get(host));
-            (report.epoch, report.is_primary(), own.is_some_and(|own| own.addresses.contains(address)))
-        })
+        let informed = self.members().filter(|(_, report)| report.primary.is_some());
+        let (heard_at, best) = informed.max_by_key(|(_, report)| (report.epoch, report.is_primary()))?;
+        let announced = best.host.as_ref().and_then(|host| self.hosts.get(host)).map_or(&[][..], |it| &it.addresses);
+        let own = self.members().filter(|(address, report)| report.name == best.name && announced.contains(address));
+        let own = own.max_by_key(|(_, report)| (report.epoch, report.is_primary()));
+        Some((own.map_or(heard_at, |(address, _)| address), best))
     }
 
     fn members(&self) -> impl Iterator<Item = (SocketAddr, &Announcement)> {
