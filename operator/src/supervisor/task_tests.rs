@@ -314,6 +314,21 @@ async fn a_hand_over_that_failed_is_no_reason_for_the_next_change() {
     assert_eq!(stage.task.changes.records()[0].reason, "ElectedByBrokers");
 }
 
+/// The old primary exits right after its Lease update, so its connection can close before the watch reports the update.
+#[tokio::test(start_paused = true)]
+async fn a_deleted_primary_that_exits_before_its_lease_update_is_seen_has_switched_over() {
+    for (seconds, reason) in [(0, "Switchover"), (5, "ElectedByBrokers")] {
+        let mut stage = Stage::new(&json!({}), &json!({"update": {"strategy": "Supervised"}}));
+        stage.turn().await;
+        stage.task.observer.handle_lost(&name(0), Loss::Reset, stage.task.cx.now());
+        stage.see_pod(0, PodFacts { deleting: true, ..pod("p0", "c0") });
+        stage.turn().await;
+        stage.after(seconds, &[]);
+        stage.see_election(1);
+        assert_eq!(stage.task.changes.records()[0].reason, reason);
+    }
+}
+
 fn hibernating() -> Stage {
     Stage::new(&json!({"understudy.dev/hibernation": "on"}), &json!({}))
 }

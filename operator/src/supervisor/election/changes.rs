@@ -14,6 +14,9 @@ use crate::supervisor::observe::Observer;
 /// Events kept while the status cannot be written. Later changes appear only in the status.
 const MAX_PENDING_EVENTS: usize = 10;
 
+/// How long after a terminating primary's exit its own Lease update may arrive. Backups would wait for the Lease to expire.
+const WATCH_LAG: Duration = Duration::from_secs(1);
+
 /// A change of primary that this operator has initiated.
 pub(crate) struct ExpectedChange {
     pub(crate) epoch: Epoch,
@@ -115,13 +118,14 @@ impl PrimaryChanges {
         let Some(holder) = holder.filter(|_| !is_in_status) else { return };
         let expected = self.expected.take().filter(|change| change.epoch == epoch);
         let (watched, own) = (!is_first_read || from.is_none(), expected.is_some());
+        let pod = from.as_ref().and_then(|from| observer.pods().get(&ReplicaName::new(from)));
+        let is_terminating = pod.is_some_and(|pod| pod.deleting);
+        let was_running =
+            self.history.missed_since().is_none_or(|since| is_terminating && cx.now() < since + WATCH_LAG);
         let cause = match (expected, &from) {
             (Some(ExpectedChange { reason, why, .. }), _) => Cause::Own { reason, why },
             (None, _) if !watched => Cause::Meanwhile,
-            (None, Some(from)) if !self.history.is_missed() => {
-                let pod = observer.pods().get(&ReplicaName::new(from));
-                Cause::HandedOver { pod_goes: !was_requested && pod.is_some_and(|pod| pod.deleting) }
-            }
+            (None, Some(_)) if was_running => Cause::HandedOver { pod_goes: !was_requested && is_terminating },
             (None, _) => Cause::Brokers,
         };
         let events = cause::events(from.as_deref(), holder.name.as_str(), epoch, &cause);

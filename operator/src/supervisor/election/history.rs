@@ -41,14 +41,15 @@ impl History {
         &self.records
     }
 
-    pub(super) fn is_missed(&self) -> bool {
-        self.missed.is_some()
+    /// The last contact with a primary that is now unreachable.
+    pub(super) fn missed_since(&self) -> Option<Duration> {
+        self.missed.as_ref().map(|(_, last_contact)| *last_contact)
     }
 
     /// When the current phase of a change of primary began: the election, or the new primary's start and routing.
     pub(super) fn phase_began(&self) -> Option<Duration> {
         let is_unfinished = self.records.first().is_some_and(|it| it.promote_ms.is_none() || it.route_ms.is_none());
-        self.elected_at.filter(|_| is_unfinished).max(self.missed.as_ref().map(|(_, last_contact)| *last_contact))
+        self.elected_at.filter(|_| is_unfinished).max(self.missed_since())
     }
 
     pub(super) fn note_missed(&mut self, at: Timestamp, last_contact: Duration) {
@@ -71,7 +72,7 @@ impl History {
 
     pub(super) fn begin(&mut self, now: Duration, at: Timestamp, change: Change) {
         let decided_at = self.decided_at.take().filter(|_| change.own);
-        let last_contact = self.missed.as_ref().map(|(_, last_contact)| *last_contact);
+        let last_contact = self.missed_since();
         let missed_at = self.missed.as_ref().map(|(at, _)| at.clone());
         self.elected_at = change.watched.then_some(now);
         let record = FailoverRecord {
