@@ -31,7 +31,7 @@ pub use lives::Lives;
 pub use load::{Aftermath, Load, Published, RATE};
 pub use operator::{OperatorPause, replace_operator, restore_operator};
 pub use outcomes::Outcome;
-pub use placement::{lead_from, operator_node};
+pub use placement::{active_operator_node, lead_from, operator_node};
 pub use reach::{GRPC_PORT, admit_tests_to_grpc, connects_from, host_port, own_address};
 pub use report::{Failure, Goal, Row};
 pub use rounds::{Rounds, rounds_wanted};

@@ -14,8 +14,16 @@ use crate::operator;
 /// # Errors
 /// If it does not run.
 pub async fn operator_node(cluster: &Cluster) -> Result<String> {
-    let leader = operator::leader(&cluster.client).await?;
-    let pods: Api<Pod> = Api::namespaced(cluster.client.clone(), operator::NAMESPACE);
+    active_operator_node(&cluster.client).await
+}
+
+/// Like [`operator_node`], for a test that has no cluster yet.
+///
+/// # Errors
+/// If no operator is active.
+pub async fn active_operator_node(client: &kube::Client) -> Result<String> {
+    let leader = operator::leader(client).await?;
+    let pods: Api<Pod> = Api::namespaced(client.clone(), operator::NAMESPACE);
     let pod = pods.get(&leader).await.with_context(|| format!("the operator {leader}"))?;
     pod.spec.and_then(|spec| spec.node_name).context("the operator is on no node")
 }

@@ -2,10 +2,11 @@
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::storage::v1::StorageClass;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use serde_json::json;
-use understudy_e2e::{Load, Outage, RATE, Space, eventually, node_of, operator_node, with_temp_ns};
+use understudy_e2e::{Cordon, Load, Outage, RATE, Space, active_operator_node, eventually, node_of, with_temp_ns};
 
 use crate::{PATIENCE, small};
 
@@ -17,9 +18,12 @@ async fn a_silent_writer_is_not_replaced() {
         spec["mode"] = json!("SharedStore");
         ensure!(space.create_cluster(spec.clone()).await.is_err(), "three replicas were accepted");
         spec["replicas"] = json!(1);
+        let operator_node = active_operator_node(&space.client).await?;
+        let cordon = Cordon::begin(&space.client, &operator_node).await?;
+        reserve_volume(&space, &operator_node).await?;
         let cluster = space.create_cluster(spec).await?;
-        reserve_volume(&space, &operator_node(&cluster).await?).await?;
         cluster.ready().await?;
+        cordon.end().await?;
         ensure!(cluster.patch(json!({ "mode": "HotStandby" })).await.is_err(), "the mode was changed");
         let load = Load::start(&cluster.target().await?, "work").await?;
 
@@ -48,8 +52,12 @@ async fn a_silent_writer_is_not_replaced() {
     .await;
 }
 
-/// The test clusters have only ReadWriteOnce volumes. This converts one that is not on the operator's node.
+/// A cluster without a provisioner has only ReadWriteOnce volumes. This converts one that is not on the operator's node.
 async fn reserve_volume(space: &Space, operator_node: &str) -> Result<()> {
+    let classes = Api::<StorageClass>::all(space.client.clone()).list(&ListParams::default()).await?;
+    if classes.iter().any(|class| class.provisioner != "kubernetes.io/no-provisioner") {
+        return Ok(());
+    }
     let volumes: Api<PersistentVolume> = Api::all(space.client.clone());
     let suits = |volume: &PersistentVolume| {
         let spec = json!(volume.spec);
