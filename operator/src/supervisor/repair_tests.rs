@@ -127,6 +127,23 @@ async fn a_former_primary_on_a_lost_node_loses_its_label() {
 }
 
 #[tokio::test]
+async fn an_edited_role_label_is_restored() {
+    for (ordinal, edited, restored) in
+        [(0, None, "primary"), (0, Some("idle"), "primary"), (1, Some("primary"), "backup")]
+    {
+        let mut stage = Stage::new(&json!({"understudy.dev/maintenance": "on"}), &json!({}));
+        let path = format!("/api/v1/namespaces/shop/pods/orders-{ordinal}");
+        stage.api.put(&path, json!({"apiVersion": "v1", "kind": "Pod", "metadata": {}}));
+        let facts = pod(&format!("p{ordinal}"), &format!("c{ordinal}"));
+        stage.see_pod(ordinal, PodFacts { role_label: edited.map(str::to_owned), ..facts });
+        assert_eq!(stage.turn().await, [""; 0], "the broker may be about to write it");
+        stage.after(5, &[0, 1, 2]);
+        assert_eq!(stage.turn().await, [format!("PATCH orders-{ordinal}")]);
+        assert_eq!(stage.api.get(&path).unwrap()["metadata"]["labels"]["understudy.dev/role"], restored);
+    }
+}
+
+#[tokio::test]
 async fn a_lost_backup_is_replaced_once_after_the_set_time() {
     let mut stage = with_lost_backup(&json!({}), &replacing()).await;
     assert!(told(&mut stage, "BackupReplaced").await.unwrap().starts_with("ReplacementPending: orders-2 is lost"));

@@ -1,5 +1,8 @@
-//! Corrects the role label of a former primary. Only a broker writes its own label, so a pod on a lost node would keep `primary`.
+//! Keeps the role label `primary` on the primary's pod alone, because some Services select by it.
+//!
+//! A broker writes its label only when its role changes, so a lost node or an edit of the pod would leave it wrong.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -12,8 +15,10 @@ use super::context::Context;
 use super::job::{API_TIMEOUT, RetryingJob, with_timeout};
 use super::observe::Observer;
 use crate::model::names::ROLE_LABEL;
+use crate::model::pod::PodFacts;
 
 const PRIMARY: &str = "primary";
+const BACKUP: &str = "backup";
 const UNREACHABLE: &str = "unreachable";
 /// A broker that restarts or reconnects within this time corrects the label itself.
 const WAIT: Duration = Duration::from_secs(5);
@@ -21,6 +26,7 @@ const WAIT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct RoleLabel {
     job: RetryingJob,
+    wrong_since: BTreeMap<ReplicaName, Duration>,
 }
 
 impl RoleLabel {
@@ -29,20 +35,28 @@ impl RoleLabel {
         cx: &Context,
         observer: &Observer,
     ) -> Option<impl Future<Output = Result<(), String>> + use<>> {
-        let now = cx.now();
+        let (now, before) = (cx.now(), std::mem::take(&mut self.wrong_since));
         observer.serving(now)?;
         let is_unreachable = |name: &ReplicaName| match observer.state().replica(name).map(|it| it.contact(now)) {
             Some(Contact::Lost { since, .. }) => now >= since + WAIT,
             Some(Contact::Unknown) => now >= WAIT,
             _ => false,
         };
-        let (name, pod, role) = observer.pods().iter().find_map(|(name, pod)| {
-            match (pod.role_label.as_deref()?, observer.holder() == Some(name)) {
-                (PRIMARY, false) if is_unreachable(name) => Some((name, pod, UNREACHABLE)),
+        let is_wrong = |(name, pod): &(&ReplicaName, &PodFacts)| {
+            (pod.role_label.as_deref() == Some(PRIMARY)) != (observer.holder() == Some(name))
+        };
+        let wrong = observer.pods().iter().filter(is_wrong);
+        self.wrong_since = wrong.map(|(name, _)| (name.clone(), before.get(name).copied().unwrap_or(now))).collect();
+        let (name, pod, role) = self.wrong_since.iter().find_map(|(name, since)| {
+            let (pod, has_lasted) = (observer.pods().get(name)?, now >= *since + WAIT);
+            let role = match pod.role_label.as_deref() {
+                Some(PRIMARY) if is_unreachable(name) => Some(UNREACHABLE),
+                Some(PRIMARY) => has_lasted.then_some(BACKUP),
                 // The operator had not yet seen this pod's election when it changed the label.
-                (UNREACHABLE, true) => Some((name, pod, PRIMARY)),
-                _ => None,
-            }
+                Some(UNREACHABLE) => Some(PRIMARY),
+                _ => has_lasted.then_some(PRIMARY),
+            };
+            Some((name, pod, role?))
         })?;
         // The version keeps the patch from overwriting a label that the broker has written since.
         let patch = json!({"metadata": {"resourceVersion": pod.resource_version, "labels": {ROLE_LABEL: role}}});

@@ -79,7 +79,11 @@ impl Stage {
         task.adoption.handle_result(&task.cx, Ok(()));
         let mut stage = Self { api, task, may_stop, reconciles };
         for ordinal in 0..3 {
-            stage.see_pod(ordinal, PodFacts { ready: true, ..pod(&format!("p{ordinal}"), &format!("c{ordinal}")) });
+            let role_label = Some(if ordinal == 0 { "primary" } else { "backup" }.to_owned());
+            stage.see_pod(
+                ordinal,
+                PodFacts { ready: true, role_label, ..pod(&format!("p{ordinal}"), &format!("c{ordinal}")) },
+            );
         }
         stage
     }
@@ -318,8 +322,8 @@ async fn a_hand_over_that_failed_is_no_reason_for_the_next_change() {
 #[tokio::test(start_paused = true)]
 async fn a_deleted_primary_that_exits_before_its_lease_update_is_seen_has_switched_over() {
     for (seconds, reason) in [(0, "Switchover"), (5, "ElectedByBrokers")] {
-        let mut stage = Stage::new(&json!({}), &json!({"update": {"strategy": "Supervised"}}));
-        stage.turn().await;
+        let mut stage = Stage::new(&json!({}), &json!({}));
+        stage.task.changes.detect(&stage.task.cx, stage.task.observer.lease().unwrap());
         stage.task.observer.handle_lost(&name(0), Loss::Reset, stage.task.cx.now());
         stage.see_pod(0, PodFacts { deleting: true, ..pod("p0", "c0") });
         stage.turn().await;
