@@ -4,13 +4,14 @@
 //! The claim and the finalizer are stored before the first write, and a password before the user that has it.
 
 use kube::runtime::events::EventType;
-use understudy_crds::topology::{Reference, TopologyStatus, UserSpec, UserTag};
+use understudy_crds::topology::{UserSpec, UserTag};
 
 use super::broker::Broker;
 use super::context::Context;
-use super::credentials::{Credentials, secret_name};
+use super::credentials::Credentials;
 use super::delete::delete_object;
 use super::links;
+use super::manager::{described_object, object_at, record_manager};
 use super::object::BrokerObject;
 use super::resource::{Kind, Resource, Spec};
 use super::status::{Problem, Reason, is_ready};
@@ -18,11 +19,14 @@ use super::status::{Problem, Reason, is_ready};
 pub(super) async fn apply(cx: &Context, resource: &mut Resource) -> Result<(), Problem> {
     let broker = cx.broker(resource)?;
     let mut object = resolve(cx, &broker, resource).await?;
-    cx.claims().check(resource, broker.cluster(), &object)?;
+    cx.claims().check(resource, &broker, &object)?;
     let live = broker.read(&object).await?;
     match &live {
         Some(live) => object.check_is_own(live, resource)?,
-        None => broker.check_needs(&object).await?,
+        None => {
+            broker.check_needs(&object).await?;
+            check_restrictions(cx, &broker, resource, &object).await?;
+        }
     }
     let mut credentials = None;
     if let Spec::User(spec) = resource.spec()? {
@@ -38,7 +42,8 @@ pub(super) async fn apply(cx: &Context, resource: &mut Resource) -> Result<(), P
     let is_verified = !live.as_ref().is_some_and(|live| object.hides_passwords(live));
     let differences = live.map_or_else(|| vec!["it was missing".to_owned()], |live| object.differences(&live));
     let was_ready = is_ready(resource.status(), resource.meta().generation);
-    claim(cx, &broker, resource, &object, !differences.is_empty()).await?;
+    cx.claims().acquire(resource, &broker, &object)?;
+    record_manager(cx, resource, &object, !differences.is_empty()).await?;
     if let Some(credentials) = credentials {
         credentials.store(cx).await?;
     }
@@ -56,27 +61,37 @@ pub(super) async fn apply(cx: &Context, resource: &mut Resource) -> Result<(), P
     Ok(())
 }
 
-/// The object that the spec describes now.
+/// The object that the spec describes now. The permission of a previous user is deleted.
 async fn resolve(cx: &Context, broker: &Broker<'_>, resource: &Resource) -> Result<BrokerObject, Problem> {
-    let Some(Reference { name }) = resource.spec()?.user_reference() else { return BrokerObject::of(resource, None) };
-    let user = cx.find(Kind::User, resource.namespace(), name).await?;
-    if user.as_ref().is_some_and(|user| user.cluster() != resource.cluster()) {
-        return Err(Reason::InvalidSpec
-            .with(format!("User {name} belongs to another cluster: refer to the same cluster in both")));
-    }
-    // The name in the spec of a User that manages nothing may belong to another owner.
-    let username = user
-        .filter(|user| user.status().managed && !user.is_deleting())
-        .and_then(|user| user.status().username.clone());
-    let username =
-        username.ok_or_else(|| Reason::DependencyMissing.with(format!("waiting for User {name} to be ready")))?;
+    let object = described_object(cx, resource).await?;
     let status = resource.status();
-    let is_renamed = status.managed && status.username.as_ref() != Some(&username);
+    let is_renamed = status.managed && status.username.as_deref() != object.username();
     if is_renamed && resource.kind() == Kind::Permission && resource.deletes_object() {
         // The User was recreated under another name. The previous user loses its access, but keeps its restrictions.
         delete_object(cx, broker, resource).await?;
     }
-    BrokerObject::of(resource, Some(&username))
+    Ok(object)
+}
+
+/// A new permission waits for the user's topic permissions, because without them it allows every routing key.
+async fn check_restrictions(
+    cx: &Context,
+    broker: &Broker<'_>,
+    resource: &Resource,
+    permission: &BrokerObject,
+) -> Result<(), Problem> {
+    let Spec::Permission(granted) = resource.spec()? else { return Ok(()) };
+    for other in cx.all(Kind::TopicPermission).await? {
+        let is_in_vhost = matches!(other.spec(), Ok(Spec::TopicPermission(spec)) if spec.vhost == granted.vhost);
+        if is_in_vhost
+            && let Some(restriction) = object_at(cx, broker, &other).await?
+            && restriction.username() == permission.username()
+            && broker.read(&restriction).await?.is_none()
+        {
+            return Err(Reason::DependencyMissing.with(format!("waiting for {other} to restrict the user first")));
+        }
+    }
+    Ok(())
 }
 
 /// With these tags, a user could change or act as the users of other namespaces.
@@ -88,29 +103,6 @@ fn check_tags(spec: &UserSpec, broker: &Broker<'_>, resource: &Resource) -> Resu
         )),
         false => Ok(()),
     }
-}
-
-/// Records that the resource manages the object, and that it is not ready if the object `differs`.
-async fn claim(
-    cx: &Context,
-    broker: &Broker<'_>,
-    resource: &mut Resource,
-    object: &BrokerObject,
-    differs: bool,
-) -> Result<(), Problem> {
-    cx.claims().acquire(resource, broker.cluster(), object)?;
-    cx.set_finalizer(resource, resource.deletes_object() && cx.uses_finalizer(resource)).await?;
-    let status = TopologyStatus {
-        managed: true,
-        username: object.username().map(str::to_owned),
-        credentials: (resource.kind() == Kind::User).then(|| Reference { name: secret_name(resource) }),
-        ..resource.status().clone()
-    };
-    if status != *resource.status() || (differs && is_ready(&status, resource.meta().generation)) {
-        let applying = Reason::Applying.with(format!("applying the {}", object.location()));
-        cx.set_status(resource, status, Some(&applying)).await?;
-    }
-    Ok(())
 }
 
 /// Reads the object back, because the broker accepts some settings without storing them.

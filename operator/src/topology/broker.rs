@@ -44,22 +44,7 @@ impl<'a> Broker<'a> {
     pub(super) fn of(brokers: &'a dyn Brokers, resource: &Resource) -> Result<Self, Problem> {
         let key = resource.cluster()?;
         let cluster = brokers.cluster(&key)?;
-        if !cluster.allows_topology_from(resource.namespace()) {
-            return Err(Reason::NamespaceNotAllowed.with(format!(
-                "BrokerCluster {}/{} does not accept resources from this namespace: add {} to its \
-                 spec.topology.allowedNamespaces",
-                key.0,
-                key.1,
-                resource.namespace()
-            )));
-        }
-        if resource.kind().needs_cluster_namespace() && resource.namespace() != cluster.namespace {
-            return Err(Reason::NamespaceNotAllowed.with(format!(
-                "a resource of kind {:?} must be in its cluster's namespace: create it in {}",
-                resource.kind(),
-                cluster.namespace
-            )));
-        }
+        check_consent(&cluster, resource)?;
         let broker = Self { brokers, key, cluster, caller: format!("operator ({resource})") };
         match (broker.cluster.orders.paused, broker.cluster.orders.hibernated) {
             (true, _) => Err(broker.unavailable("its reconciliation is paused")),
@@ -70,6 +55,15 @@ impl<'a> Broker<'a> {
 
     pub(super) fn cluster(&self) -> &ValidatedCluster {
         &self.cluster
+    }
+
+    /// The cluster `key`, if it has the same objects: it is this cluster, or another set of its group.
+    pub(super) fn peer(&self, key: &ClusterKey) -> Option<ValidatedCluster> {
+        if *key == self.key {
+            return Some(self.cluster.clone());
+        }
+        let group = self.cluster.group.as_ref().filter(|_| key.0 == self.key.0)?;
+        self.brokers.cluster(key).ok().filter(|other| other.group.as_ref() == Some(group))
     }
 
     pub(super) async fn read(&self, object: &BrokerObject) -> Result<Option<Value>, Problem> {
@@ -131,4 +125,25 @@ impl<'a> Broker<'a> {
     fn unavailable(&self, why: &str) -> Problem {
         Reason::ClusterUnavailable.with(format!("waiting for BrokerCluster {}/{}: {why}", self.key.0, self.key.1))
     }
+}
+
+/// Fails unless the cluster accepts this kind from the resource's namespace.
+pub(super) fn check_consent(cluster: &ValidatedCluster, resource: &Resource) -> Result<(), Problem> {
+    if !cluster.allows_topology_from(resource.namespace()) {
+        return Err(Reason::NamespaceNotAllowed.with(format!(
+            "BrokerCluster {}/{} does not accept resources from this namespace: add {} to its \
+                 spec.topology.allowedNamespaces",
+            cluster.namespace,
+            cluster.name,
+            resource.namespace()
+        )));
+    }
+    if resource.kind().needs_cluster_namespace() && resource.namespace() != cluster.namespace {
+        return Err(Reason::NamespaceNotAllowed.with(format!(
+            "a resource of kind {:?} must be in its cluster's namespace: create it in {}",
+            resource.kind(),
+            cluster.namespace
+        )));
+    }
+    Ok(())
 }

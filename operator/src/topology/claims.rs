@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use understudy_crds::ValidatedCluster;
 
+use super::broker::Broker;
 use super::object::{BrokerObject, Identity};
 use super::resource::{Kind, Resource};
 use super::status::{Problem, Reason, is_stalled};
@@ -26,6 +26,7 @@ struct Claim {
     object: Option<(ClusterKey, Identity)>,
     is_held: bool,
     is_candidate: bool,
+    is_deleting: bool,
     /// False while a list operation has not returned the resource.
     is_listed: bool,
 }
@@ -51,6 +52,7 @@ impl Claims {
             is_held: held.is_some() || resource.status().managed,
             object: held.or_else(recorded),
             is_candidate: !resource.is_deleting() && !is_stalled(resource.status()),
+            is_deleting: resource.is_deleting(),
             is_listed: true,
         };
         claims.insert(resource.uid().to_owned(), claim);
@@ -69,23 +71,18 @@ impl Claims {
     }
 
     /// Fails if another resource takes precedence.
-    pub(super) fn check(
-        &self,
-        resource: &Resource,
-        cluster: &ValidatedCluster,
-        object: &BrokerObject,
-    ) -> Result<(), Problem> {
-        decide(&mut self.lock(), resource, cluster, object, false)
+    pub(super) fn check(&self, resource: &Resource, broker: &Broker<'_>, object: &BrokerObject) -> Result<(), Problem> {
+        decide(&mut self.lock(), resource, broker, object, false)
     }
 
     /// Like [`Self::check`], and makes the resource the object's manager.
     pub(super) fn acquire(
         &self,
         resource: &Resource,
-        cluster: &ValidatedCluster,
+        broker: &Broker<'_>,
         object: &BrokerObject,
     ) -> Result<(), Problem> {
-        decide(&mut self.lock(), resource, cluster, object, true)
+        decide(&mut self.lock(), resource, broker, object, true)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Claim>> {
@@ -96,20 +93,26 @@ impl Claims {
 fn decide(
     claims: &mut HashMap<String, Claim>,
     resource: &Resource,
-    cluster: &ValidatedCluster,
+    broker: &Broker<'_>,
     object: &BrokerObject,
     acquires: bool,
 ) -> Result<(), Problem> {
-    let wanted = Some((resource.cluster()?, object.identity()));
+    let identity = object.identity();
+    let wanted = Some((resource.cluster()?, identity.clone()));
     let own = claims.get(resource.uid()).ok_or_else(|| Reason::Outdated.with("the resource is gone"))?;
     let is_held = own.is_held && own.object == wanted;
-    let competes = |other: &Claim| match cluster.allows_topology_from(&other.namespace) {
-        true => other.is_held || other.is_candidate,
-        // A namespace that has lost its consent keeps only the claims that protect its messages.
-        false => other.is_held && matches!(other.kind, Kind::Vhost | Kind::Queue | Kind::Exchange),
+    let competes = |other: &Claim| {
+        let named = other.object.as_ref().filter(|(_, named)| *named == identity);
+        match named.and_then(|(key, _)| broker.peer(key)) {
+            None => false,
+            // The other resource may have passed the object to this one, and will then not delete it.
+            Some(_) if other.is_deleting && resource.is_deleting() => false,
+            Some(cluster) if cluster.allows_topology_from(&other.namespace) => other.is_held || other.is_candidate,
+            // A namespace that has lost its consent keeps only the claims that protect its messages.
+            Some(_) => other.is_held && matches!(other.kind, Kind::Vhost | Kind::Queue | Kind::Exchange),
+        }
     };
-    let rivals =
-        claims.iter().filter(|(uid, other)| other.object == wanted && *uid != resource.uid() && competes(other));
+    let rivals = claims.iter().filter(|(uid, other)| *uid != resource.uid() && competes(other));
     let first = rivals.map(|(_, other)| other).min_by_key(|other| other.rank(other.is_held));
     if let Some(Claim { kind, namespace, name, .. }) =
         first.filter(|first| first.rank(first.is_held) < own.rank(is_held))

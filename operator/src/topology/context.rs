@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::jiff;
 use kube::Client;
-use kube::api::{Api, DynamicObject, Patch, PatchParams};
+use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::runtime::reflector::{ObjectRef, Store};
 use serde_json::{Value, json};
@@ -74,6 +74,34 @@ impl Context {
         }
         let found = kubernetes("read a referenced resource", self.api(kind, Some(namespace)).get_opt(name)).await?;
         Ok(found.map(|object| Resource::decode(kind, &object)))
+    }
+
+    /// Asks the API server if the cache is empty, because the kind may not have been listed yet. A kind that the operator
+    /// may not list has no effect.
+    pub(super) async fn all(&self, kind: Kind) -> Result<Vec<Resource>, Problem> {
+        match self.stores.get(&kind).filter(|store| !store.is_empty()) {
+            Some(store) => Ok(store.state().iter().map(|object| Resource::decode(kind, object)).collect()),
+            None => self.list(kind, &[403, 404]).await,
+        }
+    }
+
+    /// Bypasses the cache. The HTTP statuses in `as_empty` give an empty list.
+    pub(super) async fn list(&self, kind: Kind, as_empty: &[u16]) -> Result<Vec<Resource>, Problem> {
+        let list = async {
+            match self.api(kind, self.watched_namespace()).list(&ListParams::default()).await {
+                Err(kube::Error::Api(status)) if as_empty.contains(&status.code) => Ok(Vec::new()),
+                listed => listed.map(|list| list.iter().map(|object| Resource::decode(kind, object)).collect()),
+            }
+        };
+        kubernetes(&format!("list the {kind:?} resources"), list).await
+    }
+
+    /// The cached resources that are neither ready nor being deleted, oldest first.
+    pub(super) fn waiting(&self, kind: Kind) -> Vec<Resource> {
+        let mut cached = self.stores.get(&kind).map(Store::state).unwrap_or_default();
+        cached.retain(|it| it.metadata.deletion_timestamp.is_none() && !status::shows_ready(&it.data["status"]));
+        cached.sort_by_key(|it| it.metadata.creation_timestamp.clone());
+        cached.iter().map(|object| Resource::decode(kind, object)).collect()
     }
 
     /// Deleting the operator's namespace stops the operator, so a finalizer there would block that deletion for good.

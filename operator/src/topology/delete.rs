@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::jiff;
-use kube::api::ListParams;
 use kube::runtime::events::EventType;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::broker::Broker;
-use super::context::{Context, kubernetes};
+use super::context::Context;
+use super::manager::pass_on;
 use super::object::BrokerObject;
 use super::resource::{Kind, Resource, Spec};
 use super::status::{Problem, Reason, elapsed};
@@ -72,17 +72,22 @@ async fn attempt(cx: &Context, resource: &Resource, waited: Duration) -> Result<
     Ok(())
 }
 
-/// Deletes the object that the resource's status records, unless it now has another owner.
+/// Deletes the object that the resource's status records, unless it has another owner or a successor.
 pub(super) async fn delete_object(cx: &Context, broker: &Broker<'_>, resource: &Resource) -> Result<(), Problem> {
     let object = BrokerObject::recorded(resource)?;
-    cx.claims().check(resource, broker.cluster(), &object)?;
+    cx.claims().check(resource, broker, &object)?;
     let Some(live) = broker.read(&object).await? else {
         // An earlier attempt may have deleted the object without getting an answer.
         return broker.wait_for_commit(object.location()).await;
     };
     object.check_is_own(&live, resource)?;
+    if let Some(successor) = pass_on(cx, broker, resource, &live).await? {
+        let note = format!("{successor} now manages the {}", object.location());
+        cx.announce(resource, EventType::Normal, "Transferred", &note).await;
+        return Ok(());
+    }
     if let Spec::Vhost(spec) = resource.spec()? {
-        check_vhost_is_unshared(cx, resource, &spec.name).await?;
+        check_vhost_is_unshared(cx, broker, resource, &spec.name).await?;
     }
     broker.delete(&object, &live).await?;
     cx.announce(resource, EventType::Normal, "Deleted", &format!("deleted the {}", object.location())).await;
@@ -90,17 +95,14 @@ pub(super) async fn delete_object(cx: &Context, broker: &Broker<'_>, resource: &
 }
 
 /// A namespace can give up only its own messages. A delayed-message exchange holds messages too.
-async fn check_vhost_is_unshared(cx: &Context, resource: &Resource, vhost: &str) -> Result<(), Problem> {
+async fn check_vhost_is_unshared(
+    cx: &Context,
+    broker: &Broker<'_>,
+    resource: &Resource,
+    vhost: &str,
+) -> Result<(), Problem> {
     for kind in [Kind::Queue, Kind::Exchange] {
-        let api = cx.api(kind, cx.watched_namespace());
-        let list = async {
-            match api.list(&ListParams::default()).await {
-                Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
-                listed => listed.map(|list| list.items),
-            }
-        };
-        let listed = kubernetes(&format!("list the {kind:?} resources"), list).await?;
-        let foreign = listed.iter().map(|other| Resource::decode(kind, other)).find(|other| {
+        let foreign = cx.list(kind, &[404]).await?.into_iter().find(|other| {
             let is_inside = match other.spec() {
                 Ok(Spec::Queue(spec)) => spec.vhost == vhost,
                 Ok(Spec::Exchange(spec)) => spec.vhost == vhost,
@@ -108,7 +110,7 @@ async fn check_vhost_is_unshared(cx: &Context, resource: &Resource, vhost: &str)
             };
             is_inside
                 && other.status().managed
-                && other.cluster() == resource.cluster()
+                && other.cluster().is_ok_and(|key| broker.peer(&key).is_some())
                 && other.namespace() != resource.namespace()
         });
         if let Some(other) = foreign {

@@ -62,6 +62,11 @@ pub(super) async fn read_uris(cx: &Context, resource: &Resource) -> Result<Map<S
             (None, Some(secret)) => value(secret, key)?,
             (None, None) => return Err(Reason::InvalidSpec.with(format!("set {key} or uriSecret"))),
         };
+        if split(&list).into_iter().any(lacks_host) {
+            return Err(Reason::InvalidSpec.with(format!(
+                "{key} has credentials, TLS or a query, but no host: add the host, or write amqp:// for this cluster"
+            )));
+        }
         Ok((name.to_owned(), split(&list).into()))
     };
     fields.into_iter().map(read).collect()
@@ -72,6 +77,12 @@ fn split(list: &str) -> Vec<&str> {
     let is_scheme = |rest: &str| ["amqp://", "amqps://"].iter().any(|scheme| rest.trim_start().starts_with(scheme));
     let ends = list.match_indices(',').map(|(at, _)| at).filter(|at| is_scheme(&list[at + 1..])).chain([list.len()]);
     ends.scan(0, |start, end| Some(list[std::mem::replace(start, end + 1)..end].trim())).collect()
+}
+
+/// The broker would take such a URI for itself, and keep the messages that were meant for another.
+fn lacks_host(uri: &str) -> bool {
+    let is_remote = |it: &Parts<'_>| it.user.is_some() || it.scheme == "amqps" || it.rest.contains('?');
+    Parts::of(uri).is_some_and(|parts| parts.address.is_empty() && is_remote(&parts))
 }
 
 fn has_password(uri: &str) -> bool {

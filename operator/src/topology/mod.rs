@@ -12,6 +12,7 @@ mod context;
 mod credentials;
 mod delete;
 mod links;
+mod manager;
 mod object;
 mod resource;
 mod status;

@@ -90,6 +90,11 @@ pub(super) fn is_ready(status: &TopologyStatus, generation: Option<i64>) -> bool
     status.observed_generation == generation && holds(status, "Ready")
 }
 
+/// Reads `Ready` without decoding the status, for a scan of all resources.
+pub(super) fn shows_ready(status: &serde_json::Value) -> bool {
+    status["conditions"].as_array().into_iter().flatten().any(|it| it["type"] == "Ready" && it["status"] == "True")
+}
+
 pub(super) fn is_stalled(status: &TopologyStatus) -> bool {
     holds(status, "Stalled")
 }

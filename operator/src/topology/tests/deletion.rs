@@ -121,3 +121,63 @@ async fn a_virtual_host_with_another_namespaces_queue_or_exchange_is_kept() {
         assert_eq!(scene.take_broker_writes(), NO_WRITES);
     }
 }
+
+fn restriction(write: &str) -> Value {
+    json!({"vhost": "/", "userReference": {"name": "web"}, "permissions": {"exchange": "x", "write": write}})
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_resource_keeps_its_object_unless_that_grants_access() {
+    let shovel = json!({"name": "s", "srcUri": "amqp://", "srcExchange": "x", "destUri": "amqp://far"});
+    let queue = |durable| json!({"name": "q", "durable": durable, "deletionPolicy": "delete"});
+    let permission = json!({"vhost": "/", "userReference": {"name": "web"}, "permissions": {"read": ".*"}});
+    let cases = [
+        (Kind::Shovel, shovel.clone(), shovel, ""),
+        (Kind::TopicPermission, restriction("a"), restriction("b"), "PUT"),
+        (Kind::Queue, queue(true), queue(true), ""),
+        (Kind::Queue, queue(true), queue(false), "DELETE PUT"),
+        (Kind::Permission, permission.clone(), permission, "DELETE PUT"),
+    ];
+    for (kind, before, after, expected) in cases {
+        let (scene, old, new) = (Scene::new(), (kind, "shop/old"), (kind, "shop/new"));
+        let methods = || {
+            let writes = scene.take_broker_writes();
+            Vec::from_iter(writes.iter().map(|write| write.split(' ').next().unwrap())).join(" ")
+        };
+        scene.create((Kind::User, "shop/web"), json!({}));
+        scene.create(old, before);
+        settle().await;
+        assert_eq!(methods(), "PUT PUT");
+        scene.create(new, after);
+        assert!(scene.delete(old).await && scene.is_ready(new));
+        assert_eq!(methods(), expected, "{kind:?}");
+        assert!(scene.delete(new).await);
+        assert_eq!(methods(), "DELETE", "{kind:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_that_is_deleted_before_it_applies_its_spec_deletes_the_object() {
+    let (scene, successor) = (with_deletable_queue(QUEUE).await, (Kind::Queue, "team/next"));
+    scene.create(successor, json!({"name": "work", "deletionPolicy": "delete"}));
+    scene.edit(QUEUE, |object| object["metadata"]["deletionTimestamp"] = jiff::Timestamp::now().to_string().into());
+    settle().await;
+    assert_eq!(scene.take_broker_writes(), NO_WRITES);
+    assert!(scene.delete(successor).await);
+    assert_eq!(scene.take_broker_writes(), ["DELETE queues/%2F/work"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sets_of_a_group_share_their_objects() {
+    let (scene, vhost, rival) = (Scene::new(), (Kind::Vhost, "shop/v"), (Kind::Queue, "shop/rival"));
+    scene.broker().cluster.as_mut().unwrap()["group"] = json!({"name": "all", "catalog": "orders"});
+    scene.create(vhost, json!({"name": "v", "deletionPolicy": "delete"}));
+    scene.create(QUEUE, json!({"clusterReference": "second", "name": "work", "vhost": "v"}));
+    settle().await;
+    assert_eq!(scene.take_broker_writes().len(), 2);
+    scene.create(rival, json!({"name": "work", "vhost": "v", "deletionPolicy": "delete"}));
+    settle().await;
+    assert_eq!(scene.state(rival), "Stalled: Conflict");
+    assert!(scene.delete(rival).await && scene.delete(vhost).await);
+    assert_eq!(scene.take_broker_writes(), NO_WRITES);
+}

@@ -17,7 +17,7 @@ pub(super) struct FakeBroker(Mutex<State>);
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The spec of the BrokerCluster, if it exists.
+    /// The spec of the BrokerCluster, if it exists. With a `group`, every name in `shop` is a set of that group.
     pub(super) cluster: Option<Value>,
     /// By path below `/api/`. The path of a binding or a topic permission has a list.
     pub(super) objects: BTreeMap<String, Value>,
@@ -90,7 +90,8 @@ impl State {
 
 impl Brokers for FakeBroker {
     fn cluster(&self, (namespace, name): &ClusterKey) -> Result<ValidatedCluster, Problem> {
-        let spec = self.state().cluster.clone().filter(|_| namespace == "shop" && name == "orders");
+        let exists = |spec: &Value| namespace == "shop" && (name == "orders" || spec["group"].is_object());
+        let spec = self.state().cluster.clone().filter(exists);
         let spec = spec.ok_or_else(|| Reason::ClusterNotFound.with("no such cluster"))?;
         let cluster = json!({
             "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster", "spec": spec,

@@ -34,6 +34,25 @@ async fn topic_permissions_of_one_user_are_separate_objects() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_user_gets_no_access_before_its_topic_permissions() {
+    let scene = Scene::new();
+    let spec = |permissions| json!({"vhost": "/", "userReference": {"name": "web"}, "permissions": permissions});
+    scene.create((Kind::User, "team/web"), json!({}));
+    scene.create((Kind::Permission, "team/web"), spec(json!({"write": ".*"})));
+    settle().await;
+    scene.create((Kind::TopicPermission, "team/web"), spec(json!({"exchange": "x", "write": "^a"})));
+    settle().await;
+    assert_eq!(scene.take_broker_writes().len(), 3);
+    scene.broker().objects.retain(|path, _| !path.ends_with("team.web"));
+    resync().await;
+    resync().await;
+    assert_eq!(
+        scene.take_broker_writes(),
+        ["PUT users/team.web", "PUT topic-permissions/%2F/team.web", "PUT permissions/%2F/team.web"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn limits_are_set_repaired_and_removed_one_by_one() {
     let scene = Scene::new();
     let [queues, connections, channels] = ["shop/q", "shop/c", "shop/u"].map(|name| (Kind::UsageLimit, name));
@@ -131,6 +150,18 @@ async fn a_password_in_the_spec_is_refused() {
     settle().await;
     assert_eq!(scene.message(id), "uri contains a password: move it to the uriSecret");
     assert_eq!(scene.take_broker_writes(), NO_WRITES);
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_without_a_host_are_refused() {
+    for uri in ["amqp://u:p@", "amqp://u:p@a,amqp://u@/shop", "amqps://", "amqp:///shop?credentials=far"] {
+        let scene = Scene::new();
+        scene.put_secret("shop/far", &[("destUri", uri)]);
+        scene.create(SHOVEL, shovel());
+        settle().await;
+        assert_eq!(scene.state(SHOVEL), "Stalled: InvalidSpec", "{uri}");
+        assert_eq!(scene.take_broker_writes(), NO_WRITES);
+    }
 }
 
 /// The broker's own parser knows every field that a spec can set.

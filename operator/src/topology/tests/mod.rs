@@ -87,7 +87,8 @@ impl Scene {
     fn create(&self, id: Id, mut spec: Value) {
         let (namespace, name) = id.1.split_once('/').unwrap();
         let number = self.created.fetch_add(1, Ordering::Relaxed);
-        spec["clusterReference"] = json!({"name": "orders", "namespace": "shop"});
+        let cluster = spec["clusterReference"].as_str().unwrap_or("orders");
+        spec["clusterReference"] = json!({"name": cluster, "namespace": "shop"});
         let metadata = json!({
             "name": name, "namespace": namespace, "uid": format!("r-{number}"), "generation": 1,
             "creationTimestamp": jiff::Timestamp::from_second(number).unwrap().to_string(),
