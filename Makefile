@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
-.PHONY: object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -21,8 +21,13 @@ help: ## List the targets
 need:
 	@tools/need-rust
 
-demo: release ## Freeze and kill the primary of three local brokers under load; count reconnects, lost messages and duplicates
-	target/release/understudy demo $(DEMO)
+# The demo and the tests share one debug build, which takes far less time than a release build. RELEASE=1 selects the latter.
+COMMANDS = $(if $(filter 1,$(RELEASE)),release,debug)
+COMMANDS_DIR = $(abspath $(if $(filter 1,$(RELEASE)),target/release,$(TARGET)/debug))
+
+demo: $(COMMANDS) ## Freeze and kill the primary of three local brokers under load; count reconnects, lost messages and duplicates
+	@[ $(COMMANDS) = release ] || echo 'This debug build pauses several times longer after a kill than a release build: make demo RELEASE=1' >&2
+	"$(COMMANDS_DIR)/understudy" demo $(DEMO)
 
 CHAOS ?= --minutes 10
 
@@ -68,7 +73,7 @@ LINT_APART = CARGO_TARGET_DIR=$(TARGET)/lint CARGO_BUILD_JOBS=1 JEMALLOC_OVERRID
 
 test-and-lint: need ## Run `make test`, and meanwhile Clippy and rustdoc at the lowest priority
 	@mkdir -p $(TARGET)/lint && touch $(TARGET)/lint/libunused.so
-	@$(call meanwhile,make --no-print-directory test,$(LINT_APART) make --no-print-directory lint-rust doc)
+	@$(call meanwhile,make --no-print-directory test RELEASE=1,$(LINT_APART) make --no-print-directory lint-rust doc)
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
@@ -86,7 +91,10 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"programs PROGRAMS='--seed $$seed'" \
 		object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
 
-test: clients transparent unit ## Run the Rust tests and the client library tests; needs no Kubernetes
+test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no Kubernetes. RELEASE=1 tests the clients against a release build
+	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/clients/run
+	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/transparent/run $(TRANSPARENT)
+	@make --no-print-directory unit
 
 # Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
 TEST = $(CARGO) test --workspace --locked
@@ -97,9 +105,14 @@ RUST_TEST_THREADS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
 unit: need made-up ## Run the Rust tests
 	RUST_TEST_THREADS=$(RUST_TEST_THREADS) $(TEST) --no-fail-fast -- --quiet
 
+# Naming an example enables the features of dev-dependencies, so that this build shares its dependencies with the tests.
+DEBUG_BUILD = $(CARGO) build --locked --workspace --example codec_speed
+
+debug: need ## Build understudy and understudy-broker in debug mode
+	$(DEBUG_BUILD) --bin understudy --bin understudy-broker
+
 made-up: need ## Build a broker with a simulated next cluster version, for the upgrade tests
-	@# Naming an example enables the features of dev-dependencies, so that this build shares its dependencies with the tests.
-	$(CARGO) build --locked --workspace --bin understudy-broker --example codec_speed --features understudy-broker/made-up-version
+	$(DEBUG_BUILD) --bin understudy-broker --features understudy-broker/made-up-version
 	mkdir -p $(TARGET)/made-up && cp $(TARGET)/debug/understudy-broker $(TARGET)/made-up/
 
 interface-check: monitoring-check ## Check that released flags, CRD fields, reasons, metrics and other names are still offered
