@@ -22,13 +22,15 @@ pub(crate) struct Publisher {
     suspects: usize,
     /// The reason for the `basic.return` whose confirm has not come yet.
     returned: Option<String>,
-    /// Why the destination does not take messages, although it is connected.
+    /// Why the destination refused a message. A later confirm clears it.
     problem: Option<String>,
+    /// Lasts until `connection.unblocked`, because earlier messages are still confirmed during a block.
+    blocked: Option<String>,
 }
 
 impl Publisher {
     pub(crate) fn problem(&self) -> Option<&str> {
-        self.problem.as_deref()
+        self.blocked.as_deref().or(self.problem.as_deref())
     }
 
     /// Whether it waits to publish a refused message again.
@@ -60,8 +62,8 @@ impl Publisher {
                 self.returned = Some(format!("exchange '{exchange}' has no queue for the routing key '{key}'"));
                 return window.note_return(&returned);
             }
-            ClientEvent::Blocked { reason } => return self.problem = Some(format!("publishers are blocked: {reason}")),
-            ClientEvent::Unblocked => return self.problem = None,
+            ClientEvent::Blocked { reason } => return self.blocked = Some(format!("publishers are blocked: {reason}")),
+            ClientEvent::Unblocked => return self.blocked = None,
             _ => return,
         };
         if window.note_confirm(sequence, multiple, is_ack) {
@@ -113,5 +115,30 @@ fn declare(peer: &mut Peer, spec: &LinkSpec) {
             peer.push(Step::Call(declare.into()));
         }
         Destination::Exchange { .. } => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_protocol::{DeliveryTag, basic};
+
+    use super::*;
+
+    #[test]
+    fn a_confirm_of_an_earlier_message_does_not_end_a_block() {
+        let spec = LinkSpec::between_fragments("a".try_into().unwrap(), "b".try_into().unwrap());
+        let (mut publisher, mut window) = (Publisher::default(), Window::default());
+        let ack = basic::Ack { delivery_tag: DeliveryTag(1), multiple: false };
+        for (event, expected) in [
+            (
+                ClientEvent::Blocked { reason: "low on disk".try_into().unwrap() },
+                Some("publishers are blocked: low on disk"),
+            ),
+            (ClientEvent::Method(DATA, ack.into()), Some("publishers are blocked: low on disk")),
+            (ClientEvent::Unblocked, None),
+        ] {
+            publisher.handle(Duration::ZERO, event, &spec, &mut window);
+            assert_eq!(publisher.problem(), expected);
+        }
     }
 }
