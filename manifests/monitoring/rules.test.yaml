@@ -22,6 +22,28 @@ tests:
               summary: a/lost has no primary
               description: The cluster is not serving clients. The Available condition of the BrokerCluster gives the reason.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#no-primary
+  - name: a standby that is down is no outage
+    interval: 1m
+    input_series:
+      - { series: 'understudy_operator_cluster_standby{broker_namespace="a", broker_cluster="far"}', values: "1x30" }
+      - { series: 'understudy_operator_cluster_condition{broker_namespace="a", broker_cluster="far", condition="Available"}', values: "0x30" }
+      - { series: 'understudy_operator_cluster_condition{broker_namespace="a", broker_cluster="far", condition="Ready"}', values: "0x15 1x15" }
+      - { series: 'understudy_operator_cluster_in_sync_replicas{broker_namespace="a", broker_cluster="far"}', values: "0x30" }
+      - { series: 'understudy_operator_cluster_min_in_sync_replicas{broker_namespace="a", broker_cluster="far"}', values: "1x30" }
+      - { series: 'understudy_operator_replica_in_sync{broker_namespace="a", broker_cluster="far", replica="far-0"}', values: "0x30" }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: UnderstudyNoPrimary, exp_alerts: [] }
+      - { eval_time: 15m, alertname: UnderstudyBelowMinInSync, exp_alerts: [] }
+      - { eval_time: 15m, alertname: UnderstudyReplicaNotInSync, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: UnderstudyStandbyNotReady
+        exp_alerts:
+          - exp_labels: { broker_namespace: a, broker_cluster: far, severity: warning }
+            exp_annotations:
+              summary: The standby a/far is not ready
+              description: It is down, does not follow its source, or has no complete copy yet. Its Ready condition gives the reason.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#standbys
+      - { eval_time: 30m, alertname: UnderstudyStandbyNotReady, exp_alerts: [] }
   - name: the set
     interval: 1m
     input_series:
@@ -463,3 +485,21 @@ tests:
               summary: The metrics of the scrape job own lack broker_namespace or broker_cluster
               description: The alerts and the dashboard cannot tell clusters apart. Update the scrape configuration, and upgrade the operator to 0.2.0.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#labels-missing
+  - name: a new pod serves the same expiring certificate
+    interval: 1m
+    input_series:
+      - { series: 'understudy_amqps_certificate_not_after_seconds{broker_namespace="a", broker_cluster="b", pod="old"}', values: "7200x99 stale" }
+      - { series: 'understudy_amqps_certificate_not_after_seconds{broker_namespace="a", broker_cluster="b", pod="new"}', values: "_x100 7200x19" }
+      - { series: 'understudy_gateway_amqps_certificate_not_after_seconds{broker_namespace="a", broker_cluster="c", pod="old"}', values: "7200x99 stale" }
+      - { series: 'understudy_gateway_amqps_certificate_not_after_seconds{broker_namespace="a", broker_cluster="c", pod="new"}', values: "_x100 7200x19" }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="UnderstudyCertificateExpires", alertstate="firing", pod="new"})
+        eval_time: 111m
+        exp_samples: [{ value: 2 }]
+  - name: the first election of a new cluster is no failover
+    interval: 1m
+    input_series:
+      - { series: 'understudy_operator_cluster_epoch{broker_namespace="a", broker_cluster="b"}', values: "0 1 2 3 4x10" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: UnderstudyManyFailovers, exp_alerts: [] }
+      - { eval_time: 14m, alertname: UnderstudyManyFailovers, exp_alerts: [] }

@@ -13,10 +13,11 @@ spec:
     - name: understudy-clusters
       rules:
         - alert: UnderstudyNoPrimary
-          # Excludes hibernated clusters, which are Ready without a primary.
+          # Excludes standbys, and hibernated clusters, which are Ready without a primary.
           expr: |
             max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_condition{condition="Available"}) == 0
             unless on (broker_namespace, broker_cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
+            unless on (broker_namespace, broker_cluster) understudy_operator_cluster_standby == 1
           for: 30s
           labels: { severity: critical }
           annotations:
@@ -28,6 +29,7 @@ spec:
             max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_in_sync_replicas)
             < max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_min_in_sync_replicas)
             unless on (broker_namespace, broker_cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
+            unless on (broker_namespace, broker_cluster) understudy_operator_cluster_standby == 1
           for: 1m
           labels: { severity: critical }
           annotations:
@@ -38,6 +40,7 @@ spec:
           expr: |
             max by (broker_namespace, broker_cluster, namespace, cluster, replica) (understudy_operator_replica_in_sync) == 0
             unless on (broker_namespace, broker_cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
+            unless on (broker_namespace, broker_cluster) understudy_operator_cluster_standby == 1
           for: 10m
           labels: { severity: warning }
           annotations:
@@ -65,8 +68,11 @@ spec:
             description: The primary still serves clients, but the in-sync set cannot change, so confirms stop if a replica fails. Check its access to the API server.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#lease-not-renewed
         - alert: UnderstudyManyFailovers
-          # `delta` extrapolates, so three changes give slightly more than 3.
-          expr: round(max by (broker_namespace, broker_cluster, namespace, cluster) (delta(understudy_operator_cluster_epoch[1h]))) > 3
+          # The epoch is 0 before the first election, which is no failover.
+          expr: |
+            max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_epoch)
+            - min by (broker_namespace, broker_cluster, namespace, cluster) (min_over_time((understudy_operator_cluster_epoch > 0)[1h:1m]))
+            > 3
           labels: { severity: warning }
           annotations:
             summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} changed its primary {{ $value | humanize }} times in the last hour"
@@ -80,6 +86,16 @@ spec:
             summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} needs manual intervention"
             description: The operator cannot make progress by itself. The Stalled condition of the BrokerCluster gives the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#stalled
+        - alert: UnderstudyStandbyNotReady
+          expr: |
+            max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_condition{condition="Ready"}) == 0
+            and on (broker_namespace, broker_cluster) understudy_operator_cluster_standby == 1
+          for: 10m
+          labels: { severity: warning }
+          annotations:
+            summary: "The standby {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} is not ready"
+            description: It is down, does not follow its source, or has no complete copy yet. Its Ready condition gives the reason.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#standbys
         - alert: UnderstudyGroupStalled
           expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_group_condition{condition="Stalled"}) == 1
           for: 5m
@@ -228,18 +244,20 @@ spec:
       rules:
         - alert: UnderstudyCertificateExpires
           # The operator and cert-manager renew when a third of the lifetime remains. The lifetime of a served
-          # certificate is unknown, so it is estimated as the recent maximum of the time remaining.
+          # certificate is unknown, so it is estimated as the recent maximum of the time remaining on the cluster's pods.
           expr: |
             understudy_operator_certificate_expiry_seconds - time() < 14 * 86400
             or (
               understudy_amqps_certificate_not_after_seconds - time() < 14 * 86400
               and understudy_amqps_certificate_not_after_seconds - time()
-                < 0.3 * max_over_time((understudy_amqps_certificate_not_after_seconds - time())[30d:1h])
+                < on (broker_namespace, broker_cluster) group_left ()
+                0.3 * max by (broker_namespace, broker_cluster) (max_over_time((understudy_amqps_certificate_not_after_seconds - time())[30d:1h]))
             )
             or (
               understudy_gateway_amqps_certificate_not_after_seconds - time() < 14 * 86400
               and understudy_gateway_amqps_certificate_not_after_seconds - time()
-                < 0.3 * max_over_time((understudy_gateway_amqps_certificate_not_after_seconds - time())[30d:1h])
+                < on (broker_namespace, broker_cluster) group_left ()
+                0.3 * max by (broker_namespace, broker_cluster) (max_over_time((understudy_gateway_amqps_certificate_not_after_seconds - time())[30d:1h]))
             )
             or understudy_peer_certificate_not_after_seconds - time() < 14 * 86400
           for: 10m

@@ -95,6 +95,10 @@ pub(crate) static CLUSTER_CONDITION: LazyLock<IntGaugeVec> = LazyLock::new(|| {
 pub(crate) static CLUSTER_EPOCH: LazyLock<IntGaugeVec> =
     LazyLock::new(|| cluster_gauges("understudy_operator_cluster_epoch", "Epoch in the cluster's Lease."));
 
+pub(crate) static CLUSTER_STANDBY: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    cluster_gauges("understudy_operator_cluster_standby", "1 if the cluster is a standby that is not promoted, else 0.")
+});
+
 pub(crate) static CLUSTER_IN_SYNC: LazyLock<IntGaugeVec> =
     LazyLock::new(|| cluster_gauges("understudy_operator_cluster_in_sync_replicas", "Size of the in-sync set."));
 
@@ -273,12 +277,12 @@ mod tests {
         ] {
             gauges.with_label_values(&["shop", "scraped", "any"]).set(0);
         }
-        for gauges in [&CLUSTER_EPOCH, &CLUSTER_IN_SYNC, &CLUSTER_MIN_IN_SYNC, &LAST_BACKUP] {
+        for gauges in [&CLUSTER_EPOCH, &CLUSTER_IN_SYNC, &CLUSTER_MIN_IN_SYNC, &CLUSTER_STANDBY, &LAST_BACKUP] {
             gauges.with_label_values(&["shop", "scraped"]).set(0);
         }
         let text = render();
         let metrics: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
-        assert_eq!(metrics.len(), 26, "{metrics:#?}");
+        assert_eq!(metrics.len(), 27, "{metrics:#?}");
         for line in text.lines().filter(|line| line.contains("\"scraped\"")) {
             assert!(
                 line.contains(r#"namespace="shop""#)

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use understudy_crds::{BrokerClusterStatus, ConditionStatus, FailoverRecord};
 
 use crate::metrics::{
-    CERTIFICATE_EXPIRY, CLUSTER_CONDITION, CLUSTER_EPOCH, CLUSTER_IN_SYNC, CLUSTER_MIN_IN_SYNC, FAILOVER_SECONDS,
-    FAILOVERS, REPLICA_IN_SYNC, REPLICA_LAG, REPLICA_PRIMARY, Sample, Series, last_backup,
+    CERTIFICATE_EXPIRY, CLUSTER_CONDITION, CLUSTER_EPOCH, CLUSTER_IN_SYNC, CLUSTER_MIN_IN_SYNC, CLUSTER_STANDBY,
+    FAILOVER_SECONDS, FAILOVERS, REPLICA_IN_SYNC, REPLICA_LAG, REPLICA_PRIMARY, Sample, Series, last_backup,
 };
 
 pub(super) struct Gauges {
@@ -40,7 +40,9 @@ impl Gauges {
         certificates_end: &BTreeMap<&'static str, i64>,
     ) {
         let (namespace, cluster) = (self.namespace.as_str(), self.cluster.as_str());
+        let is_standby = status.conditions.iter().any(|it| it.kind == "Available" && it.reason == "Standby");
         let mut samples = vec![
+            Sample::new(&CLUSTER_STANDBY, &[namespace, cluster], is_standby.into()),
             Sample::new(&CLUSTER_EPOCH, &[namespace, cluster], status.epoch.unwrap_or(0)),
             Sample::new(&CLUSTER_IN_SYNC, &[namespace, cluster], status.in_sync_replicas.into()),
             Sample::new(&CLUSTER_MIN_IN_SYNC, &[namespace, cluster], min_in_sync.into()),
@@ -175,6 +177,16 @@ mod tests {
         assert!(FAILOVERS.with_label_values(&["shop", "shown", "PrimaryGone"]).get() == 1 && shown() > 20);
         drop(gauges);
         assert_eq!(shown(), 0, "a metric of what is over");
+    }
+
+    #[test]
+    fn a_standby_is_shown_until_its_promotion() {
+        let (mut gauges, mut status) = (Gauges::new("shop", "far"), status(Vec::new(), false));
+        for (reason, expected) in [("Standby", 1), ("StandbyPromoted", 0)] {
+            status.conditions[0].reason = reason.into();
+            gauges.observe(&status, 1, &ends());
+            assert_eq!(CLUSTER_STANDBY.with_label_values(&["shop", "far"]).get(), expected);
+        }
     }
 
     #[test]
