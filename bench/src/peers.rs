@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process};
 use understudy_loadgen::Target;
 
 pub use dev::{DevCluster, DevPlan};
@@ -119,8 +121,10 @@ pub(crate) async fn output_of(command: &mut tokio::process::Command, limit: Dura
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Sends a signal by name, such as `KILL` or `STOP`, to a process started here.
-pub(crate) async fn signal(name: &str, pid: u32) -> Result<(), PeerError> {
-    const LIMIT: Duration = Duration::from_secs(5);
-    output_of(tokio::process::Command::new("kill").args(["-s", name, &pid.to_string()]), LIMIT).await.map(drop)
+/// Sends a signal to a process started here.
+pub(crate) fn signal(pid: u32, signal: Signal) -> Result<(), PeerError> {
+    let process = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(Errno::SRCH);
+    process
+        .and_then(|process| kill_process(process, signal))
+        .map_err(|error| std::io::Error::other(format!("cannot signal process {pid}: {error}")).into())
 }

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::GatewayError;
-use crate::peers::{DevCluster, PeerError};
+use crate::peers::{DevCluster, PeerError, signal};
 use crate::storage::catch_up::value_of;
 use crate::storage::ready;
 
@@ -66,12 +66,6 @@ impl Drop for Injected {
             signal(self.pid, Signal::CONT).ok();
         }
     }
-}
-
-fn signal(pid: u32, signal: Signal) -> Result<(), GatewayError> {
-    let failed = |why: String| GatewayError::Failed(format!("cannot signal the primary, process {pid}: {why}"));
-    let process = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or_else(|| failed("invalid ID".to_owned()))?;
-    kill_process(process, signal).map_err(|error| failed(error.to_string()))
 }
 
 /// Waits until there is one primary and all brokers are in sync with it.

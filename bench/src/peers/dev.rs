@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
@@ -180,7 +181,7 @@ impl DevCluster {
     /// # Errors
     /// If the process is gone.
     pub async fn kill(&self, pid: u32) -> Result<Instant, PeerError> {
-        signal("KILL", pid).await?;
+        signal(pid, Signal::KILL)?;
         Ok(Instant::now())
     }
 
@@ -253,7 +254,7 @@ impl DevCluster {
 
     pub(crate) async fn stop_keeping_files(mut self) -> Result<(), PeerError> {
         if let Some(pid) = self.supervisor.id() {
-            signal("TERM", pid).await?;
+            signal(pid, Signal::TERM)?;
         }
         if tokio::time::timeout(STOP_LIMIT, self.supervisor.wait()).await.is_err() {
             self.supervisor.kill().await?;

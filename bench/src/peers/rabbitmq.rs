@@ -4,6 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use tokio::process::Command;
 
 use super::{PeerError, output_of, signal};
@@ -79,7 +80,7 @@ impl RabbitCluster {
     /// # Errors
     /// If the process is gone.
     pub async fn kill(&self, pid: u32) -> Result<Instant, PeerError> {
-        signal("KILL", pid).await?;
+        signal(pid, Signal::KILL)?;
         Ok(Instant::now())
     }
 

@@ -7,6 +7,7 @@ mod copy;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use serde::Serialize;
 use understudy_loadgen::{
     Account, Consumer, ConsumerPlan, Ledger, LoadPlan, Publisher, PublisherPlan, PublisherReport, QueuePlan, Silence,
@@ -223,7 +224,7 @@ pub(super) async fn empty(cluster: &DevCluster, backup: &str) -> Result<Instant,
     let data = cluster.data_of(backup);
     let aside = data.with_extension("emptied");
     // It stands still, so that it does not meet a directory that is going away.
-    signal("STOP", pid).await.map_err(ours)?;
+    signal(pid, Signal::STOP).map_err(ours)?;
     std::fs::rename(&data, &aside).map_err(|error| ours_failed(format!("cannot move {}: {error}", data.display())))?;
     cluster.kill(pid).await.map_err(ours)?;
     cluster.await_restart(backup, pid).await.map_err(ours)?;

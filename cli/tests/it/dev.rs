@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::Value;
 use understudy_testkit::DevProcess;
 
@@ -36,12 +37,16 @@ fn next_started(dev: &DevProcess) -> (String, u32) {
     (event["name"].as_str().unwrap().into(), event["pid"].as_u64().unwrap().try_into().unwrap())
 }
 
-fn signal(pid: u32, signal: &str) {
-    assert!(Command::new("kill").args([signal, &pid.to_string()]).status().unwrap().success());
+fn process(pid: u32) -> Pid {
+    Pid::from_raw(pid.try_into().unwrap()).unwrap()
+}
+
+fn signal(pid: u32, signal: Signal) {
+    kill_process(process(pid), signal).unwrap();
 }
 
 fn runs(pid: u32) -> bool {
-    Command::new("kill").args(["-0", &pid.to_string()]).stderr(Stdio::null()).status().unwrap().success()
+    test_kill_process(process(pid)).is_ok()
 }
 
 fn await_end(pid: u32) {
@@ -61,14 +66,14 @@ fn brokers_are_started_restarted_and_stopped() {
     started.sort();
     assert_eq!(started.each_ref().map(|(name, _)| name.as_str()), ["dev-0", "dev-1"]);
 
-    signal(started[0].1, "-9");
+    signal(started[0].1, Signal::KILL);
     let (name, pid) = next_started(&dev);
     assert_eq!(name, "dev-0");
     assert_ne!(pid, started[0].1);
     let file: Value = serde_json::from_slice(&std::fs::read(dir.path().join("cluster/cluster.json")).unwrap()).unwrap();
     assert_eq!(file["brokers"].as_array().unwrap().len(), 2);
 
-    signal(dev.child.id(), "-TERM");
+    signal(dev.child.id(), Signal::TERM);
     assert!(dev.child.wait().unwrap().success());
     await_end(pid);
     await_end(started[1].1);
@@ -83,7 +88,7 @@ fn a_restart_reuses_the_directory() {
     let mut first = start(dir.path(), &broker);
     next_started(&first);
     let before = key();
-    signal(first.child.id(), "-INT");
+    signal(first.child.id(), Signal::INT);
     assert!(first.child.wait().unwrap().success());
     let second = start(dir.path(), &broker);
     next_started(&second);

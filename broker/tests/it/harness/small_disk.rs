@@ -51,7 +51,8 @@ impl SmallDisk {
 
     pub(crate) fn resize(&self, at: &Path, megabytes: u32) {
         let options = format!("remount,size={megabytes}m");
-        self.run(&["mount", "-o", &options, &at.display().to_string()]);
+        // The current options name the owner by an ID that is invalid inside the user namespace, unless it is root's.
+        self.run(&["mount", "--options-mode=ignore", "-o", &options, &at.display().to_string()]);
     }
 
     /// Somebody else's file, all zeros, of that size: none if it is 0.
