@@ -166,6 +166,11 @@ impl LeaseKeeper {
         self.successor.as_ref().map(|(successor, _)| successor)
     }
 
+    /// Whether the request in flight would make `successor` the holder.
+    pub fn is_electing(&self, successor: &Identity) -> bool {
+        matches!(&self.in_flight, Some(LeaseRequest::Swap { lease, .. }) if lease.holder() == Some(successor))
+    }
+
     /// Cancels the switchover. An update that was already sent may still elect the successor, and demote this primary.
     pub fn give_up_hand_over(&mut self) {
         self.successor = None;

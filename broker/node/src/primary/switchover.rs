@@ -170,8 +170,14 @@ impl PrimaryRole {
         let Some(switchover) = &self.switchover else { return self.stay_or_switch_over(cx) };
         let Switchover { successor, is_submitted, .. } = switchover;
         let is_in_sync = self.in_sync_backups().any(|backup| backup.identity == *successor);
+        let keeper = &mut self.lease_writer.keeper;
         // The Lease writer forgets a successor that is no longer in the Lease's set.
-        let reason = if !is_in_sync || (*is_submitted && self.lease_writer.keeper.successor().is_none()) {
+        let has_left = !is_in_sync || (*is_submitted && keeper.successor().is_none());
+        if has_left {
+            keeper.give_up_hand_over();
+        }
+        // A successor also disconnects when it sees its election first. So an update in flight is awaited, but not repeated.
+        let reason = if has_left && !keeper.is_electing(successor) {
             format!("{} has left the in-sync set before it took over", successor.name)
         } else if cx.shutdown.is_requested() || switchover.pauses_publishers(cx.now) {
             return;

@@ -5,7 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::sync::{mpsc, oneshot};
-use understudy_node::{ClientRoute, ControlEvent, Event, Shared, UpstreamEvent};
+use understudy_node::{ClientRoute, ControlEvent, Event, FollowerEvent, LeaseEvent, Shared, UpstreamEvent};
+use understudy_replication::LeaseAnswer;
 
 use crate::scene::{EPOCH, LOG_END, Scene, id};
 
@@ -41,6 +42,46 @@ fn a_switchover_is_answered_after_the_old_primary_stops_accepting_clients() {
     assert_eq!(answer.poll(&mut context), Poll::Ready(Ok(Ok(()))));
     let route = caller.route.get().unwrap();
     assert!(matches!(route, ClientRoute::Closed | ClientRoute::Elsewhere(_)), "{route:?}");
+}
+
+/// The successor closes its stream while the Lease update that elects it is unanswered.
+fn successor_disconnects() -> (Scene, oneshot::Receiver<Result<(), String>>) {
+    let mut scene = Scene::of_primary(&[1, 2]);
+    scene.connect_backup(2, LOG_END);
+    scene.journal_completes();
+    scene.acknowledges(2, scene.node.core().last_index());
+    let (reply, answer) = oneshot::channel();
+    scene.turn(Event::Control(ControlEvent::HandOver { epoch: EPOCH, to: Some(id(2).name), goes_away: true, reply }));
+    scene.wait(200);
+    scene.receive(2, FollowerEvent::Closed);
+    scene.wait(50);
+    (scene, answer)
+}
+
+#[test]
+fn a_switchover_succeeds_if_the_successor_sees_the_lease_first() {
+    let (mut scene, mut answer) = successor_disconnects();
+    scene.answer_lease();
+    assert_eq!(answer.try_recv(), Ok(Ok(())));
+}
+
+#[test]
+fn a_failed_election_of_a_disconnected_successor_is_not_repeated() {
+    let (mut scene, mut answer) = successor_disconnects();
+    scene.io.requests().lease_requests.clear();
+    scene.turn(Event::Lease(LeaseEvent::Answer(EPOCH, LeaseAnswer::Refused("forbidden".into()))));
+    scene.wait(2000);
+    let written = scene.answer_lease();
+    assert_eq!(written.iter().map(|lease| lease.epoch()).max(), Some(EPOCH));
+    assert!(answer.try_recv().unwrap().is_err());
+}
+
+#[test]
+fn an_unanswered_election_of_a_disconnected_successor_times_out() {
+    let (mut scene, mut answer) = successor_disconnects();
+    scene.wait(2000);
+    let reason = answer.try_recv().unwrap().unwrap_err();
+    assert!(reason.contains("not changed within 2 s"), "{reason}");
 }
 
 #[test]
