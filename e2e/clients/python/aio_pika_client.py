@@ -5,11 +5,11 @@ import time
 
 import aio_pika
 from aio_pika import DeliveryMode, ExchangeType, Message
-from aio_pika.exceptions import AMQPError, DeliveryError
+from aio_pika.exceptions import AMQPError, ChannelInvalidStateError, DeliveryError
 
 from story import RECONNECT_PAUSE_SECONDS, Ledger, Story, expect, numbers
 
-LOST = (AMQPError, ConnectionError, asyncio.TimeoutError)
+LOST = (AMQPError, ChannelInvalidStateError, ConnectionError, asyncio.TimeoutError)
 
 
 def persistent(number, **properties):
