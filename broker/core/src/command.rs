@@ -12,6 +12,9 @@ pub const DEFAULT_VHOST: &str = "/";
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
+    /// Added to the ID of a connection that serves an AMQP 1.0 client.
+    pub const FIRST_TRANSLATOR: Self = Self(1 << 57);
+
     /// Added to the ID of a connection whose session can follow its virtual host to another set.
     pub const FIRST_MOVABLE: Self = Self(1 << 58);
 
@@ -48,6 +51,10 @@ impl ConnectionId {
 
     pub(crate) fn is_gateway(self) -> bool {
         self.is_application() && self.0 & Self::FIRST_GATEWAY.0 != 0
+    }
+
+    pub(crate) fn is_translator(self) -> bool {
+        self.0 & Self::FIRST_TRANSLATOR.0 != 0
     }
 
     pub(crate) fn is_movable(self) -> bool {

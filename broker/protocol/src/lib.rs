@@ -14,6 +14,8 @@ mod claim;
 mod client;
 mod content;
 pub mod discovery;
+pub mod envelope;
+pub mod extension;
 mod frame;
 mod heartbeat;
 mod ids;

@@ -71,7 +71,18 @@ impl Output {
         self.total
     }
 
-    pub(crate) fn push_raw(&mut self, bytes: &[u8]) {
+    /// Like [`Self::push_raw`], but does not copy a large piece.
+    pub fn push_shared(&mut self, piece: Bytes) {
+        if piece.len() <= COPY_BYTES {
+            return self.push_raw(&piece);
+        }
+        self.large_bytes += piece.len();
+        self.total += piece.len() as u64;
+        self.large.push_back((self.small.len(), piece));
+    }
+
+    /// Queues bytes that the caller has framed.
+    pub fn push_raw(&mut self, bytes: &[u8]) {
         self.small.extend_from_slice(bytes);
         self.total += bytes.len() as u64;
     }

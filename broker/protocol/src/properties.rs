@@ -100,6 +100,18 @@ impl Properties {
         bytes.first().is_some_and(|flags| flags & HIGH != 0)
     }
 
+    /// The name of the first header in `bytes`, if it has any. This copies nothing.
+    #[inline]
+    pub(crate) fn first_header(bytes: &[u8]) -> Option<&[u8]> {
+        let (flags, mut rest) = bytes.split_first_chunk()?;
+        let flags = Some(u16::from_be_bytes(*flags)).filter(|flags| flags & flag::HEADERS != 0)?;
+        for _ in 0..(flags & (flag::CONTENT_TYPE | flag::CONTENT_ENCODING)).count_ones() {
+            rest = rest.get(1 + usize::from(*rest.first()?)..)?;
+        }
+        let (_, table) = rest.split_first_chunk().filter(|(size, _)| **size != [0; 4])?;
+        table.get(1..=usize::from(*table.first()?))
+    }
+
     pub const fn as_bytes(&self) -> &Bytes {
         &self.0
     }

@@ -286,6 +286,11 @@ impl ServerConnection {
         self.is_closed_by_peer
     }
 
+    /// Whether no input has been consumed yet, so that the client may still turn out to use another protocol.
+    pub fn awaits_header(&self) -> bool {
+        self.phase == Phase::Header
+    }
+
     pub fn is_open(&self) -> bool {
         self.phase == Phase::Open
     }

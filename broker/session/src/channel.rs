@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use understudy_protocol::extension::Credit;
 use understudy_protocol::{DeliveryId, DeliveryTag, FieldValue, Method, TICKET_ARGUMENT, basic, session};
 use understudy_record::{OutcomeKind, ShortStr};
 
@@ -16,6 +17,8 @@ pub(crate) struct Channel {
     pub(crate) waiting: VecDeque<Request>,
     /// The number of publishes since `confirm.select`.
     pub(crate) published: Option<u64>,
+    /// Returned publishes are reported as `basic.nack` with `requeue`.
+    pub(crate) nacks_returns: bool,
     /// The publishes and settlements since the last commit or rollback. Set in transactional mode.
     pub(crate) transaction: Option<Vec<Command>>,
     pub(crate) deliveries: Deliveries,
@@ -94,6 +97,8 @@ pub(crate) struct Consumers {
     /// Each has a number, because a tag may be used again while deliveries to its earlier consumer are unsettled.
     by_tag: BTreeMap<ShortStr, (u32, session::RestoreConsumer)>,
     last_number: u32,
+    /// Only deliveries that have arrived count here.
+    credits: BTreeMap<ShortStr, Credit>,
 }
 
 impl Consumers {
@@ -102,12 +107,27 @@ impl Consumers {
         self.by_tag.get(tag).map(|(number, consumer)| (*number, consumer.no_ack))
     }
 
+    pub(crate) fn credit_mut(&mut self, tag: &ShortStr) -> Option<&mut Credit> {
+        self.credits.get_mut(tag)
+    }
+
+    /// Writes each consumer's current credit into the arguments that restore it.
+    pub(crate) fn record_credits(&mut self) {
+        for (tag, credit) in &self.credits {
+            if let Some((_, consumer)) = self.by_tag.get_mut(tag) {
+                consumer.arguments = credit.add_to(std::mem::take(&mut consumer.arguments));
+            }
+        }
+    }
+
     pub(crate) fn remove(&mut self, tag: &ShortStr) -> bool {
+        self.credits.remove(tag);
         self.by_tag.remove(tag).is_some()
     }
 
     pub(crate) fn clear(&mut self) {
         self.by_tag.clear();
+        self.credits.clear();
     }
 
     /// Oldest first, which is the order in which single active consumers take over.
@@ -117,6 +137,7 @@ impl Consumers {
 
     fn add(&mut self, consumer: session::RestoreConsumer) {
         self.last_number = self.last_number.checked_add(1).unwrap_or(1);
+        self.credits.extend(Credit::of_arguments(&consumer.arguments).map(|it| (consumer.consumer_tag.clone(), it)));
         self.by_tag.insert(consumer.consumer_tag.clone(), (self.last_number, consumer));
     }
 }

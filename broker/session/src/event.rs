@@ -23,7 +23,7 @@ pub struct SessionConfig {
 pub enum Request {
     OpenChannel,
     CloseChannel,
-    /// Of the classes exchange, queue, basic, confirm and tx.
+    /// Of the classes exchange, queue, basic, confirm and tx, or an [extension](understudy_protocol::extension).
     Method(Method),
     /// With its whole body.
     Publish(Publish),
@@ -58,6 +58,7 @@ pub enum SessionEvent {
     Method(ChannelId, Method),
     Delivery(ChannelId, Delivery),
     GotMessage(ChannelId, GotMessage),
+    /// A returned message, or the [answer](understudy_protocol::extension::Answer) to an extension.
     Return(ChannelId, Return),
     Blocked {
         reason: ShortStr,

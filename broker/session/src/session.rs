@@ -1,6 +1,7 @@
 //! A session's state and its public methods. `requests` sends commands, `replies` handles what the broker sends, `resume`
 //! restores the state on a new link, and `relocation` adapts it to another set.
 
+mod extensions;
 mod relocation;
 mod replies;
 mod requests;
@@ -9,7 +10,9 @@ mod resume;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use understudy_protocol::{ChannelId, ClientConnection, DeliveryId, DeliveryTag, Method, MethodId, ReplyCode, session};
+use understudy_protocol::{
+    ChannelId, ClientConnection, DeliveryId, DeliveryTag, FieldTable, Method, MethodId, ReplyCode, session,
+};
 
 use crate::channel::Channel;
 use crate::event::{Fault, Request, SessionConfig, SessionEvent};
@@ -60,6 +63,9 @@ pub struct Session {
     generated_tags: u32,
     max_message_bytes: u64,
     is_blocked: bool,
+    uses_extensions: bool,
+    /// The client properties that were added after the login.
+    identity: Option<FieldTable>,
     events: VecDeque<SessionEvent>,
     /// Reason for closing the link at the next poll, which knows the time.
     parting: Option<String>,
@@ -125,6 +131,8 @@ impl Session {
             generated_tags: 0,
             max_message_bytes: u64::MAX,
             is_blocked: false,
+            uses_extensions: false,
+            identity: None,
             events: VecDeque::new(),
             parting: None,
         }
@@ -150,6 +158,7 @@ impl Session {
         };
         link.send_method(ChannelId::CONNECTION, &attach.into());
         (self.link, self.phase) = (Some(Box::new(link)), Phase::Attaching);
+        self.check_extensions();
     }
 
     /// For the link's input, output and timers. Its events belong to the session.

@@ -88,6 +88,11 @@ impl Queue {
         self.lanes().any(|lane| lane.peek().is_some_and(|(index, _)| index <= lane.mark.inherited()))
     }
 
+    /// Whether a message of any priority up to this index is ready.
+    pub(crate) fn has_ready_up_to(&self, last: Index) -> bool {
+        self.lanes().any(|lane| lane.peek().is_some_and(|(index, _)| index <= last))
+    }
+
     /// Hands out any ready message. Returns the number of messages that it overtakes.
     pub(crate) fn claim(&mut self, index: Index) -> usize {
         let lane = self.lane_of_mut(index);

@@ -1,5 +1,6 @@
 //! Handles what the broker sends: answers, deliveries, outcomes and the progress of the commit.
 
+use understudy_protocol::extension::Credit;
 use understudy_protocol::{
     ChannelId, ClientEnd, ClientEvent, Delivery, DeliveryId, DeliveryTag, GotMessage, Method, MethodId, Publish,
     ReplyCode, Return, basic, session, tx,
@@ -27,7 +28,7 @@ impl Session {
             ClientEvent::Method(id, method) => self.handle_method(id, method),
             ClientEvent::Delivery(id, delivery) => self.handle_delivery(id, delivery),
             ClientEvent::GotMessage(id, message) => self.handle_got(id, message),
-            ClientEvent::Return(..) => self.fail_on_violation("basic.return"),
+            ClientEvent::Return(id, carrier) => self.handle_answer(id, carrier),
             ClientEvent::Blocked { reason } => {
                 if !std::mem::replace(&mut self.is_blocked, true) {
                     self.events.push_back(SessionEvent::Blocked { reason });
@@ -113,6 +114,7 @@ impl Session {
         if channel.deliveries.add(delivery.delivery_tag, consumer, no_ack).is_none() {
             return self.fail_on_violation("a message without its identity");
         }
+        channel.consumers.credit_mut(&delivery.consumer_tag).into_iter().for_each(Credit::note_delivered);
         self.to_report.extend(no_ack.then_some(id));
         self.events.push_back(SessionEvent::Delivery(id, delivery));
     }
@@ -197,12 +199,15 @@ impl Session {
             }
             (kind, Some(call)) => call.outcome = Some(kind),
             (kind, None) => match (kind, self.in_flight.command_mut(sequence).filter(|_| is_open)) {
-                (OutcomeKind::Returned { .. }, Some(Command::Publish { publish, .. })) => {
+                (OutcomeKind::Returned { .. }, Some(Command::Publish { publish, .. })) if !channel.nacks_returns => {
                     self.events.push_back(returned(id, publish));
                 }
-                (OutcomeKind::Refused, Some(Command::Publish { confirm, .. })) => {
-                    let nack =
-                        |delivery_tag: DeliveryTag| basic::Nack { delivery_tag, multiple: false, requeue: false };
+                (
+                    kind @ (OutcomeKind::Refused | OutcomeKind::Returned { .. }),
+                    Some(Command::Publish { confirm, .. }),
+                ) => {
+                    let requeue = kind != OutcomeKind::Refused;
+                    let nack = |delivery_tag: DeliveryTag| basic::Nack { delivery_tag, multiple: false, requeue };
                     self.events.extend(confirm.take().map(|tag| SessionEvent::Method(id, nack(tag).into())));
                 }
                 // The call's answer came first, or the channel is closing.

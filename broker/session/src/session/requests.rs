@@ -184,6 +184,7 @@ impl Session {
                 self.events.push_back(SessionEvent::Method(id, tx::SelectOk {}.into()));
             }
             Method::TxRollback(_) if channel.transaction.is_some() => self.roll_back(id),
+            Method::SessionRestoreConsumer(carrier) => self.carry_out_extension(id, carrier),
             method => self.call_method(id, method),
         }
     }
@@ -222,7 +223,7 @@ impl Session {
         self.call(id, CallKind::Method(method), is_awaited);
     }
 
-    fn call(&mut self, id: ChannelId, kind: CallKind, is_awaited: bool) {
+    pub(super) fn call(&mut self, id: ChannelId, kind: CallKind, is_awaited: bool) {
         // The broker must know first that these have arrived: a close requeues the others.
         if self.channels.get(&id).is_some_and(Channel::may_report_taken) {
             self.report_taken(id);

@@ -61,6 +61,7 @@ impl Session {
             transactional: channel.transaction.is_some() && !selects_later,
         };
         link.send_method(id, &restore.into());
+        channel.consumers.record_credits();
         let consumers = channel.consumers.by_number();
         for consumer in consumers.values() {
             link.send_method(
@@ -108,6 +109,7 @@ impl Session {
                 command => self.send(entry.channel, command, false),
             }
         }
+        self.send_identity();
         let channels: Vec<ChannelId> = self.channels.keys().copied().collect();
         self.unconfirmed.retain(|entry| entry.publish.is_some());
         channels.into_iter().for_each(|id| self.repeat_call(id, started_at));

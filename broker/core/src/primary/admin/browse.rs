@@ -6,9 +6,9 @@ use understudy_record::{Index, Message, PartRef, ShortStr};
 
 use crate::bounds::MAX_BROWSED_MESSAGES;
 use crate::primary::Primary;
+use crate::primary::session::origin::hide_private_properties;
 use crate::queue::Queue;
 use crate::queue::entry::Entry;
-use crate::routing::bcc_storage;
 
 /// The result of [`Core::browse`](crate::Core::browse).
 #[derive(Clone, Debug)]
@@ -85,6 +85,6 @@ impl Primary {
 }
 
 fn for_client(mut message: Arc<Message>) -> Arc<Message> {
-    bcc_storage::hide(&mut message);
+    hide_private_properties(&mut message);
     message
 }

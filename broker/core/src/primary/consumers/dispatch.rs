@@ -1,12 +1,14 @@
 //! All consumers, and the schedule of the queues that have something to deliver to them. `single_active` chooses among the
-//! consumers of a queue with `x-single-active-consumer`.
+//! consumers of a queue with `x-single-active-consumer`, and `credit` has the flow control of AMQP 1.0.
 
+mod credit;
 mod single_active;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hashbrown::HashMap;
 use understudy_protocol::ConsumerTicket;
+use understudy_protocol::extension::Credit;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId, ShortStr};
 
@@ -40,6 +42,8 @@ pub(crate) struct Consumers {
     resuming: BTreeSet<Origin>,
     /// Formerly active single consumers, each with its queue and the number of its unsettled deliveries.
     draining: BTreeMap<(Origin, ConsumerId), (QueueId, u32)>,
+    /// Consumers that have asked to drain their link credit, each with the log's last index at that time.
+    credit_drains: BTreeMap<ConsumerId, Index>,
 }
 
 /// What `basic.consume` asked for.
@@ -65,6 +69,7 @@ struct Consumer {
     turn: Turn,
     /// The default unless its queue has a single active consumer.
     ticket: ConsumerTicket,
+    link_credit: Option<Box<Credit>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,7 +234,7 @@ impl Consumers {
         queue.exclusive = spec.exclusive;
         queue.ordinary += usize::from(!spec.in_session);
         queue.pulls += usize::from(spec.origin.connection.is_pull());
-        self.by_id.insert(id, Consumer { spec, unacked: 0, turn: Turn::NotStarted, ticket });
+        self.by_id.insert(id, Consumer { spec, unacked: 0, turn: Turn::NotStarted, ticket, link_credit: None });
         let has_displaced = rules.single_active_consumer && self.join_line(id, queue_id, rules);
         if rules.single_active_consumer && restored.is_none() {
             self.complete_ticket(id, queue_id);
@@ -340,6 +345,7 @@ impl Consumers {
             consumer.turn = Turn::Active(place);
         }
         consumer.unacked += u32::from(!consumer.spec.no_ack);
+        consumer.link_credit.iter_mut().for_each(|credit| credit.note_delivered());
         Some(&consumer.spec)
     }
 
@@ -460,8 +466,11 @@ impl Consumer {
         }
     }
 
-    /// Free places under its own prefetch limit; `usize::MAX` without one.
+    /// Its link credit, or else the free places under its own prefetch limit; `usize::MAX` without either.
     fn room(&self) -> usize {
+        if let Some(credit) = &self.link_credit {
+            return usize::try_from(credit.remaining()).unwrap_or(usize::MAX);
+        }
         match self.spec.prefetch {
             0 => usize::MAX,
             prefetch => usize::from(prefetch).saturating_sub(self.unacked as usize),

@@ -66,6 +66,7 @@ impl Primary {
         if let Some(wait) = self.long_waits.check(&self.sessions, &self.loads, &self.state, &self.cx) {
             self.warnings.warn("slow request", &wait, &self.cx);
         }
+        self.consumers.end_drains(&self.state, &self.sessions, self.cx.committed, out);
         self.renew_marks(out);
         self.report_progress(out);
         have_expired

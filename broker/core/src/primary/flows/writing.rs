@@ -7,6 +7,7 @@ use crate::bounds::MAX_MESSAGES_PER_RECORD;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::session::deliveries::Settlement;
+use crate::primary::session::requeue::RequeueReason;
 use crate::routing::batch::RoutedMessage;
 
 impl Primary {
@@ -78,7 +79,7 @@ impl Primary {
 
     pub(in crate::primary) fn note_settled(&mut self, id: QueueId, index: Index, settlement: Settlement) {
         match settlement {
-            Settlement::Requeue(reason) if !reason.counts() => self.take_back(id, index),
+            Settlement::Requeue(reason) if !reason.counts() => self.take_back(id, index, reason),
             _ => self.settlements.note(id, index, settlement, &self.state, &mut self.dead_letters),
         }
     }
@@ -86,10 +87,12 @@ impl Primary {
     /// Makes a delivered message ready as a change of primary does. It is flagged as redelivered, its delivery count stays, and
     /// it displaces no message from a queue with a length limit. This needs no record, because deliveries are not logged.
     ///
-    /// If a session held the message, the session's end must be in the log already.
-    fn take_back(&mut self, id: QueueId, index: Index) {
+    /// If a session held the message, the session's end must be in the log already, unless it has released the message.
+    fn take_back(&mut self, id: QueueId, index: Index, reason: RequeueReason) {
         let Some(queue) = self.state.queue_mut(id) else { return };
-        queue.flag_up_to_cursor();
+        if reason != RequeueReason::Released {
+            queue.flag_up_to_cursor();
+        }
         queue.take_back(index);
         self.state.queue(id).into_iter().for_each(|queue| self.length_limits.keep_returned(queue, &self.state));
         self.note_requeued(id);

@@ -1,6 +1,7 @@
 //! `basic.consume`, `basic.cancel` and `basic.get`.
 
 use bytes::Bytes;
+use understudy_protocol::extension::Credit;
 use understudy_protocol::{ConsumerTicket, DeliveryId};
 use understudy_record::{Index, QueueId, ShortStr};
 
@@ -111,6 +112,9 @@ impl Primary {
             Subscription { origin, tag: tag.clone(), queue: id, no_ack, exclusive, prefetch, priority, in_session };
         let (consumer, has_displaced) = self.consumers.add(spec, ticket, &queue.rules);
         self.sessions.channel(origin).consumers.insert(tag, consumer);
+        if let Some(credit) = Credit::of_arguments(&table).filter(|_| origin.connection.is_translator()) {
+            self.consumers.set_credit(consumer, credit, self.state.last_index());
+        }
         if self.state.vhost(vhost).is_spread() {
             self.fragments.note_consumer(id);
             if !origin.connection.is_pull() {

@@ -292,7 +292,13 @@ impl Primary {
         self.check_name(origin, Need::Write, Kind::Exchange, &exchange)
     }
 
-    fn check_name(&mut self, origin: Origin, need: Need, kind: Kind, name: &ShortStr) -> Result<(), Failure> {
+    pub(super) fn check_name(
+        &mut self,
+        origin: Origin,
+        need: Need,
+        kind: Kind,
+        name: &ShortStr,
+    ) -> Result<(), Failure> {
         self.sessions.get_mut(origin.connection).map_or(Ok(()), |it| it.check_name(&self.state, need, kind, name))
     }
 }

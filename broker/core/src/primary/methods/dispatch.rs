@@ -4,13 +4,14 @@ use understudy_protocol::MethodId;
 use understudy_record::{Destination, ExchangeKind, Index, QueueId, ShortStr};
 
 use crate::bounds::MAX_EXPIRED_PER_STEP;
-use crate::command::{Command, SessionCommand};
+use crate::command::{Command, Restore, SessionCommand};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, method_id};
 use crate::primary::Primary;
 use crate::primary::methods::binding::BindRequest;
 use crate::primary::methods::consume::ConsumeRequest;
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
+use crate::primary::methods::extensions::attaches_link;
 use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
 use crate::primary::session::admission::check_channel_limit;
 use crate::primary::session::deliveries::Settlement;
@@ -39,12 +40,15 @@ impl Primary {
             command => {
                 let allowed = connection.check_command(&self.state, origin.channel, &command);
                 let concerns_group = command.concerns_group();
+                let attaches_link = origin.connection.is_translator() && attaches_link(&command);
                 let outcome = allowed.map(|allowed| allowed.and_then(|()| self.carry_out(caller, command, out)));
                 if concerns_group {
                     self.end_spread_request(caller, matches!(outcome, Some(Ok(()))));
                 }
-                if let Some(Err(failure)) = outcome {
-                    self.fail(origin, failure.of(method), out);
+                match outcome {
+                    Some(Err(failure)) if attaches_link => self.refuse_link(origin, failure, out),
+                    Some(Err(failure)) => self.fail(origin, failure.of(method), out),
+                    _ => {}
                 }
             }
         }
@@ -178,6 +182,9 @@ impl Primary {
                 return tags
                     .into_iter()
                     .try_for_each(|tag| self.settle_now(origin, tag, false, Settlement::returned_by(origin)));
+            }
+            Command::Session(SessionCommand::Restore(Restore::Consumer { arguments, .. })) => {
+                return self.extension(caller, &arguments, out);
             }
             // The others have been handled.
             Command::Session(_) => return Ok(()),

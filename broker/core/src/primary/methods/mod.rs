@@ -8,6 +8,7 @@ pub(crate) mod deduplication;
 pub(crate) mod dispatch;
 pub(crate) mod equivalence;
 pub(crate) mod exchange_types;
+pub(crate) mod extensions;
 pub(crate) mod forwarded;
 pub(crate) mod lookup;
 pub(crate) mod publish;

@@ -104,12 +104,16 @@ impl Primary {
             self.sessions.confirm_after(origin, ConfirmGate { index, from_memory });
         } else {
             let is_from_link = origin.connection.is_link();
-            let is_returned = mandatory && is_unrouted && !(is_from_link && is_duplicate);
-            let reaches_client = is_returned || self.direct_replies.recipient(&message).is_some();
+            let is_reply = self.direct_replies.recipient(&message).is_some();
+            // To an AMQP 1.0 client, a return says that the message may be sent again.
+            let has_arrived =
+                is_from_link && is_duplicate || origin.connection.is_translator() && (is_duplicate || is_reply);
+            let is_returned = mandatory && is_unrouted && !has_arrived;
+            let reaches_client = is_returned || is_reply;
             let is_dropped = is_unrouted && !reaches_client && !is_duplicate;
             self.activity.unroutable_returned += u64::from(is_returned);
             self.activity.unroutable_dropped += u64::from(is_dropped);
-            if is_returned && is_from_link {
+            if is_returned && (is_from_link || origin.connection.is_translator()) {
                 seen.clear();
             }
             // Dropping a message can be repeated, but a return or a direct reply cannot.

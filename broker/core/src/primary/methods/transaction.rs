@@ -14,6 +14,7 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason as Reason, Index, Message, OutcomeKind, QueueId, Rejection, Settled, VhostId};
 
 use crate::bounds::TRANSACTIONS_SINCE;
+use crate::command::is_reply_queue;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
@@ -51,6 +52,7 @@ impl Primary {
     }
 
     pub(super) fn commit_transaction(&mut self, caller: Caller, out: &mut Outputs) -> Result<(), Failure> {
+        self.refuse_missing_queues(caller)?;
         let (origin, channel) = (caller.origin, self.sessions.channel(caller.origin));
         // The channel closes, so nothing of the transaction takes effect.
         channel.transaction().map_or(Ok(()), |transaction| refuse_full(transaction, &self.state))?;
@@ -112,6 +114,20 @@ impl Primary {
         published.iter().for_each(|held| self.state.write_discard(held.routed.message.parts.as_ref(), out));
         self.reply_after(Index(0), origin, EffectKind::TxRollbackOk, out);
         Ok(())
+    }
+
+    /// An AMQP 1.0 commit cannot return a message, so it fails if the queue that a mandatory one names is gone.
+    fn refuse_missing_queues(&mut self, Caller { origin, vhost }: Caller) -> Result<(), Failure> {
+        let transaction = self.sessions.channel(origin).transaction().filter(|_| origin.connection.is_translator());
+        let lost =
+            transaction.into_iter().flat_map(|it| &it.published).find(|HeldPublish { routed, mandatory, .. }| {
+                *mandatory
+                    && routed.targets.iter().all(|id| self.state.queue(*id).is_none())
+                    && !is_reply_queue(&routed.message.routing_key)
+            });
+        lost.map_or(Ok(()), |held| {
+            Err(error::no_queue(self.state.vhost(vhost).name(), &held.routed.message.routing_key))
+        })
     }
 
     /// Removes the targets that have been deleted since the publish, or know the message. Returns whether it is a duplicate

@@ -4,7 +4,7 @@ use understudy_protocol::ChannelId;
 use understudy_record::{OutcomeKind, QueueId};
 
 use crate::bounds::{MAX_OUTCOMES, MAX_SESSION_OUTCOMES};
-use crate::command::{Command, ConnectionId, SessionCommand, is_reply_queue};
+use crate::command::{Command, ConnectionId, Restore, SessionCommand, is_reply_queue};
 use crate::effect::{Outputs, SessionEffect};
 use crate::error::{self, Failure, method_id, not_allowed};
 use crate::primary::Primary;
@@ -87,7 +87,9 @@ impl Primary {
             }
             (Some(None), Command::Session(SessionCommand::Restore(restore))) => self.restore(caller, restore, out),
             (Some(None), _) => Err(not_allowed("a command before session.start")),
-            (_, Command::Session(SessionCommand::Start { .. } | SessionCommand::Restore(_))) => {
+            // From now on, `Restore::Consumer` carries an extension.
+            (_, Command::Session(SessionCommand::Start { .. }))
+            | (_, Command::Session(SessionCommand::Restore(Restore::Channel { .. } | Restore::Claims { .. }))) => {
                 Err(not_allowed("the session has started already"))
             }
             // The message that follows has the number.

@@ -1,8 +1,11 @@
 //! Identifies channels and consumers.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use understudy_protocol::ChannelId;
+use understudy_protocol::envelope;
+use understudy_record::Message;
 use understudy_record::VhostId;
 
 use crate::command::ConnectionId;
@@ -39,8 +42,20 @@ impl Origin {
         | EffectKind::BasicGetOk { message, .. }
         | EffectKind::BasicReturn { message, .. } = &mut kind
         {
-            if self.connection.is_pull() { cc_bcc::restore_header(message) } else { bcc_storage::hide(message) }
+            match self.connection {
+                id if id.is_pull() => cc_bcc::restore_header(message),
+                id if id.is_translator() || id.is_link() => bcc_storage::hide(message),
+                _ => hide_private_properties(message),
+            }
         }
         out.effects.push(Effect { connection: self.connection, channel: self.channel, kind });
+    }
+}
+
+/// Removes the `BCC` keys and the AMQP 1.0 envelope. A message without them is not copied.
+pub(crate) fn hide_private_properties(message: &mut Arc<Message>) {
+    bcc_storage::hide(message);
+    if let Some(properties) = envelope::remove(&message.properties) {
+        Arc::make_mut(message).properties = properties.as_bytes().clone();
     }
 }

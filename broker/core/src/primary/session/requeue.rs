@@ -10,6 +10,8 @@ pub(crate) enum RequeueReason {
     Interrupted,
     /// A link or an administrator's request held the message, and no application has tried to process it.
     Unprocessed,
+    /// An AMQP 1.0 client has not acted on the message. It is not flagged as redelivered.
+    Released,
 }
 
 impl RequeueReason {
@@ -22,7 +24,7 @@ impl RequeueReason {
     pub(crate) fn counts(self) -> bool {
         match self {
             Self::ConsumerFailed => true,
-            Self::Interrupted | Self::Unprocessed => false,
+            Self::Interrupted | Self::Unprocessed | Self::Released => false,
         }
     }
 }

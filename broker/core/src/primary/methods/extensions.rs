@@ -1,0 +1,93 @@
+//! The session commands behind AMQP 1.0 links. None of them writes a record.
+
+use bytes::Bytes;
+use understudy_protocol::MethodId;
+use understudy_protocol::extension::{Answer, Credit, Extension, QueueInfo};
+use understudy_record::ShortStr;
+
+use crate::arguments;
+use crate::command::{Command, is_reply_queue};
+use crate::effect::{EffectKind, Outputs};
+use crate::error::{self, Failure, not_allowed};
+use crate::primary::Primary;
+use crate::primary::methods::lookup::exchange_named;
+use crate::primary::session::access::{Kind, Need};
+use crate::primary::session::deliveries::Settlement;
+use crate::primary::session::origin::{Caller, Origin};
+use crate::primary::session::requeue::RequeueReason;
+
+impl Primary {
+    pub(super) fn extension(&mut self, caller: Caller, encoded: &Bytes, out: &mut Outputs) -> Result<(), Failure> {
+        let origin = caller.origin;
+        let (gate, answer) = match arguments::decode(encoded).as_ref().and_then(Extension::decode) {
+            Some(Extension::Credit { consumer_tag, credit }) => {
+                // The consumer's queue may just have been deleted.
+                if let Some(id) = self.sessions.channel(origin).consumers.get(&consumer_tag) {
+                    self.consumers.set_credit(*id, credit, self.state.last_index());
+                    if credit.drain().is_some()
+                        && self.state.vhost(caller.vhost).is_spread()
+                        && let Some(queue) = self.consumers.queue_of(*id)
+                    {
+                        // The credit ends too soon to count as demand on the other fragments.
+                        self.fragments.note_get(queue, origin.connection, &self.cx);
+                    }
+                }
+                return Ok(());
+            }
+            // The connection's task has noted it.
+            Some(Extension::Identify { .. }) => return Ok(()),
+            Some(Extension::Release { tags }) => {
+                self.state.work().add(tags.len());
+                let released = Settlement::Requeue(RequeueReason::Released);
+                return tags.into_iter().try_for_each(|tag| self.settle_now(origin, tag, false, released));
+            }
+            Some(Extension::FindTarget { exchange, queue }) => {
+                (self.state.topology_index(), self.find_target(caller, &exchange, &queue)?)
+            }
+            Some(Extension::DescribeQueue { queue }) => (self.state.last_index(), self.queue_info(caller, &queue)?),
+            _ => return Err(not_allowed("the session has started already")),
+        };
+        self.reply_after(gate, origin, EffectKind::answer(answer), out);
+        Ok(())
+    }
+
+    /// Refuses a consumer with a credit. Other links share its channel, which therefore stays open.
+    pub(super) fn refuse_link(&mut self, origin: Origin, failure: Failure, out: &mut Outputs) {
+        let error = failure.of(MethodId::NONE);
+        let answer = Answer::Refused { code: error.code, text: error.code.without_name(&error.text).to_owned() };
+        self.reply_after(self.state.topology_index(), origin, EffectKind::answer(answer), out);
+    }
+
+    fn find_target(&mut self, caller: Caller, exchange: &ShortStr, queue: &ShortStr) -> Result<Answer, Failure> {
+        let Caller { origin, vhost } = caller;
+        self.check_name(origin, Need::Write, Kind::Exchange, exchange)?;
+        let exists = match exchange_named(&self.state, vhost, exchange) {
+            _ if exchange.is_empty() => {
+                queue.is_empty() || is_reply_queue(queue) || self.state.queue_named(vhost, queue).is_some()
+            }
+            Ok(found) if found.spec.internal => {
+                return Err(error::internal_exchange(self.state.vhost(vhost).name(), exchange));
+            }
+            found => found.is_ok(),
+        };
+        Ok(if exists { Answer::Found } else { Answer::Missing })
+    }
+
+    fn queue_info(&mut self, Caller { origin, vhost }: Caller, name: &ShortStr) -> Result<Answer, Failure> {
+        self.check_name(origin, Need::Read, Kind::Queue, name)
+            .or_else(|_| self.check_name(origin, Need::Configure, Kind::Queue, name))?;
+        let Some(id) = self.state.queue_named(vhost, name).map(|queue| queue.id) else { return Ok(Answer::Missing) };
+        let (queue, mut info) = (self.unlocked_queue(vhost, name, Some(origin))?, QueueInfo::default());
+        (info.durable, info.exclusive, info.auto_delete) =
+            (queue.spec.durable, queue.is_exclusive(), queue.is_auto_delete());
+        info.arguments = arguments::decode(&queue.spec.arguments).unwrap_or_default();
+        (info.messages, info.consumers) = (queue.ready() as u64, self.consumers.count(id) as u64);
+        Ok(Answer::Queue(info))
+    }
+}
+
+/// Whether the command subscribes a consumer with a credit.
+pub(super) fn attaches_link(command: &Command) -> bool {
+    let Command::BasicConsume { arguments, .. } = command else { return false };
+    arguments::decode(arguments).as_ref().and_then(Credit::of_arguments).is_some()
+}

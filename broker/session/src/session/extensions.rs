@@ -1,0 +1,82 @@
+//! The client side of [`understudy_protocol::extension`].
+
+use understudy_protocol::extension::{Answer, Extension, are_supported};
+use understudy_protocol::{ChannelId, Claim, DeliveryTag, MethodId, ReplyCode, Return, session};
+
+use super::Session;
+use crate::channel::{CallKind, Channel};
+use crate::event::{Fault, SessionEvent};
+use crate::in_flight::Command;
+
+impl Session {
+    pub(super) fn carry_out_extension(&mut self, id: ChannelId, carrier: session::RestoreConsumer) {
+        self.uses_extensions = true;
+        self.check_extensions();
+        let Some(channel) = self.channels.get_mut(&id) else { return };
+        match Extension::decode(&carrier.arguments) {
+            Some(Extension::Credit { consumer_tag, credit }) => {
+                // A resume restores the credit with its consumer, so the command is not repeated.
+                channel.consumers.credit_mut(&consumer_tag).into_iter().for_each(|own| own.update(credit));
+                self.send_uncounted(id, carrier);
+                self.send(id, Command::Other, false);
+            }
+            Some(Extension::Identify { properties }) => {
+                self.identity = Some(properties);
+                self.send_identity();
+            }
+            Some(Extension::Release { tags }) => self.release(id, tags),
+            Some(Extension::NackReturns) => channel.nacks_returns = true,
+            Some(_) => self.call(id, CallKind::Method(carrier.into()), true),
+            None => {
+                let text = "a client must not send session.restore-consumer";
+                self.fail(Fault::new(ReplyCode::CommandInvalid, session::RestoreConsumer::ID, text));
+            }
+        }
+    }
+
+    /// It concerns the connection, but its carrier needs a channel that the broker has opened.
+    pub(super) fn send_identity(&mut self) {
+        let Some(properties) = self.identity.clone() else { return };
+        let is_open = |channel: &Channel| channel.call.is_none() || channel.called().is_some();
+        if let Some((&id, _)) = self.channels.iter().find(|(_, channel)| is_open(channel)) {
+            self.send_uncounted(id, Extension::Identify { properties });
+            self.send(id, Command::Other, false);
+        }
+    }
+
+    /// Ends the session if it uses extensions that its broker lacks. An older primary would ignore the consumers' credit.
+    pub(super) fn check_extensions(&mut self) {
+        if self.uses_extensions && self.link.as_ref().is_some_and(|link| !are_supported(link.server_properties())) {
+            let text = "the primary does not support AMQP 1.0: upgrade all brokers";
+            self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, text));
+        }
+    }
+
+    pub(super) fn handle_answer(&mut self, id: ChannelId, carrier: Return) {
+        let Some(answer) = Answer::decode(&carrier) else { return self.fail_on_violation("basic.return") };
+        let Some(channel) = self.channels.get_mut(&id).filter(|channel| !channel.is_closing()) else { return };
+        match answer {
+            Answer::Drained { consumer_tag, drain } => {
+                let credit = channel.consumers.credit_mut(&consumer_tag);
+                // Otherwise a later credit has replaced that drain.
+                let Some(credit) = credit.filter(|credit| credit.drain() == Some(drain)) else { return };
+                credit.end_drain();
+            }
+            _ if channel.call.take().is_none() => return self.fail_on_violation("an answer without a question"),
+            _ => {}
+        }
+        self.events.push_back(SessionEvent::Return(id, carrier));
+        self.continue_channel(id);
+    }
+
+    /// The deliveries are forgotten at once. The broker does not log a release, so another client may hold
+    /// the messages under the same identities by the time of a resume.
+    fn release(&mut self, id: ChannelId, mut tags: Vec<DeliveryTag>) {
+        let Some(channel) = self.channels.get_mut(&id) else { return };
+        tags.retain(|tag| channel.deliveries.take(*tag, false).is_some());
+        for tags in tags.chunks(Claim::PER_METHOD) {
+            self.send_uncounted(id, Extension::Release { tags: tags.to_vec() });
+            self.send(id, Command::Other, false);
+        }
+    }
+}
