@@ -61,9 +61,9 @@ def tune_offers_2047_channels_and_128_kib(b):
     equal((tune.channel_max, tune.frame_max, tune.heartbeat), (2047, 131072, 60))
 
 
-@behaviour(differs="replies with the AMQP 0-9-1 header; RabbitMQ supports AMQP 1.0 and replies with its SASL header")
+@behaviour(differs="replies to an unknown protocol with the AMQP 0-9-1 header; RabbitMQ replies with the SASL header of 1.0")
 def another_protocol_is_told_ours(b):
-    """AMQP 1.0's header, and any other eight octets: the answer is the header of 0-9-1, then the end."""
+    """AMQP 1.0 without SASL gets the SASL header, and an unknown protocol that of 0-9-1. Then the socket is closed."""
     for greeting in (b"AMQP\x00\x01\x00\x00", b"AMQP\x01\x01\x00\x0a", b"GET / HT"):
         connection = b.tcp()
         connection.send_raw(greeting)
@@ -72,7 +72,8 @@ def another_protocol_is_told_ours(b):
             part = connection.socket.recv(8)
             assert part, answer
             answer += part
-        equal(answer, b.either(amqp.PROTOCOL_HEADER, b"AMQP\x03\x01\x00\x00"))
+        sasl = b"AMQP\x03\x01\x00\x00"
+        equal(answer, sasl if greeting == b"AMQP\x00\x01\x00\x00" else b.either(amqp.PROTOCOL_HEADER, sasl))
         connection.await_dropped()
 
 

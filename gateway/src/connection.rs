@@ -1,4 +1,4 @@
-//! One client's connection: a [`ServerConnection`] for the client, and an [`Upstream`] for its session.
+//! One client's connection: a [`Server`] for the client, and an [`Upstream`] for its session.
 //!
 //! Each round handles all pending events of both sides and then writes and reads each socket once, so one read's worth of
 //! messages leaves in one write. `requests` handles the client's events, `replies` the session's, `flow` decides what may be
@@ -18,13 +18,15 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
+use understudy_amqp10::Server;
 use understudy_client::upstream::Upstream;
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::{Written, await_hang_up, part, write_some};
 use understudy_net::timer::Timer;
 use understudy_protocol::discovery::{NUMBERED_DECLARATIONS_CAPABILITY, SESSIONS_CAPABILITY};
+use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
-use understudy_protocol::{ChannelId, FieldTable, FieldValue, MethodId, ReplyCode, ServerConfig, ServerConnection};
+use understudy_protocol::{ChannelId, FieldTable, FieldValue, MethodId, ReplyCode, ServerConfig};
 use understudy_session::Fault;
 
 use crate::budget::{Direction, Share};
@@ -50,7 +52,7 @@ struct Connection {
     shared: Arc<Shared>,
     peer: SocketAddr,
     origin: Instant,
-    protocol: ServerConnection,
+    protocol: Server,
     step: Step,
     /// From the client's login until the session's last event.
     upstream: Option<Box<Upstream>>,
@@ -141,6 +143,7 @@ async fn server_properties(shared: &Shared) -> Result<FieldTable, String> {
     let mut capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
     capabilities.remove(SESSIONS_CAPABILITY);
     capabilities.remove(SESSION_LOGIN_CAPABILITY);
+    capabilities.remove(EXTENSIONS_CAPABILITY);
     capabilities.remove(NUMBERED_DECLARATIONS_CAPABILITY);
     Ok(properties.with("capabilities", FieldValue::Table(capabilities)))
 }
@@ -162,10 +165,11 @@ impl Connection {
             handshake_timeout: 2 * (shared.limits.resume_timeout + timeouts::HANDSHAKE_TIMEOUT),
             ..ServerConfig::default()
         };
+        let open_guest = shared.router.server_properties().is_some_and(|all| all.contains("open_guest"));
         Box::new(Self {
             peer,
             origin: Instant::now(),
-            protocol: ServerConnection::new(Duration::ZERO, config),
+            protocol: Server::new(Duration::ZERO, config, open_guest),
             step: Step::Greeting,
             upstream: None,
             admission: Admission::Done,
@@ -241,7 +245,7 @@ impl Connection {
         let missing = self.protocol.wanted_bytes(self.buffer.bytes());
         let read = ready!(pin!(self.buffer.read(stream, missing)).poll(context));
         match read {
-            Ok(0) | Err(_) => self.protocol.handle_eof(),
+            Ok(0) | Err(_) => self.protocol.handle_eof(self.now()),
             Ok(_) => self.protocol.handle_bytes(self.origin.elapsed(), self.buffer.bytes()),
         }
         Poll::Ready(())

@@ -9,6 +9,7 @@
 #[allow(unreachable_pub, dead_code, reason = "what the broker uses of it is more than this")]
 mod convert;
 
+mod amqp10;
 mod input;
 mod log;
 mod parts;
@@ -16,6 +17,7 @@ mod script;
 mod seeds;
 mod session;
 
+pub use amqp10::amqp10;
 pub use log::{journal, packet, record};
 pub use parts::{connection, method, properties, sasl, table};
 pub use seeds::write_seeds;

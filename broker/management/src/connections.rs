@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use understudy_core::ConnectionId;
@@ -47,6 +47,8 @@ pub(crate) struct Registered {
     /// Unix time in milliseconds.
     connected_at: u64,
     is_blocked: AtomicBool,
+    /// Those of an AMQP 1.0 client, encoded like [`Connection::client_properties`].
+    later_properties: OnceLock<Bytes>,
 }
 
 /// Keeps a connection listed until it is dropped.
@@ -67,8 +69,13 @@ impl Connections {
             name = format!("{name} #{}", table.suffixes);
         }
         table.by_name.insert(name.clone(), id);
-        let entry =
-            Arc::new(Registered { connection, name, connected_at: unix_millis(), is_blocked: AtomicBool::new(false) });
+        let entry = Arc::new(Registered {
+            connection,
+            name,
+            connected_at: unix_millis(),
+            is_blocked: AtomicBool::new(false),
+            later_properties: OnceLock::new(),
+        });
         table.by_id.insert(id, entry.clone());
         Registration { id, entry, connections: self.clone() }
     }
@@ -100,6 +107,10 @@ impl Registered {
         &self.connection
     }
 
+    pub(crate) fn later_properties(&self) -> Option<&Bytes> {
+        self.later_properties.get()
+    }
+
     pub(crate) fn name(&self) -> String {
         self.name.clone()
     }
@@ -114,6 +125,11 @@ impl Registered {
 }
 
 impl Registration {
+    /// Adds client properties after the login. Only the first call counts.
+    pub fn identify(&self, properties: &understudy_protocol::FieldTable) {
+        self.entry.later_properties.get_or_init(|| properties.to_bytes().slice(4..));
+    }
+
     /// Whether the client has been told that it must not publish.
     pub fn set_blocked(&self, blocked: bool) {
         self.entry.is_blocked.store(blocked, Ordering::Relaxed);

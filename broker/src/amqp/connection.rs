@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use understudy_amqp10::Protocol;
 use understudy_core::{Account, AdminCommand, Command, ConnectionId, SessionCommand};
 use understudy_management::Registration;
 use understudy_net::timer::Timer;
@@ -28,6 +29,7 @@ use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConf
 use understudy_record::ShortStr;
 
 use self::declaring::Declaring;
+pub(super) use self::in_process::PIPE_BYTES;
 use self::outgoing::next_piece;
 use super::flow_control::{Admission, Conditions, Decision, FlowControl, Notice, Wake};
 use super::large::Streaming;
@@ -222,6 +224,11 @@ impl Connection {
                             Box::pin(self.note_io_error(&error)).await;
                             self.protocol.handle_eof();
                         }
+                        Ok(_) if self.protocol.awaits_header() => match Protocol::detect(buffer.bytes()) {
+                            Some(Protocol::Amqp10) => return Box::pin(self.translate(reading.unsplit(writing), buffer)).await,
+                            Some(_) => self.protocol.handle_bytes(began, buffer.bytes()),
+                            None => {}
+                        },
                         Ok(count) => {
                             self.protocol.handle_bytes(began, buffer.bytes());
                             unchecked_bytes += count;
@@ -335,6 +342,7 @@ impl Connection {
                 }
                 Event::Publish(channel, publish) => self.push(channel, wire::publish(publish)),
                 Event::Method(channel, method) => {
+                    self.note_identity(&method);
                     let (id, name) = (method.id(), method.name());
                     match wire::command(method) {
                         Some(command) => self.submit(channel, command),

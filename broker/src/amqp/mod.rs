@@ -1,5 +1,5 @@
-//! Serves AMQP 0-9-1 clients. `listener` accepts them, and proxies them to the primary if this broker is a backup. On the
-//! primary, each client has one task that runs a `connection`.
+//! Serves AMQP clients. `listener` accepts them, and proxies them to the primary if this broker is a backup. On the
+//! primary, each client has one task that runs a `connection`. An AMQP 1.0 client is `translated` for one.
 
 mod connection;
 mod discovery;
@@ -13,6 +13,7 @@ mod proxy;
 mod refusal;
 mod relocation;
 mod traffic;
+mod translated;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};

@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use understudy_protocol::{End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
+use understudy_amqp10::Server;
+use understudy_protocol::{End, Event, MethodId, ReplyCode, ServerConfig};
 
 use super::socket::{part, sleep_until, write_all_of};
 
@@ -13,7 +14,8 @@ pub(super) async fn refuse<S>(stream: S, config: ServerConfig, started: Instant,
 where
     S: AsyncRead + AsyncWrite + Send + Unpin,
 {
-    let mut protocol = ServerConnection::new(started.elapsed(), config);
+    let open_guest = config.server_properties.contains("open_guest");
+    let mut protocol = Server::new(started.elapsed(), config, open_guest);
     let (mut reading, mut writing) = tokio::io::split(stream);
     let mut buffer = BytesMut::new();
     while !(protocol.is_closed() && protocol.output().is_empty()) {
@@ -24,7 +26,7 @@ where
         tokio::select! {
             written = write_all_of(&mut writing, output), if has_output => if written.is_err() { return },
             read = reading.read_buf(&mut buffer), if !closed => match read {
-                Ok(0) | Err(_) => protocol.handle_eof(),
+                Ok(0) | Err(_) => protocol.handle_eof(started.elapsed()),
                 Ok(_) => protocol.handle_bytes(started.elapsed(), &mut buffer),
             },
             () = sleep_until(wake) => protocol.handle_timeout(started.elapsed()),

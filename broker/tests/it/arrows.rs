@@ -18,6 +18,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
         &["understudy-core", "understudy-definitions", "understudy-link", "understudy-protocol", "understudy-record"],
         true,
     ),
+    ("understudy-amqp10", &["understudy-protocol", "understudy-record", "understudy-session"], true),
     ("understudy-session", &["understudy-protocol", "understudy-record"], true),
     (
         "understudy-client",
@@ -28,6 +29,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
         "understudy-gateway",
         &[
             "understudy-allocator",
+            "understudy-amqp10",
             "understudy-client",
             "understudy-net",
             "understudy-protocol",
@@ -95,6 +97,8 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
             "understudy-link",
             "understudy-link-plan",
             "understudy-allocator",
+            "understudy-amqp10",
+            "understudy-session",
             "understudy-backup-file",
             "understudy-core",
             "understudy-election",

@@ -29,14 +29,21 @@ pub(super) struct Flow {
 impl Connection {
     pub(super) fn flow(&mut self, context: &mut Context<'_>) -> Flow {
         let output = self.protocol.output().len();
-        let is_stalled = output >= OUTPUT_BYTES;
+        let (unsent, wants_deliveries, wants_input) = match self.protocol.translator() {
+            Some(translator) => (translator.unsent_bytes(), translator.wants_deliveries(), translator.wants_input()),
+            None => (0, true, !self.protocol.is_closed()),
+        };
+        let is_stalled = output >= OUTPUT_BYTES || !wants_deliveries;
         let Some(upstream) = &mut self.upstream else {
             self.to_client.admits(context, Held { whole: output, partial: 0, is_stalled: true });
-            return Flow { reads_client: !self.protocol.is_closed() && output < OVERFULL_BYTES, reads_broker: false };
+            return Flow { reads_client: wants_input && output < OVERFULL_BYTES, reads_broker: false };
         };
-        let has_room =
-            self.to_client.admits(context, Held { whole: output, partial: upstream.assembling_bytes(), is_stalled });
-        let reads_broker = has_room && !is_stalled;
+        let has_room = self
+            .to_client
+            .admits(context, Held { whole: output + unsent, partial: upstream.assembling_bytes(), is_stalled });
+        // The flow that would let unsent AMQP 1.0 deliveries leave may be waiting for an answer from the broker.
+        let must_read = unsent > 0 && self.protocol.translator().is_some_and(|translator| translator.awaits_answer());
+        let reads_broker = (has_room || must_read) && !is_stalled;
 
         let (buffered, in_transactions) = (upstream.buffered_bytes(), upstream.transaction_bytes());
         let is_congested = is_stalled && upstream.is_attached();
@@ -58,7 +65,7 @@ impl Connection {
             return Flow { reads_client: false, reads_broker: false };
         }
         let has_room = self.to_broker.admits(context, held);
-        let is_listening = !matches!(self.step, Step::Closing | Step::Draining) && !self.protocol.is_closed();
+        let is_listening = !matches!(self.step, Step::Closing | Step::Draining) && wants_input;
         Flow { reads_client: is_listening && has_room && !is_full && output < OVERFULL_BYTES, reads_broker }
     }
 }

@@ -1,7 +1,9 @@
 //! Passes the session's events on to the client.
 
 use understudy_client::upstream::{Failure, FailureKind, Offer, UpstreamEvent};
-use understudy_protocol::{ChannelId, DeliverRef, GetOkRef, HeaderTooLarge, Method, ReplyCode, ReturnRef, connection};
+use understudy_protocol::{
+    ChannelId, DeliverRef, GetOkRef, HeaderTooLarge, Method, ReplyCode, ReturnRef, connection, extension,
+};
 use understudy_session::SessionEvent;
 
 use super::{Connection, SHUTTING_DOWN, Step, fault};
@@ -58,13 +60,18 @@ impl Connection {
         }
         if self.secret_updates > 0 && self.upstream.as_ref().is_some_and(|upstream| upstream.is_secret_accepted()) {
             for _ in 0..std::mem::take(&mut self.secret_updates) {
-                self.protocol.send_method(ChannelId::CONNECTION, &connection::UpdateSecretOk {}.into());
+                any = true;
+                self.confirm_secret();
             }
         }
         if any {
             self.deadlines.note_activity();
         }
         any
+    }
+
+    pub(super) fn confirm_secret(&mut self) {
+        _ = self.forward(SessionEvent::Method(ChannelId::CONNECTION, connection::UpdateSecretOk {}.into()));
     }
 
     /// Offers the client the broker's limits.
@@ -78,6 +85,10 @@ impl Connection {
                 "the brokers run with --open-guest, so only clients on the gateway's loopback address may log in; give \
                  the brokers a --users-file",
             );
+        }
+        if self.protocol.translator().is_some() && !extension::are_supported(&offer.server_properties) {
+            return self
+                .fail(fault(ReplyCode::NotImplemented, "the primary does not support AMQP 1.0: upgrade all brokers"));
         }
         let config = self.protocol.config_mut();
         config.channel_max = offer.tune.channel_max;
@@ -114,10 +125,19 @@ impl Connection {
 
     #[inline]
     fn forward(&mut self, event: SessionEvent) -> Result<(), HeaderTooLarge> {
-        let client = &mut self.protocol;
+        match event {
+            SessionEvent::Delivery(..) | SessionEvent::GotMessage(..) => self.to_client.note_complete(),
+            SessionEvent::Blocked { .. } => self.is_blocked = true,
+            SessionEvent::Unblocked => self.is_blocked = false,
+            _ => {}
+        }
+        if let Some(translator) = self.protocol.translator() {
+            translator.handle_session_event(event);
+            return Ok(());
+        }
+        let client = self.protocol.amqp091();
         match event {
             SessionEvent::Delivery(channel, message) => {
-                self.to_client.note_complete();
                 let message = DeliverRef {
                     consumer_tag: &message.consumer_tag,
                     delivery_tag: message.delivery_tag,
@@ -130,7 +150,6 @@ impl Connection {
                 return client.send_deliver(channel, &message);
             }
             SessionEvent::GotMessage(channel, message) => {
-                self.to_client.note_complete();
                 let message = GetOkRef {
                     delivery_tag: message.delivery_tag,
                     redelivered: message.redelivered,
@@ -163,14 +182,8 @@ impl Connection {
             SessionEvent::ChannelFailed(channel, fault) => {
                 client.fail_channel(channel, fault.code, &fault.text, fault.cause);
             }
-            SessionEvent::Blocked { reason } => {
-                self.is_blocked = true;
-                client.block(&reason.to_text());
-            }
-            SessionEvent::Unblocked => {
-                self.is_blocked = false;
-                client.unblock();
-            }
+            SessionEvent::Blocked { reason } => client.block(&reason.to_text()),
+            SessionEvent::Unblocked => client.unblock(),
             // The upstream reports these as its own events.
             SessionEvent::Attached { .. }
             | SessionEvent::LinkLost(_)

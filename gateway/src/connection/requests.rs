@@ -23,7 +23,9 @@ impl Connection {
                     published = true;
                     self.submit(channel, Request::Publish(publish));
                 }
-                Event::Method(_, method) if method.id().class == session::Attach::ID.class => {
+                Event::Method(_, method)
+                    if method.id().class == session::Attach::ID.class && self.protocol.translator().is_none() =>
+                {
                     let text = "the gateway does not accept session methods; connect to the brokers instead";
                     self.fail(Fault { cause: method.id(), ..fault(ReplyCode::NotImplemented, text) });
                 }
@@ -107,7 +109,7 @@ impl Connection {
         } else if upstream.update_secret(String::from_utf8_lossy(secret).into_owned()) {
             self.secret_updates += 1;
         } else {
-            self.protocol.send_method(ChannelId::CONNECTION, &connection::UpdateSecretOk {}.into());
+            self.confirm_secret();
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use understudy_protocol::ReplyCode;
+use understudy_protocol::{MethodId, ReplyCode};
 
 use super::flow::Flow;
 use super::{Connection, SHUTTING_DOWN, Step, fault};
@@ -22,6 +22,10 @@ pub(super) struct Deadlines {
     handshake: Option<Instant>,
     /// Set while output waits and the client takes none of it.
     send: Option<Instant>,
+    /// Set while AMQP 1.0 deliveries wait for a session window and nothing more can be read for the client.
+    window: Option<Instant>,
+    /// The size of those deliveries. A change restarts the time.
+    unsent_bytes: usize,
     probe: Option<Instant>,
     shrink: Option<Instant>,
     /// When to close the session for a shutdown.
@@ -72,10 +76,17 @@ impl Connection {
         let is_sending = self.has_output() && !is_excused;
         keep_while(&mut self.deadlines.send, is_sending, self.shared.limits.send_timeout);
         keep_while(&mut self.deadlines.probe, !flow.reads_client, PROBE_INTERVAL);
-        let Deadlines { handshake, send, probe, shrink, drain, force } = self.deadlines;
+        if let Some(unsent) = self.protocol.translator().map(|translator| translator.unsent_bytes()) {
+            if std::mem::replace(&mut self.deadlines.unsent_bytes, unsent) != unsent {
+                self.deadlines.window = None;
+            }
+            let is_stuck = unsent > 0 && !flow.reads_broker && !is_excused;
+            keep_while(&mut self.deadlines.window, is_stuck, self.shared.limits.send_timeout);
+        }
+        let Deadlines { handshake, send, window, probe, shrink, drain, force, .. } = self.deadlines;
         let protocol = self.protocol.poll_timeout().map(|at| self.origin + at);
         let others = [protocol, self.buffer.shrinks_at(), self.to_broker.recheck_at(), self.to_client.recheck_at()];
-        [handshake, send, probe, shrink, drain, force].into_iter().chain(others).flatten().min()
+        [handshake, send, window, probe, shrink, drain, force].into_iter().chain(others).flatten().min()
     }
 
     pub(super) fn handle_timeout(&mut self, flow: Flow) {
@@ -107,6 +118,10 @@ impl Connection {
         if take_if_due(&mut self.deadlines.send, now) {
             tracing::warn!(peer = %self.peer, "closing the connection: the client has not read any data for {limit:?}");
             self.is_abandoned = true;
+        } else if take_if_due(&mut self.deadlines.window, now) {
+            let text = format!("the client's session window has held up deliveries for {limit:?}; grant less credit");
+            tracing::warn!(peer = %self.peer, "connection closed: {text}");
+            self.protocol.close_connection(self.now(), ReplyCode::ResourceError, &text, MethodId::NONE);
         } else if self.to_client.has_overstayed(limit, false) {
             tracing::warn!(
                 peer = %self.peer,

@@ -200,6 +200,13 @@ impl Row for Arc<Connection> {
             "client_properties": from_arguments(&details.client_properties),
             "session": state.session.map(|session| session.0.to_string()),
         });
+        if object["client_properties"][understudy_protocol::envelope::TRANSLATOR_PROPERTY] == true {
+            object["protocol"] = "AMQP 1-0".into();
+            if let Some(Value::Object(later)) = entry.later_properties().map(|encoded| json!(from_arguments(encoded))) {
+                later.into_iter().for_each(|(name, value)| object["client_properties"][name] = value);
+            }
+            object["container_id"] = object["client_properties"]["container_id"].clone();
+        }
         if let Some(name) = object["client_properties"]["connection_name"].as_str() {
             object["user_provided_name"] = name.into();
         }

@@ -55,7 +55,7 @@ pub(super) async fn protocols(call: Call) -> Result<Response> {
     let active: Vec<_> = local(&call).await?.1.listeners.into_iter().map(|listener| listener.protocol).collect();
     let is_missing = |name: &&str| {
         let usual = match *name {
-            "amqp091" | "amqp0-9-1" | "amqp0.9.1" | "amqp0_9_1" => "amqp",
+            "amqp091" | "amqp0-9-1" | "amqp0.9.1" | "amqp0_9_1" | "amqp10" | "amqp1.0" => "amqp",
             "management" | "http_api" | "management_ui" => "http",
             "amqps" | "amqp091/ssl" => "amqp/ssl",
             name => name,

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod amqp10;
 mod conversations;
 mod lifetime;
 mod no_ack;

@@ -8,11 +8,15 @@ use understudy_core::{
     AdminCommand, CloseOutcome, Command, ConnectionId, ConnectionInfo, Core, Outputs, SESSIONS_SINCE, Time,
 };
 use understudy_node::wire;
+use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
 use understudy_protocol::{
-    ChannelId, ClientConfig, ClientConnection, End, Event, Method, MethodId, Output, ServerConfig, ServerConnection,
+    ChannelId, ClientConfig, ClientConnection, End, Event, FieldTable, Method, MethodId, Output, ServerConfig,
+    ServerConnection,
 };
 use understudy_record::{Identity, Index, ProcessId, Record, ReplicaName, ShortStr, StoreId};
 use understudy_session::{Request, Session, SessionConfig, SessionEvent};
+
+use crate::amqp10::peer::{Frame, Peer};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,6 +33,8 @@ pub(crate) struct Client {
     /// It does nothing, like a gateway that has died.
     pub(crate) is_away: bool,
     pub(crate) reply_to: ShortStr,
+    /// Set for an AMQP 1.0 client.
+    peer: Option<Peer>,
     link: Option<(ConnectionId, ServerConnection)>,
     commands: VecDeque<(ChannelId, Command)>,
     confirmed: BTreeMap<ChannelId, Vec<u64>>,
@@ -49,6 +55,7 @@ pub(crate) struct Pair {
     pub(crate) blocks_publishers: bool,
     /// A client reads everything that has been sent at once, instead of frame by frame.
     pub(crate) joins_frames: bool,
+    pub(crate) has_extensions: bool,
     replica: Core,
     out: Outputs,
     now: Duration,
@@ -67,6 +74,7 @@ impl Pair {
             may_confirm: true,
             blocks_publishers: false,
             joins_frames: false,
+            has_extensions: true,
             replica: Core::new(0),
             out: Outputs::default(),
             now: Duration::ZERO,
@@ -84,11 +92,23 @@ impl Pair {
             user: "app",
             is_away: false,
             reply_to: ShortStr::EMPTY,
+            peer: None,
             link: None,
             commands: VecDeque::new(),
             confirmed: BTreeMap::new(),
             lines: Vec::new(),
         });
+    }
+
+    pub(crate) fn add_translated_client(&mut self) {
+        self.add_client();
+        self.clients.last_mut().unwrap().peer = Some(Peer::new());
+    }
+
+    /// [`Self::say`] for an AMQP 1.0 client.
+    pub(crate) fn tell(&mut self, client: usize, frames: impl IntoIterator<Item = Frame>) -> String {
+        frames.into_iter().for_each(|frame| self.clients[client].peer.as_mut().unwrap().send(frame));
+        self.say(client, 0, [])
     }
 
     /// Runs until nothing more happens, and returns what the client has seen, sorted.
@@ -306,8 +326,13 @@ impl Pair {
 
     fn connect(&mut self, at: usize) {
         self.connections += 1;
-        let (id, now) = (ConnectionId(self.connections), self.now);
-        let mut server = ServerConnection::new(now, ServerConfig::default());
+        let offset = if self.clients[at].peer.is_some() { ConnectionId::FIRST_TRANSLATOR.0 } else { 0 };
+        let (id, now, mut config) = (ConnectionId(offset + self.connections), self.now, ServerConfig::default());
+        if self.has_extensions {
+            config.server_properties =
+                FieldTable::new().with("capabilities", FieldTable::new().with(EXTENSIONS_CAPABILITY, true));
+        }
+        let mut server = ServerConnection::new(now, config);
         let mut link = ClientConnection::new(now, ClientConfig { heartbeat_seconds: 0, ..ClientConfig::default() });
         while link.poll_event().is_none() {
             server.handle_bytes(now, &mut bytes(link.output()));
@@ -335,6 +360,9 @@ impl Client {
     }
 
     fn poll(&mut self, now: Duration) {
+        if let Some(peer) = &mut self.peer {
+            return peer.poll(&mut self.session, now, &mut self.lines);
+        }
         while let Some(event) = self.session.poll_event(now) {
             let text = |body: &understudy_record::Body| String::from_utf8(body.to_contiguous().to_vec()).unwrap();
             let again = |redelivered| if redelivered { " again" } else { "" };

@@ -1,22 +1,24 @@
-//! Connections from links and proxies to this broker. They speak AMQP over an in-memory pipe, and need no login.
+//! Connections to this broker over an in-memory pipe. Those of links and proxies need no login.
 
 use std::sync::Arc;
 
 use tokio::io::DuplexStream;
 use understudy_core::{Account, ConnectionId, ConnectionInfo, Core, LINK_USER};
+use understudy_net::pump::Stream;
+use understudy_net::read_buffer::ReadBuffer;
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_protocol::pull::offer_receipts;
 use understudy_record::ShortStr;
 
 use super::Connection;
 use crate::amqp::proxy::{self, PROXY_CAPABILITY};
-use crate::amqp::{Amqp, Peer};
+use crate::amqp::{Amqp, Peer, translated};
 use crate::auth::Proof;
 use crate::config::Mechanism;
 use crate::links::{LocalBroker, Socket};
 
 /// The pipe's capacity in each direction, similar to a socket buffer.
-const PIPE_BYTES: usize = 256 << 10;
+pub(in crate::amqp) const PIPE_BYTES: usize = 256 << 10;
 
 impl LocalBroker for Amqp {
     fn connect_link(self: Arc<Self>) -> DuplexStream {
@@ -68,6 +70,12 @@ impl Connection {
         let home = Self::new(amqp.clone(), peer).start_as(user.clone(), account, proof, mechanism);
         let info = ConnectionInfo { user, account, vhost, consumer_cancel_notify: true };
         proxy::serve(amqp, protocol, client, home, info, is_relayed).await;
+    }
+
+    /// Hands an AMQP 1.0 client to a translator, whose own connection is counted instead.
+    pub(super) async fn translate(self, client: impl Stream + 'static, buffer: ReadBuffer) {
+        self.amqp.metrics.connections.dec();
+        translated::serve(self.amqp, self.peer, client, buffer, self.relocation).await;
     }
 
     fn start_as(mut self, user: String, account: Account, proof: Proof, mechanism: Mechanism) -> DuplexStream {

@@ -6,7 +6,8 @@ use tokio::sync::oneshot;
 use understudy_core::{ConnectionId, ConnectionInfo};
 use understudy_link::LINK_CAPABILITY;
 use understudy_node::ClientEvent;
-use understudy_protocol::{ReplyCode, connection, discovery, sasl};
+use understudy_protocol::extension::Extension;
+use understudy_protocol::{Method, ReplyCode, connection, discovery, envelope, sasl};
 use understudy_record::ShortStr;
 
 use super::{Connection, Declaring};
@@ -79,6 +80,9 @@ impl Connection {
         if self.protocol.client_capability(discovery::SESSION_MOVES_CAPABILITY) {
             self.id.0 += ConnectionId::FIRST_MOVABLE.0;
         }
+        if envelope::is_translator(self.protocol.client_properties()) {
+            self.id.0 += ConnectionId::FIRST_TRANSLATOR.0;
+        }
         let info = ConnectionInfo {
             user: self.user.clone(),
             account: self.account,
@@ -114,6 +118,15 @@ impl Connection {
             }
             // This replica is not the primary, or is isolated (rule 6) or sealed. The reason is in the outbox.
             Err(_) => {}
+        }
+    }
+
+    #[inline]
+    pub(super) fn note_identity(&self, method: &Method) {
+        if let Method::SessionRestoreConsumer(carrier) = method
+            && let Some(Extension::Identify { properties }) = Extension::decode(&carrier.arguments)
+        {
+            self.listing.iter().for_each(|listing| listing.identify(&properties));
         }
     }
 

@@ -1,0 +1,87 @@
+//! The addresses of sources and targets: RabbitMQ's versions 2 and 1, and the plain names that JMS uses.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use understudy_record::ShortStr;
+
+use crate::error::{Error, invalid};
+
+/// Everything except the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Address {
+    Queue {
+        name: ShortStr,
+        /// A missing queue is declared.
+        creates: bool,
+    },
+    Exchange {
+        name: ShortStr,
+        /// `None`: each message's subject.
+        key: Option<ShortStr>,
+    },
+    /// A key of `amq.topic`. As JMS requires, a message is accepted even if nobody subscribes.
+    Topic(ShortStr),
+}
+
+impl Address {
+    /// `is_topic` says what a plain name refers to.
+    pub(crate) fn parse(text: &str, is_topic: bool) -> Result<Self, Error> {
+        Self::try_parse(text, is_topic).ok_or_else(|| {
+            invalid(format!(
+                "an address must be /queues/QUEUE, /exchanges/EXCHANGE[/KEY] or a plain name, with percent-encoded parts of \
+                 up to 255 bytes, not '{text}'"
+            ))
+        })
+    }
+
+    /// The exchange, and the routing key unless the subject gives it.
+    pub(crate) fn route(&self) -> (ShortStr, Option<ShortStr>) {
+        match self {
+            Self::Queue { name, .. } => (ShortStr::EMPTY, Some(name.clone())),
+            Self::Exchange { name, key } => (name.clone(), key.clone()),
+            Self::Topic(key) => (topic_exchange(), Some(key.clone())),
+        }
+    }
+
+    fn try_parse(text: &str, is_topic: bool) -> Option<Self> {
+        let plain = |text: &str| ShortStr::try_from(text).ok();
+        // Version 1 escapes only slashes.
+        let v1 = |text: &str| plain(&text.replace("%2F", "/"));
+        let queue = |name: Option<ShortStr>, creates| Some(Self::Queue { name: name.filter(is_name)?, creates });
+        let exchange = |name: Option<ShortStr>, key| Some(Self::Exchange { name: name.filter(is_name)?, key });
+        let Some(path) = text.strip_prefix('/') else {
+            return if is_topic { plain(text).map(Self::Topic) } else { queue(plain(text), true) };
+        };
+        match path.splitn(4, '/').collect::<Vec<_>>()[..] {
+            ["queues", name] => queue(decode(name), false),
+            ["exchanges", name] => exchange(decode(name), Some(ShortStr::EMPTY)),
+            ["exchanges", name, key] => exchange(decode(name), Some(decode(key)?)),
+            ["amq", "queue", name] => queue(v1(name), false),
+            ["queue", name] => queue(v1(name), true),
+            ["queue"] => Some(Self::Exchange { name: ShortStr::EMPTY, key: None }),
+            ["exchange", name] => exchange(v1(name), None),
+            ["exchange", name, key] => exchange(v1(name), Some(v1(key)?)),
+            ["topic", key] => exchange(Some(topic_exchange()), Some(v1(key)?)),
+            _ => None,
+        }
+    }
+}
+
+pub(crate) fn of_queue(name: &ShortStr) -> String {
+    format!("/queues/{}", percent_encode(name.as_bytes(), ESCAPED))
+}
+
+/// `None` if the segment is too long.
+pub(crate) fn decode(segment: &str) -> Option<ShortStr> {
+    ShortStr::new(percent_decode_str(segment).collect())
+}
+
+/// In AMQP 0-9-1 an empty name has a special meaning, and some methods strip line endings.
+pub(crate) fn is_name(name: &ShortStr) -> bool {
+    !name.is_empty() && !name.as_bytes().iter().any(|byte| matches!(byte, b'\r' | b'\n'))
+}
+
+fn topic_exchange() -> ShortStr {
+    ShortStr::from_static("amq.topic")
+}

@@ -1,0 +1,150 @@
+//! An open connection. It passes the client's frames and the broker's events to their AMQP 1.0 sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use fe2o3_amqp_types::definitions::{AmqpError, ConnectionError};
+use fe2o3_amqp_types::performatives::{Begin, Performative};
+use understudy_protocol::extension::Answer;
+use understudy_protocol::{ChannelId, Method};
+use understudy_session::SessionEvent;
+
+use crate::error::{Error, error, of_reply};
+use crate::limits::MAX_SESSIONS;
+use crate::session::{Context, Held, Session};
+
+/// Errors that its methods return close the connection.
+#[derive(Default)]
+pub(crate) struct Connection {
+    /// By channel number, which is the same in both directions.
+    sessions: BTreeMap<u16, Session>,
+    /// Sessions that need [`Session::flush`].
+    changed: BTreeSet<u16>,
+    /// The sum over all sessions at their last flush.
+    held: Held,
+}
+
+impl Connection {
+    pub(crate) fn held(&self) -> Held {
+        self.held
+    }
+
+    pub(crate) fn handle_frame(
+        &mut self,
+        number: u16,
+        performative: Performative,
+        payload: Bytes,
+        cx: &mut Context,
+    ) -> Result<(), Error> {
+        match (self.session(number), performative) {
+            (None, Performative::Begin(_)) if number >= MAX_SESSIONS => Err(error(
+                ConnectionError::FramingError,
+                format!("channel {number} exceeds the channel-max of {}", MAX_SESSIONS - 1),
+            )),
+            (None, Performative::Begin(begin @ Begin { remote_channel: None, .. })) => {
+                self.sessions.insert(number, Session::begin(number, &begin, cx));
+                Ok(())
+            }
+            (None, _) => Err(error(AmqpError::IllegalState, format!("no session has begun on channel {number}"))),
+            (Some(session), performative) => session.handle_frame(performative, payload, cx),
+        }
+    }
+
+    pub(crate) fn handle_event(&mut self, event: SessionEvent, cx: &mut Context) -> Result<(), Error> {
+        match event {
+            SessionEvent::Delivery(channel, delivery) => {
+                self.owner(channel, cx).into_iter().for_each(|session| session.handle_delivery(&delivery, cx));
+            }
+            SessionEvent::Method(
+                channel,
+                method @ (Method::BasicAck(_)
+                | Method::BasicNack(_)
+                | Method::BasicCancel(_)
+                | Method::TxSelectOk(_)
+                | Method::TxCommitOk(_)),
+            ) => self.owner(channel, cx).into_iter().for_each(|session| session.handle_method(channel, &method, cx)),
+            SessionEvent::Method(channel, reply) => cx.jobs.handle_reply(channel, reply),
+            SessionEvent::Return(channel, carrier) => match Answer::decode(&carrier) {
+                Some(Answer::Drained { consumer_tag, drain }) => {
+                    self.owner(channel, cx)
+                        .into_iter()
+                        .for_each(|session| session.handle_drained(&consumer_tag, drain));
+                }
+                Some(answer) => cx.jobs.handle_answer(channel, answer, &mut cx.broker),
+                None => {}
+            },
+            SessionEvent::ChannelClosed(channel) => cx.broker.handle_closed(channel),
+            SessionEvent::ChannelFailed(channel, fault) => {
+                let (owner, error) = (self.owner(channel, cx), of_reply(fault.code, &fault.text));
+                cx.broker.handle_failed(channel);
+                cx.jobs.handle_failure(channel, &error);
+                match owner {
+                    Some(session) => session.handle_failure(channel, fault.cause, error, cx)?,
+                    None => cx.jobs.handle_failed_close(&error),
+                }
+            }
+            SessionEvent::Blocked { .. } => cx.is_blocked = true,
+            SessionEvent::Unblocked => {
+                cx.is_blocked = false;
+                self.changed.extend(self.sessions.keys());
+                self.sessions.values_mut().for_each(Session::review_links);
+            }
+            _ => {}
+        }
+        self.run_jobs(cx);
+        Ok(())
+    }
+
+    /// Returns whether no job is left.
+    pub(crate) fn run_jobs(&mut self, cx: &mut Context) -> bool {
+        if cx.jobs.is_empty() {
+            return true;
+        }
+        loop {
+            // A job must see the effect of the dispositions before it.
+            self.flush(cx);
+            let Some(((number, then), report)) = cx.jobs.advance(&mut cx.broker) else { return cx.jobs.is_empty() };
+            if let Some(session) = self.session(number) {
+                session.continue_after(then, report, cx);
+            }
+        }
+    }
+
+    /// Sends what the sessions have gathered.
+    pub(crate) fn flush(&mut self, cx: &mut Context) {
+        while let Some(number) = self.changed.pop_first() {
+            let Some(session) = self.sessions.get_mut(&number) else { continue };
+            let before = session.held();
+            session.flush(cx);
+            self.held.incoming = self.held.incoming - before.incoming + session.held().incoming;
+            self.held.outgoing = self.held.outgoing - before.outgoing + session.held().outgoing;
+            if session.has_ended() {
+                self.sessions.remove(&number);
+            }
+        }
+    }
+
+    pub(crate) fn return_stranded(&mut self, cx: &mut Context) {
+        cx.has_stranded = false;
+        self.changed.extend(self.sessions.keys());
+        self.sessions.values_mut().for_each(|session| session.return_stranded(cx));
+    }
+
+    pub(crate) fn stop_consumers(&mut self, cx: &mut Context) {
+        self.sessions.values_mut().for_each(|session| session.stop_consumers(cx));
+    }
+
+    /// Passes on the last settlements, and releases the messages that the client has not been sent.
+    pub(crate) fn close(&mut self, cx: &mut Context) {
+        std::mem::take(self).sessions.into_values().for_each(|mut session| session.release_unsent(cx));
+    }
+
+    fn session(&mut self, number: u16) -> Option<&mut Session> {
+        self.changed.insert(number);
+        self.sessions.get_mut(&number)
+    }
+
+    fn owner(&mut self, channel: ChannelId, cx: &Context) -> Option<&mut Session> {
+        self.session(cx.broker.owner(channel)?)
+    }
+}

@@ -1,0 +1,37 @@
+//! The limits that `docs/amqp-1-0.md` lists.
+
+/// The largest frame that a client may send, as in AMQP 0-9-1.
+pub(crate) const MAX_FRAME_BYTES: u32 = 128 << 10;
+
+/// Nesting of lists, maps and described values. The decoders recurse, and converted values must fit a field table.
+pub(crate) const MAX_DEPTH: usize = 16;
+
+/// Sessions per connection. JMS applications use one for each listener thread.
+pub(crate) const MAX_SESSIONS: u16 = 1024;
+
+/// Links per session, as in RabbitMQ.
+pub(crate) const MAX_SESSION_LINKS: u32 = 256;
+
+/// Links per connection. Each costs memory here and in the core.
+pub(crate) const MAX_LINKS: usize = 4096;
+
+/// A message's sections other than the body. They are stored twice, as they are and converted.
+pub(crate) const MAX_METADATA_BYTES: usize = 48 << 10;
+
+/// The converted properties. They must fit into one AMQP 0-9-1 frame, together with a later dead-letter history.
+pub(crate) const MAX_PROPERTIES_BYTES: usize = 112 << 10;
+
+/// A request to `/management` or to a transaction coordinator. Even converted, it fits into one AMQP 0-9-1 frame.
+pub(crate) const MAX_REQUEST_BYTES: u64 = 32 << 10;
+
+/// Open transactions per session. JMS needs two, because it declares the next one with the discharge.
+pub(crate) const MAX_TRANSACTIONS: usize = 16;
+
+/// Management responses that wait for credit, per session.
+pub(crate) const MAX_RESPONSES: usize = 256;
+
+/// Input that waits for a job, or deliveries that wait for a session window or credit. Above this, their source is not read.
+pub(crate) const BACKLOG_BYTES: usize = 16 << 20;
+
+/// Everything that the translator holds, in addition to two messages of the largest size.
+pub(crate) const MAX_HELD_BYTES: u64 = 128 << 20;

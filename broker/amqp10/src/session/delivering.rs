@@ -1,0 +1,84 @@
+//! Passes the broker's deliveries to their links, and the client's dispositions to the broker.
+
+use bytes::Bytes;
+use fe2o3_amqp_types::definitions::{AmqpError, LinkError, Role};
+use fe2o3_amqp_types::messaging::{DeliveryState, Outcome};
+use fe2o3_amqp_types::performatives::Disposition;
+use understudy_protocol::Delivery;
+use understudy_record::ShortStr;
+
+use super::settlements::Verdict;
+use super::window::Outgoing;
+use super::{Context, Link, Session};
+use crate::error::{Error, error, over_limit};
+use crate::limits::MAX_RESPONSES;
+use crate::message::from_delivery;
+
+impl Session {
+    pub(crate) fn handle_delivery(&mut self, delivery: &Delivery, cx: &mut Context) {
+        let tag = delivery.delivery_tag;
+        self.settlements.note_delivered(tag);
+        let Some(&handle) = self.consumers.get(&delivery.consumer_tag) else {
+            // It has crossed the link's detach.
+            return self.settlements.settle(tag, Verdict::Release);
+        };
+        let Ok(Link::Out(outlet)) = self.link(handle) else { return };
+        let pieces = from_delivery(delivery);
+        let (bytes, max) = (pieces.iter().map(Bytes::len).sum(), outlet.max_message_bytes());
+        if bytes as u64 <= max {
+            return outlet.push(Outgoing { tag: Some(tag), pieces, bytes });
+        }
+        let text = format!("a message of {bytes} bytes exceeds the link's max-message-size of {max}");
+        self.fail_link(handle, error(LinkError::MessageSizeExceeded, text), cx);
+        self.settlements.settle(tag, Verdict::Requeue);
+    }
+
+    pub(crate) fn handle_drained(&mut self, consumer_tag: &ShortStr, number: u64) {
+        if let Some(Ok(Link::Out(outlet))) = self.consumers.get(consumer_tag).copied().map(|handle| self.link(handle)) {
+            outlet.handle_drained(number);
+        }
+    }
+
+    pub(super) fn respond(&mut self, response: Bytes, cx: &mut Context) {
+        let Some(handle) = self.responses else { return };
+        match self.link(handle) {
+            Ok(Link::Out(outlet)) if outlet.held_messages() < MAX_RESPONSES => {
+                outlet.push(Outgoing { tag: None, bytes: response.len(), pieces: [response].into() });
+            }
+            _ => self.fail_link(handle, over_limit(format!("{MAX_RESPONSES} responses are waiting for credit")), cx),
+        }
+    }
+
+    /// An error ends the session.
+    pub(super) fn handle_disposition(&mut self, disposition: Disposition) -> Result<(), Error> {
+        let Disposition { role: Role::Receiver, first, last, settled, state, .. } = disposition else { return Ok(()) };
+        let (outcome, transaction) = match state {
+            Some(DeliveryState::TransactionalState(state)) => (state.outcome, Some(state.txn_id)),
+            Some(DeliveryState::Accepted(it)) => (Some(Outcome::Accepted(it)), None),
+            Some(DeliveryState::Rejected(it)) => (Some(Outcome::Rejected(it)), None),
+            Some(DeliveryState::Released(it)) => (Some(Outcome::Released(it)), None),
+            Some(DeliveryState::Modified(it)) => (Some(Outcome::Modified(it)), None),
+            _ => (None, None),
+        };
+        let Some(verdict) = outcome.as_ref().map(Verdict::of).or(settled.then_some(Verdict::Requeue)) else {
+            return Ok(());
+        };
+        let last = last.unwrap_or(first);
+        let deliveries = self.settlements.take(first, last);
+        let Some(id) = transaction else {
+            deliveries.into_iter().for_each(|delivery| self.settlements.apply(delivery, verdict, settled));
+            return Ok(());
+        };
+        // After a commit, some clients settle their deliveries with the state that they had in the transaction.
+        let found = self.transactions.find(&id);
+        let transaction = if deliveries.is_empty() && found.is_err() { return Ok(()) } else { found? };
+        let is_repeated = transaction.has_verdict(first) && transaction.has_verdict(last);
+        let is_complete = deliveries.len() > last.wrapping_sub(first) as usize;
+        deliveries.into_iter().for_each(|delivery| transaction.add_verdict(delivery, verdict, settled));
+        if !is_complete && !is_repeated {
+            transaction
+                .fail(&error(AmqpError::IllegalState, "one of its messages had been settled or requeued already"));
+        }
+        Ok(())
+    }
+}

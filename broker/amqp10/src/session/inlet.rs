@@ -1,0 +1,108 @@
+//! The receiving end of a link: grants credit, and assembles messages from transfers.
+
+use bytes::{Bytes, BytesMut};
+use fe2o3_amqp_types::definitions::LinkError;
+use fe2o3_amqp_types::messaging::DeliveryState;
+use fe2o3_amqp_types::performatives::{Flow, Transfer};
+
+use super::window::LinkFlow;
+use crate::error::{Error, error, invalid, unsupported};
+
+/// The credit that a sender gets whenever it has used half of it. At a round trip of 2 ms it allows 500,000 messages a second.
+const CREDIT: u32 = 2048;
+
+pub(super) struct Inlet {
+    flow: LinkFlow,
+    max_message_bytes: u64,
+    partial: Option<(Incoming, BytesMut)>,
+    owes_echo: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct Incoming {
+    /// The delivery ID. `None` if the client has settled it, and expects no outcome.
+    pub(super) id: Option<u32>,
+    pub(super) transaction: Option<Vec<u8>>,
+    pub(super) message: Bytes,
+}
+
+impl Inlet {
+    pub(super) fn new(handle: u32, delivery_count: u32, max_message_bytes: u64) -> Self {
+        Self {
+            flow: LinkFlow { handle, delivery_count, credit: 0, drain: false },
+            max_message_bytes,
+            partial: None,
+            owes_echo: false,
+        }
+    }
+
+    pub(super) fn max_message_bytes(&self) -> u64 {
+        self.max_message_bytes
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.partial
+            .as_ref()
+            .map_or(0, |(incoming, bytes)| bytes.len() + incoming.transaction.as_ref().map_or(0, Vec::len))
+    }
+
+    /// The transaction of the message that is arriving.
+    pub(super) fn transaction(&self) -> Option<&[u8]> {
+        self.partial.as_ref()?.0.transaction.as_deref()
+    }
+
+    pub(super) fn handle_flow(&mut self, flow: &Flow) {
+        self.owes_echo |= flow.echo;
+    }
+
+    /// Returns the message with its last transfer. An error ends the link.
+    pub(super) fn handle_transfer(&mut self, transfer: Transfer, payload: Bytes) -> Result<Option<Incoming>, Error> {
+        let (first_id, size) = self.partial.as_ref().map_or((None, 0), |(incoming, bytes)| (incoming.id, bytes.len()));
+        if first_id.zip(transfer.delivery_id).is_some_and(|(first, this)| first != this) {
+            return Err(invalid("a delivery has begun before the previous one was complete"));
+        }
+        if (size + payload.len()) as u64 > self.max_message_bytes {
+            let text = format!("the message exceeds the link's max-message-size of {} bytes", self.max_message_bytes);
+            return Err(error(LinkError::MessageSizeExceeded, text));
+        }
+        let (mut incoming, mut bytes) = match self.partial.take() {
+            Some(partial) => partial,
+            None => (self.begin_delivery(&transfer)?, BytesMut::new()),
+        };
+        if transfer.aborted {
+            return Ok(None);
+        }
+        incoming.id.take_if(|_| transfer.settled == Some(true));
+        if let Some(DeliveryState::TransactionalState(state)) = transfer.state {
+            incoming.transaction = Some(state.txn_id.into_vec());
+        }
+        if bytes.is_empty() && !transfer.more {
+            return Ok(Some(Incoming { message: payload, ..incoming }));
+        }
+        bytes.extend_from_slice(&payload);
+        if transfer.more {
+            self.partial = Some((incoming, bytes));
+            return Ok(None);
+        }
+        Ok(Some(Incoming { message: bytes.freeze(), ..incoming }))
+    }
+
+    pub(super) fn poll_flow(&mut self, has_room: bool) -> Option<LinkFlow> {
+        let grants = has_room && self.flow.credit <= CREDIT / 2;
+        if grants {
+            self.flow.credit = CREDIT;
+        }
+        (std::mem::take(&mut self.owes_echo) || grants).then_some(self.flow)
+    }
+
+    fn begin_delivery(&mut self, transfer: &Transfer) -> Result<Incoming, Error> {
+        let id = transfer.delivery_id.ok_or_else(|| invalid("a delivery's first transfer needs a delivery-id"))?;
+        if transfer.resume || transfer.message_format.is_some_and(|format| format != 0) {
+            return Err(unsupported("resumed deliveries and message formats other than 0"));
+        }
+        let credit = self.flow.credit.checked_sub(1);
+        self.flow.credit = credit.ok_or_else(|| error(LinkError::TransferLimitExceeded, "the link has no credit"))?;
+        self.flow.delivery_count = self.flow.delivery_count.wrapping_add(1);
+        Ok(Incoming { id: Some(id), transaction: None, message: Bytes::new() })
+    }
+}

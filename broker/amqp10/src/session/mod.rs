@@ -1,0 +1,347 @@
+//! One AMQP 1.0 session. `attach`, `publishing`, `delivering` and `coordinator` handle its frames. The other modules are
+//! its components.
+
+mod attach;
+mod coordinator;
+mod delivering;
+mod inlet;
+mod outlet;
+mod publisher;
+mod publishing;
+mod settlements;
+mod transaction;
+mod window;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use fe2o3_amqp_types::definitions::{AmqpError, SessionError};
+use fe2o3_amqp_types::performatives::{Attach, Begin, Detach, End, Flow, Performative};
+use understudy_protocol::{ChannelId, Method, MethodId, basic};
+use understudy_record::ShortStr;
+
+use self::attach::Node;
+use self::inlet::{Incoming, Inlet};
+use self::outlet::Outlet;
+use self::publisher::Publisher;
+use self::settlements::Settlements;
+use self::transaction::Transactions;
+use self::window::Window;
+use crate::address::Address;
+use crate::broker::Broker;
+use crate::codec::frame::FrameWriter;
+use crate::error::{Error, error};
+use crate::job::{Jobs, Report, Step};
+use crate::management::{self, Location};
+
+/// What the sessions of a connection share.
+pub(crate) struct Context {
+    pub(crate) frames: FrameWriter,
+    pub(crate) broker: Broker,
+    /// Each with the number of its session.
+    pub(crate) jobs: Jobs<(u16, Then)>,
+    pub(crate) location: Location,
+    pub(crate) max_message_bytes: u64,
+    /// Publishers get no new credit.
+    pub(crate) is_blocked: bool,
+    /// A session may have unsettled deliveries of a detached link, or deliveries whose credit has been withdrawn.
+    pub(crate) has_stranded: bool,
+    links: usize,
+    last_serial: u64,
+}
+
+/// The bytes of messages in memory.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Held {
+    /// Incomplete messages and open transactions.
+    pub(crate) incoming: usize,
+    /// Deliveries that wait for the session window or for credit.
+    pub(crate) outgoing: usize,
+}
+
+/// What a session does after a job.
+pub(crate) enum Then {
+    Attach(Box<Attach>, Node),
+    Detach(Detach),
+    TearDown,
+    End,
+    /// Publishes a message whose own address had to be checked.
+    Publish(u32, Incoming, Address),
+    Respond(management::Request),
+    /// Commits a transaction, and answers the delivery that has discharged it.
+    Commit(Vec<u8>, Option<u32>),
+    Nothing,
+}
+
+pub(crate) struct Session {
+    state: State,
+    window: Window,
+    /// By handle, which is the same in both directions.
+    links: BTreeMap<u32, Link>,
+    /// Links that may have deliveries or a flow to send.
+    changed: BTreeSet<u32>,
+    publishers: BTreeMap<ChannelId, u32>,
+    consumers: BTreeMap<ShortStr, u32>,
+    /// The queues that end with their links.
+    temporary: BTreeMap<u32, ShortStr>,
+    /// The link for management responses.
+    responses: Option<u32>,
+    settlements: Settlements,
+    transactions: Transactions,
+    held: Held,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Open,
+    /// The server has sent `end`, and ignores frames until the client's.
+    Failed,
+    Ended,
+}
+
+enum Link {
+    /// The client sends.
+    In(Inlet, Sink),
+    Out(Outlet),
+    /// The server has sent `detach`, and ignores frames until the client's.
+    Failed,
+}
+
+enum Sink {
+    Publisher(Publisher),
+    Management,
+    Coordinator,
+}
+
+impl Context {
+    pub(crate) fn new() -> Self {
+        Self {
+            frames: FrameWriter::new(),
+            broker: Broker::default(),
+            jobs: Jobs::new(),
+            location: Location::default(),
+            max_message_bytes: 0,
+            is_blocked: false,
+            has_stranded: false,
+            links: 0,
+            last_serial: 0,
+        }
+    }
+
+    /// A number that is unique within the connection.
+    fn serial(&mut self) -> u64 {
+        self.last_serial += 1;
+        self.last_serial
+    }
+}
+
+impl Session {
+    pub(crate) fn begin(number: u16, begin: &Begin, cx: &mut Context) -> Self {
+        Self {
+            state: State::Open,
+            window: Window::begin(number, begin, &mut cx.frames),
+            links: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            publishers: BTreeMap::new(),
+            consumers: BTreeMap::new(),
+            temporary: BTreeMap::new(),
+            responses: None,
+            settlements: Settlements::default(),
+            transactions: Transactions::default(),
+            held: Held::default(),
+        }
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.state == State::Ended
+    }
+
+    /// As of the last [`Self::flush`].
+    pub(crate) fn held(&self) -> Held {
+        self.held
+    }
+
+    /// An error closes the connection.
+    pub(crate) fn handle_frame(
+        &mut self,
+        performative: Performative,
+        payload: Bytes,
+        cx: &mut Context,
+    ) -> Result<(), Error> {
+        let result = match performative {
+            Performative::End(_) => {
+                self.stop_consumers(cx);
+                self.start_job([], Then::TearDown, cx);
+                Ok(())
+            }
+            _ if self.state != State::Open => Ok(()),
+            Performative::Transfer(transfer) => self.handle_transfer(transfer, payload, cx),
+            Performative::Disposition(disposition) => self.handle_disposition(disposition),
+            Performative::Flow(flow) => self.handle_flow(&flow, cx),
+            Performative::Detach(detach) => self.handle_detach(detach, cx),
+            Performative::Attach(attach) => return self.handle_attach(attach, cx),
+            Performative::Open(_) | Performative::Begin(_) | Performative::Close(_) => {
+                return Err(error(
+                    AmqpError::IllegalState,
+                    format!("channel {} has a session already", self.window.channel()),
+                ));
+            }
+        };
+        if let Err(error) = result {
+            self.tear_down(cx);
+            self.state = State::Failed;
+            cx.frames.send(self.window.channel(), &End { error: Some(error) });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn handle_method(&mut self, channel: ChannelId, method: &Method, cx: &mut Context) {
+        match method {
+            Method::BasicCancel(cancel) => {
+                if let Some(&handle) = self.consumers.get(&cancel.consumer_tag) {
+                    let text = "the link's queue has been deleted, or the user may no longer read it";
+                    self.fail_link(handle, error(AmqpError::ResourceDeleted, text), cx);
+                }
+            }
+            Method::TxCommitOk(_) => self.handle_committed(cx),
+            confirm => self.handle_confirm(channel, confirm, cx),
+        }
+    }
+
+    /// One of the session's channels has failed. An error closes the connection.
+    pub(crate) fn handle_failure(
+        &mut self,
+        channel: ChannelId,
+        cause: MethodId,
+        error: Error,
+        cx: &mut Context,
+    ) -> Result<(), Error> {
+        if let Some(&handle) = self.publishers.get(&channel) {
+            self.fail_link(handle, error, cx);
+            return Ok(());
+        }
+        self.abandon_commits(cause, &error, cx)?;
+        std::mem::take(&mut self.consumers).into_values().for_each(|handle| self.fail_link(handle, error.clone(), cx));
+        Ok(())
+    }
+
+    pub(crate) fn continue_after(&mut self, then: Then, report: Report, cx: &mut Context) {
+        match then {
+            Then::Attach(attach, node) => self.finish_attach(*attach, node, report, cx),
+            Then::Detach(detach) => cx.frames.send(self.window.channel(), &Detach { error: report.error, ..detach }),
+            Then::TearDown => {
+                self.tear_down(cx);
+                self.start_job([Step::AwaitCloses], Then::End, cx);
+            }
+            Then::End => {
+                if std::mem::replace(&mut self.state, State::Ended) == State::Open {
+                    cx.frames.send(self.window.channel(), &End { error: report.error });
+                }
+            }
+            Then::Publish(handle, incoming, address) => self.publish_checked(handle, &incoming, address, report, cx),
+            Then::Respond(request) => self.respond(request.respond(report, &cx.location), cx),
+            Then::Commit(transaction, delivery) => self.commit(&transaction, delivery, report.error, cx),
+            Then::Nothing => {}
+        }
+    }
+
+    pub(crate) fn return_stranded(&mut self, cx: &mut Context) {
+        cx.has_stranded |= self.settlements.expire_detached();
+        for link in self.links.values_mut() {
+            if let Link::Out(outlet) = link {
+                outlet.release_stranded(&mut self.settlements);
+            }
+        }
+        self.review_links();
+    }
+
+    pub(crate) fn review_links(&mut self) {
+        self.changed.extend(self.links.keys());
+    }
+
+    /// Sends the deliveries, flows and settlements that have gathered since the last call.
+    pub(crate) fn flush(&mut self, cx: &mut Context) {
+        // Requeued messages must be back in their queues before new credit takes later ones.
+        let may_grant = self.settlements.flush_unless_committing(&mut cx.broker);
+        self.window.continue_transfer(&mut self.settlements, &mut cx.frames);
+        for handle in std::mem::take(&mut self.changed) {
+            match self.links.get_mut(&handle) {
+                Some(Link::In(inlet, sink)) => {
+                    let has_room = if let Sink::Publisher(it) = sink { it.has_room() && !cx.is_blocked } else { true };
+                    inlet
+                        .poll_flow(has_room)
+                        .into_iter()
+                        .for_each(|flow| self.window.send_flow(Some(flow), &mut cx.frames));
+                }
+                Some(Link::Out(outlet)) => {
+                    outlet.flush(&mut self.window, &mut self.settlements, cx);
+                    if may_grant {
+                        outlet.update_broker(&self.settlements, cx);
+                    }
+                    self.changed.extend((!may_grant || outlet.is_sending(&self.window)).then_some(handle));
+                }
+                _ => {}
+            }
+        }
+        self.settlements.flush_unless_committing(&mut cx.broker);
+        self.held = Held { incoming: self.transactions.bytes(), outgoing: self.window.unsent_bytes() };
+        for link in self.links.values() {
+            match link {
+                Link::In(inlet, _) => self.held.incoming += inlet.held_bytes(),
+                Link::Out(outlet) => self.held.outgoing += outlet.held_bytes(),
+                Link::Failed => {}
+            }
+        }
+    }
+
+    /// Adds a job that waits for the deliveries in transit, which are released. Closing their channel would count them as failed.
+    pub(crate) fn stop_consumers(&mut self, cx: &mut Context) {
+        let Some(channel) = self.settlements.channel().filter(|_| !self.consumers.is_empty()) else { return };
+        for consumer_tag in std::mem::take(&mut self.consumers).into_keys() {
+            cx.broker.send(channel, basic::Cancel { consumer_tag, no_wait: true });
+        }
+        self.release_unsent(cx);
+        self.start_job([Step::barrier(channel)], Then::Nothing, cx);
+    }
+
+    pub(crate) fn release_unsent(&mut self, cx: &mut Context) {
+        for link in self.links.values_mut() {
+            if let Link::Out(outlet) = link {
+                outlet.release_unsent(&mut self.window, &mut self.settlements);
+            }
+        }
+        self.settlements.flush(&mut cx.broker);
+    }
+
+    fn handle_flow(&mut self, flow: &Flow, cx: &mut Context) -> Result<(), Error> {
+        self.window.handle_flow(flow);
+        match flow.handle.as_ref().map(|handle| self.link(handle.0)).transpose()? {
+            Some(Link::In(inlet, _)) => inlet.handle_flow(flow),
+            Some(Link::Out(outlet)) => outlet.handle_flow(flow),
+            None if flow.echo => self.window.send_flow(None, &mut cx.frames),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn link(&mut self, handle: u32) -> Result<&mut Link, Error> {
+        self.changed.insert(handle);
+        self.links
+            .get_mut(&handle)
+            .ok_or_else(|| error(SessionError::UnattachedHandle, format!("no link has handle {handle}")))
+    }
+
+    fn start_job(&self, steps: impl IntoIterator<Item = Step>, then: Then, cx: &mut Context) {
+        cx.jobs.add(steps, (self.window.channel(), then));
+    }
+
+    /// Closing the shared channel cancels the consumers and requeues their unsettled messages.
+    fn tear_down(&mut self, cx: &mut Context) {
+        self.release_unsent(cx);
+        self.settlements.close(&mut cx.broker);
+        self.transactions = Transactions::default();
+        while let Some((handle, link)) = self.links.pop_first() {
+            self.dismantle(handle, link, cx);
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Handles the client's transfers, and gives them their outcomes.
+
+use bytes::Bytes;
+use fe2o3_amqp_types::definitions::{AmqpError, Role};
+use fe2o3_amqp_types::messaging::{DeliveryState, Rejected};
+use fe2o3_amqp_types::performatives::Transfer;
+use fe2o3_amqp_types::transaction::TransactionalState;
+use understudy_protocol::{ChannelId, Method};
+
+use super::inlet::Incoming;
+use super::settlements::Verdict;
+use super::{Context, Link, Session, Sink, Then};
+use crate::address::Address;
+use crate::error::{Error, error, invalid, over_limit};
+use crate::job::{Report, Step};
+use crate::management::Request;
+use crate::message::sections::Sections;
+use crate::message::to_publish;
+
+/// The annotation with which JMS says that `to` names a topic.
+const JMS_TOPIC: (&str, [u8; 1]) = ("x-opt-jms-dest", [1]);
+
+impl Session {
+    /// An error ends the session.
+    pub(super) fn handle_transfer(
+        &mut self,
+        transfer: Transfer,
+        payload: Bytes,
+        cx: &mut Context,
+    ) -> Result<(), Error> {
+        self.window.note_received();
+        let handle = transfer.handle.0;
+        let transaction = match &transfer.state {
+            Some(DeliveryState::TransactionalState(state)) => Some(state.txn_id.to_vec()),
+            _ => None,
+        };
+        let result = match self.link(handle)? {
+            Link::In(inlet, _) => inlet.handle_transfer(transfer, payload),
+            _ => Err(error(AmqpError::IllegalState, "a message was sent on a detached or receiving link")),
+        };
+        match result {
+            Ok(Some(incoming)) => self.take_message(handle, &incoming, cx),
+            Ok(None) => {}
+            Err(error) => self.refuse(handle, &Incoming { id: None, transaction, message: Bytes::new() }, error, cx),
+        }
+        Ok(())
+    }
+
+    pub(super) fn publish_checked(
+        &mut self,
+        handle: u32,
+        incoming: &Incoming,
+        address: Address,
+        report: Report,
+        cx: &mut Context,
+    ) {
+        match (self.links.get_mut(&handle), report.error) {
+            (Some(Link::In(_, Sink::Publisher(publisher))), None) => {
+                publisher.note_checked(address);
+                self.take_message(handle, incoming, cx);
+            }
+            (_, None) => {
+                self.refuse(handle, incoming, error(AmqpError::IllegalState, "the link has been detached"), cx)
+            }
+            _ if report.was_missing && incoming.transaction.is_none() => {
+                self.answer(incoming.id, &Verdict::Release.state(), cx)
+            }
+            (_, Some(error)) => self.refuse(handle, incoming, error, cx),
+        }
+    }
+
+    pub(super) fn handle_confirm(&mut self, channel: ChannelId, confirm: &Method, cx: &mut Context) {
+        let Some(&handle) = self.publishers.get(&channel) else { return };
+        let Some(Link::In(_, Sink::Publisher(publisher))) = self.links.get_mut(&handle) else { return };
+        let (tag, multiple, state) = match confirm {
+            Method::BasicAck(ack) => (ack.delivery_tag, ack.multiple, Verdict::Accept.state()),
+            Method::BasicNack(nack) if nack.requeue => {
+                publisher.note_returned();
+                (nack.delivery_tag, false, Verdict::Release.state())
+            }
+            Method::BasicNack(nack) => {
+                (nack.delivery_tag, false, rejected(over_limit("a queue is at its length limit")))
+            }
+            _ => return,
+        };
+        self.window.settle(Role::Receiver, publisher.take(tag, multiple), &state, &mut cx.frames);
+        self.changed.insert(handle);
+        if publisher.is_finished() {
+            self.fail_link(handle, error(AmqpError::ResourceDeleted, "the link's queue has been deleted"), cx);
+        }
+    }
+
+    /// Settles a delivery from the client, unless the client has.
+    pub(super) fn answer(&self, delivery: Option<u32>, state: &DeliveryState, cx: &mut Context) {
+        self.window.settle(Role::Receiver, delivery, state, &mut cx.frames);
+    }
+
+    pub(super) fn reject(&self, delivery: Option<u32>, error: Error, cx: &mut Context) {
+        self.answer(delivery, &rejected(error), cx);
+    }
+
+    fn take_message(&mut self, handle: u32, incoming: &Incoming, cx: &mut Context) {
+        if let Err(error) = self.try_take_message(handle, incoming, cx) {
+            self.refuse(handle, incoming, error, cx);
+        }
+    }
+
+    fn try_take_message(&mut self, handle: u32, incoming: &Incoming, cx: &mut Context) -> Result<(), Error> {
+        let sections = Sections::parse(&incoming.message)?;
+        let publisher = match self.links.get_mut(&handle) {
+            Some(Link::In(_, Sink::Publisher(publisher))) => publisher,
+            Some(Link::In(_, Sink::Coordinator)) => return self.coordinate(handle, incoming.id, sections.value, cx),
+            _ => return self.manage(incoming.id, &sections, cx),
+        };
+        let address = publisher.address().cloned().map_or_else(|| own_address(&sections), Ok)?;
+        if publisher.needs_check(&address) {
+            self.start_job([Step::require_target(&address)], Then::Publish(handle, incoming.clone(), address), cx);
+            return Ok(());
+        }
+        let publish = to_publish(&incoming.message, &sections, &address)?;
+        if let Some(id) = &incoming.transaction {
+            self.transactions.find(id)?.add_message(&address, publish);
+            let state = TransactionalState { txn_id: id.clone().into(), outcome: Some(Verdict::Accept.outcome()) };
+            self.answer(incoming.id, &DeliveryState::TransactionalState(state), cx);
+        } else {
+            publisher.publish(incoming.id, publish, &mut cx.broker);
+        }
+        Ok(())
+    }
+
+    fn manage(&mut self, delivery: Option<u32>, message: &Sections<'_>, cx: &mut Context) -> Result<(), Error> {
+        if self.responses.is_none() {
+            return Err(error(AmqpError::PreconditionFailed, "attach a receiver to /management in this session first"));
+        }
+        let (request, steps) = Request::parse(message);
+        self.start_job(steps, Then::Respond(request), cx);
+        self.answer(delivery, &Verdict::Accept.state(), cx);
+        Ok(())
+    }
+
+    /// A settled delivery cannot be rejected, so its link reports the error. Its transaction must not commit without it.
+    fn refuse(&mut self, handle: u32, incoming: &Incoming, error: Error, cx: &mut Context) {
+        if let Some(Ok(transaction)) = incoming.transaction.as_ref().map(|id| self.transactions.find(id)) {
+            transaction.fail(&error);
+        }
+        if incoming.id.is_some() { self.reject(incoming.id, error, cx) } else { self.fail_link(handle, error, cx) }
+    }
+}
+
+fn own_address(message: &Sections<'_>) -> Result<Address, Error> {
+    let to = message.to().ok_or_else(|| invalid("a message needs 'to' if its link has no target address"))?;
+    Address::parse(to, message.annotations.get(JMS_TOPIC.0).content == JMS_TOPIC.1)
+}
+
+fn rejected(error: Error) -> DeliveryState {
+    DeliveryState::Rejected(Rejected { error: Some(error) })
+}

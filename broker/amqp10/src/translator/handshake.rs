@@ -1,0 +1,207 @@
+//! The protocol headers, SASL and `open`.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use fe2o3_amqp_types::definitions::Fields;
+use fe2o3_amqp_types::performatives::{ChannelMax, MaxFrameSize, Open};
+use fe2o3_amqp_types::primitives::{Symbol, Value};
+use fe2o3_amqp_types::sasl::{SaslChallenge, SaslCode, SaslInit, SaslMechanisms, SaslOutcome, SaslResponse};
+use understudy_protocol::envelope::TRANSLATOR_PROPERTY;
+use understudy_protocol::extension::Extension;
+use understudy_protocol::{End, Event, FieldTable, ServerConfig, sasl};
+use understudy_record::ShortStr;
+
+use super::{Phase, Translator};
+use crate::broker::CONTROL;
+use crate::codec::frame::{self, AMQP_HEADER, Layer, MIN_FRAME_BYTES, SASL_HEADER};
+use crate::error::{Error, invalid};
+use crate::limits::{MAX_FRAME_BYTES, MAX_SESSIONS};
+use crate::management::Location;
+
+const PLAIN: &str = "PLAIN";
+const ANONYMOUS: &str = "ANONYMOUS";
+
+/// The version announced with the product name RabbitMQ, whose own clients refuse versions before 4.0.
+const RABBITMQ_VERSION: &str = "4.2.0";
+
+/// A client cannot make the server send heartbeats more often than at half of this.
+const MIN_IDLE_TIMEOUT_MS: u32 = 100;
+
+/// Connection properties that the management API shows, each cut to 255 bytes. Real clients send about five.
+const MAX_CLIENT_PROPERTIES: usize = 32;
+
+/// What the server says about itself.
+pub(super) struct Identity {
+    mechanisms: Vec<&'static str>,
+    node: String,
+    properties: Fields,
+}
+
+impl Identity {
+    pub(super) fn new(config: &ServerConfig, open_guest: bool) -> Self {
+        let mut mechanisms = config.mechanisms.clone();
+        mechanisms.retain(|name| [PLAIN, sasl::EXTERNAL].contains(name));
+        mechanisms.extend((open_guest && mechanisms.contains(&PLAIN)).then_some(ANONYMOUS));
+        let text = |name| config.server_properties.get(name)?.as_str();
+        let property = |name: &'static str| {
+            let value =
+                if (name, text("product")) == ("version", Some("RabbitMQ")) { RABBITMQ_VERSION } else { text(name)? };
+            Some((Symbol::from(name), Value::String(value.to_owned())))
+        };
+        let properties =
+            ["product", "version", "platform", "cluster_name", "node"].into_iter().filter_map(property).collect();
+        Self { mechanisms, node: text("node").unwrap_or("understudy").to_owned(), properties }
+    }
+}
+
+impl Translator {
+    /// Answers [`Event::Authenticate`].
+    pub fn accept_authentication(&mut self) {
+        if self.phase == Phase::Authenticating {
+            self.send_sasl(&SaslOutcome { code: SaslCode::Ok, additional_data: None });
+            self.phase = Phase::Header;
+        }
+    }
+
+    /// Answers [`Event::Authenticate`].
+    pub fn refuse_authentication(&mut self) {
+        if self.phase <= Phase::Authenticating {
+            self.send_sasl(&SaslOutcome { code: SaslCode::Auth, additional_data: None });
+            self.finish(End::AuthenticationRefused);
+        }
+    }
+
+    /// Answers [`Event::Open`], once the session is attached.
+    pub fn open_connection(&mut self, now: Duration) {
+        if self.phase == Phase::Opening {
+            self.cx.broker.limit_channels(self.config.channel_max);
+            self.cx.max_message_bytes = self.config.max_message_bytes;
+            self.cx
+                .broker
+                .send(CONTROL, Extension::Identify { properties: std::mem::take(&mut self.client_properties) });
+            self.send_open();
+            self.deadline.take_if(|_| !self.has_input_ended);
+            (self.phase, self.last_received) = (Phase::Open, now);
+        }
+    }
+
+    /// Returns whether it has consumed anything.
+    pub(super) fn consume_handshake(&mut self, input: &mut BytesMut) -> Result<bool, Error> {
+        match self.phase {
+            Phase::SaslHeader | Phase::Header => Ok(self.consume_header(input)),
+            Phase::AwaitingOpen => self.consume_frame(input),
+            Phase::SaslInit | Phase::SaslResponse => {
+                let Some(mut frame) = frame::take(input, Layer::Sasl)? else { return Ok(false) };
+                if self.phase == Phase::SaslInit {
+                    self.handle_init(frame::decode(&mut frame.body)?);
+                } else {
+                    self.log_in(PLAIN, frame::decode::<SaslResponse>(&mut frame.body)?.response.into_vec().into());
+                }
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    pub(super) fn handle_open(&mut self, open: &Open) -> Result<(), Error> {
+        let idle_timeout_ms = open.idle_time_out.filter(|ms| *ms > 0);
+        if open.max_frame_size.0 < MIN_FRAME_BYTES || idle_timeout_ms.is_some_and(|ms| ms < MIN_IDLE_TIMEOUT_MS) {
+            return Err(invalid(format!(
+                "max-frame-size must be at least {MIN_FRAME_BYTES} bytes, and idle-time-out at least {MIN_IDLE_TIMEOUT_MS} ms"
+            )));
+        }
+        let name = open.hostname.as_deref().and_then(|name| name.strip_prefix("vhost:")).unwrap_or("/");
+        let virtual_host =
+            ShortStr::try_from(name).map_err(|_| invalid("the virtual host's name is over 255 bytes long"))?;
+        let interval = idle_timeout_ms.map(|ms| Duration::from_millis(ms.into()) / 2);
+        self.heartbeat = interval.map(|interval| (interval, self.last_received + interval));
+        self.cx.frames.limit_frames(open.max_frame_size.0);
+        self.cx.location = Location { virtual_host: name.to_owned(), node: self.identity.node.clone() };
+        self.client_properties = client_properties(open);
+        self.cx.broker.push(Event::Open { virtual_host });
+        self.phase = Phase::Opening;
+        Ok(())
+    }
+
+    /// A `close` needs an `open` before it. The property makes clients wait for the error.
+    pub(super) fn refuse_open(&mut self, error: Error) {
+        self.identity.properties.insert("amqp:connection-establishment-failed".into(), Value::Bool(true));
+        self.send_open();
+        self.send_close(Some(error));
+    }
+
+    /// Any other header is answered with the expected one (AMQP 1.0, section 2.2).
+    fn consume_header(&mut self, input: &mut BytesMut) -> bool {
+        let Some(&header) = input.first_chunk() else { return false };
+        let expected = if self.phase == Phase::SaslHeader { SASL_HEADER } else { AMQP_HEADER };
+        input.advance(expected.len());
+        self.output().push_raw(&expected);
+        if header != expected || self.identity.mechanisms.is_empty() {
+            let text = "an AMQP 1.0 client must log in with SASL PLAIN or EXTERNAL".to_owned();
+            self.finish(End::ByServer { code: understudy_protocol::ReplyCode::AccessRefused, text });
+        } else if self.phase == Phase::Header {
+            self.phase = Phase::AwaitingOpen;
+        } else {
+            let names: Vec<Symbol> = self.identity.mechanisms.iter().map(|name| Symbol::from(*name)).collect();
+            self.send_sasl(&SaslMechanisms { sasl_server_mechanisms: names.into() });
+            self.phase = Phase::SaslInit;
+        }
+        true
+    }
+
+    fn handle_init(&mut self, init: SaslInit) {
+        match (
+            self.identity.mechanisms.iter().copied().find(|name| *name == init.mechanism.as_str()),
+            init.initial_response,
+        ) {
+            (None, _) => self.refuse_authentication(),
+            (Some(ANONYMOUS), _) => self.log_in(PLAIN, sasl::plain("guest", "guest")),
+            (Some(PLAIN), None) => {
+                self.send_sasl(&SaslChallenge { challenge: Vec::new().into() });
+                self.phase = Phase::SaslResponse;
+            }
+            (Some(mechanism), response) => self.log_in(mechanism, response.unwrap_or_default().into_vec().into()),
+        }
+    }
+
+    fn log_in(&mut self, mechanism: &'static str, response: Bytes) {
+        // More would not fit into the session's own login.
+        if response.len() > sasl::MAX_TOKEN_BYTES + 1024 {
+            return self.refuse_authentication();
+        }
+        let (mechanism, client_properties) =
+            (ShortStr::from_static(mechanism), FieldTable::new().with(TRANSLATOR_PROPERTY, true));
+        self.cx.broker.push(Event::Authenticate { mechanism, response, client_properties, locale: ShortStr::EMPTY });
+        self.phase = Phase::Authenticating;
+    }
+
+    fn send_sasl(&mut self, body: &impl serde::Serialize) {
+        self.cx.frames.send_in(Layer::Sasl, 0, body);
+    }
+
+    fn send_open(&mut self) {
+        let open = Open {
+            container_id: self.identity.node.clone(),
+            hostname: None,
+            max_frame_size: MaxFrameSize(MAX_FRAME_BYTES),
+            channel_max: ChannelMax(MAX_SESSIONS - 1),
+            idle_time_out: Some(1000 * u32::from(self.config.heartbeat_seconds)).filter(|ms| *ms > 0),
+            outgoing_locales: None,
+            incoming_locales: None,
+            offered_capabilities: Some(vec![Symbol::from("ANONYMOUS-RELAY"), Symbol::from("LINK_PAIR_V1_0")].into()),
+            desired_capabilities: None,
+            properties: Some(std::mem::take(&mut self.identity.properties)),
+        };
+        self.cx.frames.send(0, &open);
+    }
+}
+
+fn client_properties(open: &Open) -> FieldTable {
+    let cut = |text: &str| ShortStr::try_from(&text[..text.floor_char_boundary(u8::MAX.into())]).unwrap_or_default();
+    let texts = open.properties.iter().flat_map(|all| all.iter()).filter_map(|(name, value)| match value {
+        Value::String(text) => Some((cut(name), cut(text).into())),
+        _ => None,
+    });
+    texts.take(MAX_CLIENT_PROPERTIES).collect::<FieldTable>().with("container_id", cut(&open.container_id))
+}

@@ -1,0 +1,324 @@
+//! Drives the [`Translator`] of an AMQP 1.0 client. Its session uses an ordinary connection to this broker over a pipe.
+//! That connection has the client's address and certificate, so the usual login, permissions and limits apply.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use tokio::io::DuplexStream;
+use understudy_amqp10::Translator;
+use understudy_net::pump::{Machine, Socket, Stream};
+use understudy_net::read_buffer::ReadBuffer;
+use understudy_net::socket::{Untaken, await_hang_up, part};
+use understudy_net::timer::Timer;
+use understudy_node::Flow;
+use understudy_protocol::discovery::SESSIONS_CAPABILITY;
+use understudy_protocol::{
+    ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, End, Event, FieldTable, FieldValue, Output,
+    ReplyCode, connection, sasl,
+};
+use understudy_record::ShortStr;
+use understudy_session::{Request, Session, SessionConfig, SessionEvent};
+
+use super::connection::{Connection, PIPE_BYTES};
+use super::relocation::Relocation;
+use super::{Amqp, Peer};
+use crate::config::Users;
+use crate::peers::RELAY_LOST;
+
+/// Uncommitted requests above which the client is not read.
+const SESSION_BYTES: usize = 4 << 20;
+
+/// Bytes waiting for the client above which the session's link is not read.
+const OUTPUT_BYTES: usize = 256 << 10;
+
+/// A client that does not read may be stuck in a write. It is read until this much waits in either direction.
+const CONGESTED_BYTES: usize = 16 << 20;
+
+/// During an alarm, a client is not read once its incomplete messages and open transactions exceed this.
+const ALARM_BYTES: usize = 256 << 10;
+
+/// How long the last requests of a client that has gone may take.
+const LINGER: Duration = Duration::from_secs(5);
+
+/// The time between probes of a client that is not read, and until spare memory is freed.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+struct Driver {
+    amqp: Arc<Amqp>,
+    peer: Peer,
+    relocation: Option<Relocation>,
+    translator: Translator,
+    client: Socket,
+    /// From the client's login until the session has ended.
+    pipe: Option<Socket<DuplexStream>>,
+    /// The link, until the virtual host is open and the session takes it.
+    login: Option<ClientConnection>,
+    session: Session,
+    is_blocked: bool,
+    untaken: Untaken,
+    /// Since when [`ALARM_BYTES`] has stopped the client.
+    alarmed_since: Option<Instant>,
+    upkeep: Option<Instant>,
+    /// When to give up on the last requests and the last output.
+    linger: Option<Instant>,
+    timer: Timer,
+}
+
+/// `buffer` begins with the client's protocol header.
+pub(super) async fn serve(
+    amqp: Arc<Amqp>,
+    peer: Peer,
+    stream: impl Stream + 'static,
+    mut buffer: ReadBuffer,
+    relocation: Option<Relocation>,
+) {
+    let now = amqp.started.elapsed();
+    let mut translator = Translator::new(now, amqp.server_for(&peer), amqp.config.users == Users::OpenGuest);
+    translator.handle_bytes(now, buffer.bytes());
+    let config = SessionConfig { secret: rand::random(), timeout: Duration::ZERO, max_buffered_bytes: SESSION_BYTES };
+    let mut driver = Driver {
+        amqp,
+        peer,
+        relocation,
+        translator,
+        client: Socket::new(stream, buffer),
+        pipe: None,
+        login: None,
+        session: Session::new(config),
+        is_blocked: false,
+        untaken: Untaken::default(),
+        alarmed_since: None,
+        upkeep: None,
+        linger: None,
+        timer: Timer::default(),
+    };
+    loop {
+        driver.handle_requests();
+        while driver.handle_replies() && driver.handle_requests() {}
+        if driver.has_ended() {
+            break;
+        }
+        poll_fn(|context| driver.poll_progress(context)).await;
+    }
+    drop(driver.pipe);
+    let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
+    if driver.translator.is_closed_by_peer() {
+        await_hang_up(&mut reading).await;
+    }
+    part(&mut reading, &mut writing).await;
+}
+
+impl Driver {
+    fn now(&self) -> Duration {
+        self.amqp.started.elapsed()
+    }
+
+    fn has_ended(&mut self) -> bool {
+        if !self.translator.is_closed() && self.client.error().is_none() {
+            return false;
+        }
+        let is_done =
+            self.pipe.is_none() && !self.client.has_output(&mut Client(&mut self.translator, self.amqp.started));
+        is_done || *self.linger.get_or_insert_with(|| Instant::now() + LINGER) <= Instant::now()
+    }
+
+    /// Returns whether there was any event.
+    fn handle_requests(&mut self) -> bool {
+        let mut any = false;
+        while let Some(event) = self.translator.poll_event() {
+            any = true;
+            match event {
+                Event::Publish(channel, publish) => self.session.submit(channel, Request::Publish(publish)),
+                Event::Method(channel, method) => self.session.submit(channel, Request::Method(method)),
+                Event::ChannelOpen(channel) => self.session.submit(channel, Request::OpenChannel),
+                Event::ChannelClose(channel) => self.session.submit(channel, Request::CloseChannel),
+                Event::Authenticate { mechanism, response, client_properties, .. } => {
+                    self.log_in(&mechanism, &response, client_properties);
+                }
+                Event::Open { virtual_host } => {
+                    self.login.iter_mut().for_each(|link| link.open_virtual_host(virtual_host.clone()))
+                }
+                Event::UpdateSecret { secret, reason } => {
+                    let update = connection::UpdateSecret { new_secret: secret, reason }.into();
+                    self.session.link().into_iter().for_each(|link| link.send_method(ChannelId::CONNECTION, &update));
+                }
+                Event::Ended(end) => self.handle_client_end(&end),
+                Event::PublishBegin(..) | Event::PublishPart(..) | Event::ChannelFailed { .. } => {}
+            }
+        }
+        any
+    }
+
+    /// Returns whether there was any event.
+    fn handle_replies(&mut self) -> bool {
+        let (now, mut any) = (self.now(), self.advance_login());
+        while let Some(event) = self.session.poll_event(now) {
+            any = true;
+            match event {
+                SessionEvent::Attached { .. } => {
+                    self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.links));
+                    self.translator.open_connection(now);
+                }
+                SessionEvent::LinkLost(end) => self.handle_link_end(&end),
+                SessionEvent::Failed(fault) => self.fail(fault.code, &fault.text),
+                SessionEvent::Closed => {
+                    self.pipe = None;
+                    self.translator.connection_closed();
+                }
+                SessionEvent::Blocked { .. } | SessionEvent::Unblocked => {
+                    self.is_blocked = event != SessionEvent::Unblocked;
+                    self.translator.handle_session_event(event);
+                }
+                event => self.translator.handle_session_event(event),
+            }
+        }
+        any
+    }
+
+    fn log_in(&mut self, mechanism: &ShortStr, response: &Bytes, properties: FieldTable) {
+        let mut config = ClientConfig { heartbeat_seconds: 0, ..ClientConfig::default() };
+        config.external = mechanism.as_bytes() == sasl::EXTERNAL.as_bytes();
+        if !config.external {
+            let text = |bytes: Bytes| String::from_utf8(bytes.into()).ok();
+            let credentials = sasl::parse(mechanism.as_bytes(), response).ok();
+            let Some(credentials) = credentials.and_then(|it| text(it.user).zip(text(it.password))) else {
+                return self.translator.refuse_authentication();
+            };
+            (config.user, config.password) = credentials;
+        }
+        let capabilities = config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned();
+        config.client_properties =
+            properties.with("capabilities", capabilities.unwrap_or_default().with(SESSIONS_CAPABILITY, true));
+        self.login.insert(ClientConnection::new(self.amqp.started.elapsed(), config)).defer_open();
+        let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
+        self.pipe = Some(Socket::unboxed(ours, ReadBuffer::default()));
+        let connection = Connection::new(self.amqp.clone(), self.peer.clone());
+        self.amqp.runtimes.spawn(|relocation| connection.relocating(relocation).run(theirs));
+    }
+
+    /// Returns whether the translator may have new work.
+    fn advance_login(&mut self) -> bool {
+        let Some(link) = &mut self.login else { return false };
+        match link.poll_event() {
+            Some(ClientEvent::Connected { .. }) => {
+                self.login.take().into_iter().for_each(|link| self.session.connect(link))
+            }
+            Some(ClientEvent::Ended(end)) => self.handle_link_end(&end),
+            _ if link.is_authenticated() => self.translator.accept_authentication(),
+            _ => return false,
+        }
+        true
+    }
+
+    fn handle_link_end(&mut self, end: &ClientEnd) {
+        let ClientEnd::ByServer { code, text } = end else {
+            return self.fail(ReplyCode::ConnectionForced, "the broker has stopped serving this connection");
+        };
+        let code = ReplyCode::from_number(*code).unwrap_or(ReplyCode::InternalError);
+        if code == ReplyCode::AccessRefused {
+            self.translator.refuse_authentication();
+        }
+        self.fail(code, code.without_name(&text.to_text()));
+    }
+
+    /// The connection behind the pipe has logged the reason.
+    fn fail(&mut self, code: ReplyCode, text: &str) {
+        self.translator.close_connection(code, text);
+        while self.translator.poll_event().is_some() {}
+        (self.pipe, self.login) = (None, None);
+    }
+
+    fn handle_client_end(&mut self, end: &End) {
+        if self.login.take().is_some() || self.pipe.is_none() {
+            self.pipe = None;
+            return self.amqp.early_failures.log(&self.peer, &format!("AMQP 1.0 connection ended before open: {end}"));
+        }
+        if !matches!(end, End::ByPeer { .. }) {
+            tracing::info!(peer = %self.peer, "AMQP 1.0 connection ended: {end}");
+        }
+        // The loss of the backup that proxied this client must not count against delivery limits.
+        let has_lost_relay = self.peer.via.is_some() && self.client.error() == Some(RELAY_LOST);
+        if has_lost_relay { self.session.close_unasked() } else { self.session.close() }
+    }
+
+    fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let (now, unsent) = (self.now(), self.translator.output().len());
+        let reads_broker = self.linger.is_some() || unsent < OUTPUT_BYTES && self.translator.wants_deliveries();
+        // Without the broker's reports the session cannot empty.
+        let has_room = !self.session.is_full() || !reads_broker && self.session.buffered_bytes() < CONGESTED_BYTES;
+        let is_overfull = unsent as u64 > CONGESTED_BYTES as u64 + self.amqp.server.max_message_bytes;
+        let is_alarmed = self.translator.assembling_bytes() > ALARM_BYTES
+            && matches!(*self.amqp.core.shared().flow.borrow(), Flow::Blocked(_));
+        self.alarmed_since = is_alarmed.then(|| self.alarmed_since.unwrap_or_else(Instant::now));
+        let reads_client = has_room && !is_alarmed && !is_overfull && self.translator.wants_input();
+
+        let mut progress =
+            self.client.transfer(context, now, &mut Client(&mut self.translator, self.amqp.started), reads_client);
+        if let Some((pipe, link)) = self.pipe.as_mut().zip(self.login.as_mut().or(self.session.link())) {
+            progress |= pipe.transfer(context, now, link, reads_broker);
+        }
+        if progress || !reads_client {
+            self.upkeep.get_or_insert_with(|| Instant::now() + UPKEEP_INTERVAL);
+        }
+        let is_stalled =
+            unsent > 0 && self.translator.output().len() >= unsent && !self.is_blocked && self.linger.is_none();
+        let send_deadline = self.untaken.since(is_stalled).map(|since| since + self.amqp.config.clients.send_timeout);
+        let timeout = self.translator.poll_timeout().map(|at| self.amqp.started + at);
+        let buffers = [self.client.shrinks_at(), self.pipe.as_ref().and_then(Socket::shrinks_at)];
+        let wake = [timeout, send_deadline, self.upkeep, self.linger].into_iter().chain(buffers).flatten().min();
+        if self.timer.poll_until(context, wake).is_ready() {
+            self.handle_timeout(reads_client, send_deadline);
+            progress = true;
+        }
+        if progress { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    fn handle_timeout(&mut self, reads_client: bool, send_deadline: Option<Instant>) {
+        let now = Instant::now();
+        if send_deadline.is_some_and(|at| at <= now) {
+            self.amqp.metrics.unread_connections.inc();
+            let text = format!("the client has not read any data for {:?}", self.amqp.config.clients.send_timeout);
+            self.translator.close_connection(ReplyCode::ResourceError, &text);
+        }
+        // This client's memory may be what keeps the alarm on.
+        if self.alarmed_since.is_some_and(|since| now >= since + self.amqp.config.clients.send_timeout) {
+            let text = "an incomplete message or open transaction has held memory for too long during an alarm; send it again later";
+            self.translator.close_connection(ReplyCode::ResourceError, text);
+        }
+        if self.upkeep.take_if(|at| *at <= now).is_some() {
+            self.session.shrink_to_fit();
+            self.translator.shrink_to_fit();
+            if !reads_client {
+                self.translator.handle_unread(self.now());
+                self.translator.probe();
+            }
+        }
+        self.client.shrink(now);
+        self.pipe.iter_mut().for_each(|pipe| pipe.shrink(now));
+        self.translator.handle_timeout(self.now());
+    }
+}
+
+/// The translator, and the origin of its clock.
+struct Client<'a>(&'a mut Translator, Instant);
+
+impl Machine for Client<'_> {
+    fn output(&mut self) -> &mut Output {
+        self.0.output()
+    }
+
+    fn wanted_bytes(&self, buffer: &BytesMut) -> usize {
+        self.0.wanted_bytes(buffer)
+    }
+
+    fn handle_bytes(&mut self, now: Duration, buffer: &mut BytesMut) {
+        self.0.handle_bytes(now, buffer);
+    }
+
+    fn handle_eof(&mut self) {
+        self.0.handle_eof(self.1.elapsed());
+    }
+}
