@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
-.PHONY: debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: amqp10 debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -53,7 +53,7 @@ push: ## Build and push the images, and write the manifests for them to target/i
 CHECKS = fmt-check docs demo bench-instructions lint manifests-check interface-check dist-check test
 
 check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check docs builds demo combination management-fuzz bench-instructions 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
+	@tools/run-steps fmt-check docs builds demo amqp10 combination management-fuzz bench-instructions 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
 		lint-scripts deny manifests-check interface-check dist-check test-and-lint
 
 # Runs the first command, and meanwhile the second at the lowest priority. The output of the second follows at the end.
@@ -84,7 +84,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"conformance CONFORMANCE='--only ours --seed $$seed'" \
 		"management-suites MANAGEMENT_SUITES='--only ours'" \
 		"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" \
-		"transparent TRANSPARENT='--faults 100 --seed $$seed'" \
+		"transparent TRANSPARENT='--faults 100 --seed $$seed'" "amqp10 TRANSPARENT='--faults 100 --seed $$seed'" \
 		"combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'" \
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
@@ -172,6 +172,9 @@ clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before an
 
 transparent: release ## Run four clients without reconnect logic through the gateway while primaries fail: TRANSPARENT="--faults 100 --seed 7"
 	e2e/transparent/run $(TRANSPARENT)
+
+amqp10: release ## Test Qpid JMS, Proton, rhea and go-amqp, also while primaries fail: TRANSPARENT="--faults 100 --seed 7"
+	e2e/amqp10/run $(TRANSPARENT)
 
 COMBINATION ?= --seed 1 --seeds 6
 

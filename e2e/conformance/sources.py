@@ -28,9 +28,9 @@ class SourceError(Exception):
     pass
 
 
-def amqp091_go():
+def go_package(name: str) -> tuple[str, str]:
     """The directory of the module, and the Go to build it with."""
-    source = PINNED["amqp091-go"]
+    source = PINNED[name]
     go = go_tool(source)
 
     def fill(directory, downloads):
@@ -41,7 +41,7 @@ def amqp091_go():
         # goleak, which its tests import; its go.sum pins it.
         run([go, "mod", "download"], cwd=directory, env=go_environment())
 
-    return once("amqp091-go", source["version"], source["sum"], fill), go
+    return once(name, source["version"], source["sum"], fill), go
 
 
 def go_tool(source):

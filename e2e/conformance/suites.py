@@ -47,13 +47,20 @@ def run(suite, port, skip, only, directory):
     return results
 
 
-def amqp091_go(suite, port, skip, only, directory):
+def go_amqp(suite: Suite, port: int, skip: list[str], only: list[str] | None, directory: str) -> dict[str, tuple[str, str]]:
+    """Runs only the tests that use a broker. Some of the others name outside hosts."""
+    with open(os.path.join(suite.fetch()[0], "integration_test.go")) as file:
+        return go_tests(suite, port, skip, only or re.findall(r"^func (Test\w+)", file.read(), re.MULTILINE), directory)
+
+
+def go_tests(suite, port, skip, only, directory):
     source, go = suite.fetch()
     # Test2json's events go to the log. The limit is Go's own, so that it says where it hung.
     command = [go, "test", "-tags", "integration", "-count=1", "-json", f"-timeout={suite.seconds - 60}s"]
     command += ["-skip", go_pattern(skip)] if skip else []
     command += ["-run", go_pattern(only)] if only else []
-    log = execute(suite, [*command, "."], source, directory, {**sources.go_environment(), "AMQP_URL": f"amqp://guest:guest@127.0.0.1:{port}/"})
+    url = f"amqp://guest:guest@127.0.0.1:{port}/"
+    log = execute(suite, [*command, "."], source, directory, {**sources.go_environment(), "AMQP_URL": url, "AMQP_BROKER_ADDR": url})
     results, said = {}, {}
     for line in log.splitlines():
         if not line.startswith("{"):
@@ -256,7 +263,8 @@ def tail(path, lines=25):
 
 
 SUITES = [
-    Suite("amqp091-go", sources.amqp091_go, amqp091_go, 600),
+    Suite("amqp091-go", lambda: sources.go_package("amqp091-go"), go_tests, 600),
+    Suite("go-amqp", lambda: sources.go_package("go-amqp"), go_amqp, 600),
     Suite("amqplib", sources.amqplib, amqplib, 240),
     Suite("lapin", sources.lapin, lapin, 900, build_lapin),
     Suite("py-amqp", lambda: sources.python_package("py-amqp"), py_amqp, 180),

@@ -1,6 +1,6 @@
 """Runs one client program and enters its reports into ledgers.
 
-Each program in clients/ takes a port on 127.0.0.1 and runs the same four workloads:
+Each program in clients/ takes a port on 127.0.0.1 and runs these workloads, or those that `WORKLOADS` lists for it:
 
 - stream: publishes with confirms; consumes with a prefetch limit and manual acknowledgements. Every hundredth body is
   larger than a frame.
@@ -30,6 +30,17 @@ COMMANDS = {
     "amqplib": ["node", f"{SOURCES}/amqplib.js"],
     "amqp091-go": [f"{CACHE}/transparent/amqp091-go"],
     "java": ["java", "-classpath", f"{CACHE}/transparent/classes:{CACHE}/transparent/lib/*", "JavaClient"],
+    "qpid-jms": ["java", "-classpath", f"{CACHE}/transparent/classes:{CACHE}/transparent/jms/*", "JmsClient"],
+    "proton": ["/usr/bin/python3", f"{SOURCES}/proton_client.py"],
+    "rhea": ["node", f"{SOURCES}/rhea_client.js"],
+    "go-amqp": [f"{CACHE}/transparent/go-amqp"],
+}
+# The AMQP 1.0 clients, which e2e/amqp10/run builds.
+WORKLOADS = {
+    "qpid-jms": ("stream", "rpc", "tx"),
+    "proton": ("stream", "rpc"),
+    "rhea": ("stream", "rpc"),
+    "go-amqp": ("stream", "rpc"),
 }
 
 
@@ -39,7 +50,7 @@ class Client:
     def __init__(self, name: str, port: int, directory: Path) -> None:
         self.name = name
         self.lock = threading.Lock()
-        self.ledgers = {workload: Ledger(workload) for workload in STAGES}
+        self.ledgers = {workload: Ledger(workload) for workload in WORKLOADS.get(name, STAGES)}
         self.rollbacks = 0
         self._stopped: set[str] = set()
         self._closing = False

@@ -17,8 +17,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import brokers
-from ledger import DEFECTS, STAGES
-from program import COMMANDS, Client
+from ledger import DEFECTS
+from program import COMMANDS, WORKLOADS, Client
 
 FAULTS = ("kill", "freeze", "switchover")
 # Far above any failover, and below the heartbeat timeouts, so that a stall is reported as a stall.
@@ -26,8 +26,6 @@ TIMEOUT_SECONDS = 30
 POLL_SECONDS = 0.02
 # The longest random delay before a fault, and before a frozen broker continues.
 MAX_DELAY_SECONDS = 0.5
-# Each client declares one for each workload, and one more for the circulating messages.
-DURABLE_QUEUES = len(STAGES) + 1
 
 
 class RunError(Exception):
@@ -63,7 +61,8 @@ class Run:
     def check_queues(self) -> None:
         """A lost acknowledgement leaves its message behind, and a session that did not end leaves its reply queue."""
         expected = {
-            "understudy_queues": DURABLE_QUEUES * len(self._clients),
+            # One for each workload, and one more for the circulating messages.
+            "understudy_queues": sum(len(client.ledgers) + ("tx" in client.ledgers) for client in self._clients),
             "understudy_messages_ready": 0,
             "understudy_messages_unacknowledged": 0,
         }
@@ -159,7 +158,8 @@ def play(cluster: brokers.Understudy, arguments: argparse.Namespace) -> list[str
     print(f"seed {arguments.seed}; clients connect to 127.0.0.1:{port} ({description})", flush=True)
     problems, clients = [], []
     with contextlib.ExitStack() as stack:
-        for name in dict.fromkeys(arguments.client or COMMANDS):
+        of_protocol = [name for name in COMMANDS if (name in WORKLOADS) == arguments.amqp10]
+        for name in dict.fromkeys(arguments.client or of_protocol):
             clients.append(Client(name, port, directory))
             stack.callback(clients[-1].kill)
         run = Run(cluster, clients, arguments.seed)
@@ -190,6 +190,7 @@ def main() -> None:
     parser.add_argument("--faults", type=int, default=12, help="number of faults (default: 12)")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="seed of the fault schedule")
     parser.add_argument("--client", action="append", choices=COMMANDS, help="run only this client; repeatable")
+    parser.add_argument("--amqp10", action="store_true", help="run the AMQP 1.0 clients; use `make amqp10`")
     parser.add_argument("--direct", action="store_true", help="connect to a broker, not the gateway; the run must fail")
     arguments = parser.parse_args()
     if arguments.faults < 1:

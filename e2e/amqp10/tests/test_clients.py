@@ -1,0 +1,182 @@
+"""AMQP 1.0 clients against three brokers, by each route to the primary."""
+
+import base64
+import contextlib
+import http.client
+import json
+import os
+import subprocess
+import time
+import unittest
+import uuid
+
+import brokers
+import pika
+from proton import ConnectionException, Delivery, Message, Timeout, symbol, ulong
+from proton.reactor import AtMostOnce
+from proton.utils import BlockingConnection, ConnectionClosed, LinkDetached
+
+FIRST_PORT = brokers.free_ports(range(5))
+API_PORT = FIRST_PORT + 4
+cluster = brokers.Understudy(
+    lambda _, all_brokers: all_brokers[0], [f"--management-port={API_PORT}"], gateway=True, first_port=FIRST_PORT
+)
+
+
+def setUpModule():
+    unittest.enterModuleContext(cluster)
+    cluster.await_in_sync()
+    cluster.add_user("reader", "secret")
+    cluster.set_permission("reader", "^$", "^$", "^open")
+    cluster.add_vhost("other", "reader")
+
+
+class OnThePrimary(unittest.TestCase):
+    def address(self):
+        return next(broker["amqp"] for broker in cluster.brokers if broker["name"] == cluster.primary)
+
+    def connect(self, user="guest", password="guest", **options):
+        options |= {"user": user, "password": password, "allowed_mechs": "PLAIN"}
+        return BlockingConnection(self.address(), timeout=30, **options)
+
+    def setUp(self):
+        self.connection = self.connect()
+        self.addCleanup(self.connection.close)
+        self.channel = self.enterContext(
+            pika.BlockingConnection(pika.URLParameters(f"amqp://{self.address()}"))
+        ).channel()
+        self.channel.confirm_delivery()
+        self.queue = self.declare()
+
+    def tearDown(self):
+        self.assertEqual(cluster.complaints(), [])
+
+    def declare(self, prefix="q", arguments=None):
+        return self.channel.queue_declare(f"{prefix}-{uuid.uuid4()}", durable=True, arguments=arguments).method.queue
+
+    def test_jms(self):
+        built = f"{os.environ['UNDERSTUDY_CACHE']}/transparent"
+        command = ["java", "-classpath", f"{built}/classes:{built}/jms/*", "JmsTests", f"amqp://{self.address()}"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+        self.assertEqual(done.returncode, 0, done.stderr)
+
+    def test_the_connection_is_listed_with_its_container(self):
+        self.connection.create_sender(self.queue).close()
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", API_PORT, timeout=30)) as api:
+            api.request(
+                "GET", "/api/connections", headers={"Authorization": b"Basic " + base64.b64encode(b"guest:guest")}
+            )
+            protocols = {row.get("container_id"): row["protocol"] for row in json.load(api.getresponse())}
+        self.assertEqual(protocols[self.connection.conn.container], "AMQP 1-0")
+
+    def test_messages_arrive_unchanged(self):
+        sender, receiver = self.connection.create_sender(self.queue), self.connection.create_receiver(self.queue)
+        for body in [None, "", "é", {"a": [1, 2.5]}, os.urandom(3 << 20)]:
+            fields = {"id": uuid.uuid4(), "subject": "s", "properties": {"n": ulong(2**63), "CC": "x"}, "body": body}
+            sender.send(Message(**fields))
+            received = receiver.receive()
+            receiver.accept()
+            self.assertEqual({name: getattr(received, name) for name in fields}, fields)
+
+    def test_a_0_9_1_server_answers_a_1_0_request(self):
+        replies = self.connection.create_receiver(None, dynamic=True)
+        request = Message(b"ping", inferred=True, id="7", reply_to=replies.remote_source.address, properties={"k": 1})
+        self.connection.create_sender(f"/queues/{self.queue}").send(request)
+        _, properties, body = self.channel.basic_get(self.queue, auto_ack=True)
+        self.assertEqual((body, properties.message_id, properties.headers), (b"ping", "7", {"k": 1}))
+        self.channel.basic_publish("", properties.reply_to, b"pong", pika.BasicProperties(correlation_id="7"))
+        reply = replies.receive()
+        self.assertEqual((reply.body, reply.correlation_id), (b"pong", "7"))
+
+    def test_a_1_0_server_answers_a_direct_reply_request(self):
+        replies = self.channel.consume("amq.rabbitmq.reply-to", auto_ack=True, inactivity_timeout=0.05)
+        next(replies)
+        self.channel.basic_publish("", self.queue, b"ping", pika.BasicProperties(reply_to="amq.rabbitmq.reply-to"))
+        requests = self.connection.create_receiver(self.queue)
+        sent = self.connection.create_sender(requests.receive().reply_to).send(Message(b"pong", inferred=True))
+        self.assertEqual(sent.remote_state, Delivery.ACCEPTED)
+        deadline = time.monotonic() + 30
+        self.assertEqual(next(body for _, _, body in replies if body or time.monotonic() > deadline), b"pong")
+
+    def test_a_dead_letter_keeps_its_content_and_gains_its_history(self):
+        source = self.declare(arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": self.queue})
+        self.connection.create_sender(source).send(Message("m", subject="s", annotations={symbol("x-opt-own"): 1}))
+        receiver, letters = self.connection.create_receiver(source), self.connection.create_receiver(self.queue)
+        receiver.receive()
+        receiver.reject()
+        letter = letters.receive()
+        [death] = letter.annotations["x-opt-deaths"].elements
+        self.assertEqual((letter.body, letter.subject, letter.annotations["x-opt-own"]), ("m", "s", 1))
+        self.assertEqual((death["queue"], death["reason"], death["count"]), (source, "rejected", 1))
+
+    def test_settled_messages_are_stored_when_the_link_has_closed(self):
+        sender = self.connection.create_sender(self.queue, options=AtMostOnce())
+        for number in range(3000):
+            sender.send(Message(number))
+        self.connection.wait(lambda: sender.queued == 0)
+        sender.close()
+        self.assertEqual(self.channel.queue_declare(self.queue, passive=True).method.message_count, 3000)
+
+    def test_permissions_apply_to_each_link(self):
+        connection, readable = self.connect("reader", "secret"), self.declare("open")
+        self.addCleanup(connection.close)
+        receiver = connection.create_receiver(readable)
+        for address in [self.queue, f"/queues/{self.queue}", "/exchanges/amq.fanout", "open-but-missing"]:
+            for attach in [connection.create_sender, connection.create_receiver]:
+                with self.assertRaisesRegex(LinkDetached, "unauthorized-access"):
+                    attach(address, name=str(uuid.uuid4()))
+        self.channel.basic_publish("", readable, b"m")
+        self.assertEqual(receiver.receive().body, b"m")
+
+    def test_the_user_id_is_checked(self):
+        with self.assertRaisesRegex(LinkDetached, "authenticated user was 'guest'"):
+            self.connection.create_sender(self.queue).send(Message("m", user_id=b"reader"))
+
+    def test_a_wrong_password_or_virtual_host_is_refused(self):
+        with self.assertRaisesRegex(ConnectionException, "unauthorized-access"):
+            self.connect("reader", "wrong")
+        with self.assertRaisesRegex(ConnectionClosed, "vhost none not found"):
+            self.connect(virtual_host="vhost:none").create_sender(self.queue)
+
+    def test_the_hostname_selects_the_virtual_host(self):
+        connection = self.connect("reader", "secret", virtual_host="vhost:other")
+        self.addCleanup(connection.close)
+        with self.assertRaisesRegex(LinkDetached, "in vhost 'other'"):
+            connection.create_receiver(f"/queues/{self.queue}")
+
+    def test_an_idle_client_gets_heartbeats(self):
+        connection = self.connect(heartbeat=2)
+        self.addCleanup(connection.close)
+        before = connection.conn.transport.frames_input
+        with self.assertRaises(Timeout):
+            connection.wait(lambda: False, timeout=2.5)
+        self.assertGreater(connection.conn.transport.frames_input, before)
+
+
+class ThroughABackup(OnThePrimary):
+    def address(self):
+        return next(broker["amqp"] for broker in cluster.brokers if broker["name"] != cluster.primary)
+
+
+class ThroughTheGateway(OnThePrimary):
+    def address(self):
+        return cluster.gateway_address
+
+    def test_the_container_is_still_listed_after_a_switchover(self):
+        self.connection.create_sender(self.queue, name="kept")
+        cluster.switch_over()
+        cluster.await_in_sync()
+        self.test_the_connection_is_listed_with_its_container()
+
+
+class DuringAnAlarm(unittest.TestCase):
+    def test_a_large_message_is_not_read_into_memory(self):
+        flags = [f"--broker-arg=--disk-free-watermark={2**60}", "--broker-arg=--send-timeout-ms=1000"]
+        alarmed = self.enterContext(brokers.Understudy(cluster.choose, flags))
+        sender = BlockingConnection(alarmed.addresses()[0], timeout=30).create_sender("q")
+        with self.assertRaisesRegex(ConnectionClosed, "during an alarm"):
+            sender.send(Message(bytes(2 << 20)))
+
+
+if __name__ == "__main__":
+    unittest.main()
