@@ -14,7 +14,7 @@ import java.util.UUID;
 import java.util.concurrent.Callable;
 import org.apache.qpid.jms.JmsConnectionFactory;
 
-/** JMS behaviour with Qpid JMS at its defaults. The argument is the broker's URL. */
+/** JMS behaviour with Qpid JMS. The argument is the broker's URL. */
 final class JmsTests {
   private final Connection connection;
   private final Session session;
@@ -37,8 +37,11 @@ final class JmsTests {
     List<Test> tests = List.of(JmsTests::prefetchedMessagesAreNotRedelivered, JmsTests::unacknowledgedMessagesReturn,
         JmsTests::transactionsCommitAndRollBack, JmsTests::topicsReachCurrentSubscribers, JmsTests::temporaryQueuesCarryReplies,
         JmsTests::messagesExpire, JmsTests::unsupportedFeaturesAreRefused);
+    JmsConnectionFactory factory = new JmsConnectionFactory(arguments[0]);
+    // Otherwise the client would hide an expired message that the broker delivers.
+    factory.setLocalMessageExpiry(false);
     for (Test test : tests) {
-      try (Connection connection = new JmsConnectionFactory(arguments[0]).createConnection("guest", "guest")) {
+      try (Connection connection = factory.createConnection("guest", "guest")) {
         test.run(new JmsTests(connection));
       }
     }
