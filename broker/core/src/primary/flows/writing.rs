@@ -84,8 +84,9 @@ impl Primary {
         }
     }
 
-    /// Makes a delivered message ready as a change of primary does. It is flagged as redelivered, its delivery count stays, and
-    /// it displaces no message from a queue with a length limit. This needs no record, because deliveries are not logged.
+    /// Makes a delivered message ready as a change of primary does. It is flagged as redelivered unless it was released, its
+    /// delivery count stays, and it displaces no message from a queue with a length limit. This needs no record, because
+    /// deliveries are not logged.
     ///
     /// If a session held the message, the session's end must be in the log already, unless it has released the message.
     fn take_back(&mut self, id: QueueId, index: Index, reason: RequeueReason) {
