@@ -103,7 +103,11 @@ pub(crate) struct TrafficCounter {
 
 impl TrafficCounter {
     pub(crate) fn note_published(&self) {
-        self.published.update(|count| count + 1);
+        self.add_published(1);
+    }
+
+    pub(crate) fn add_published(&self, messages: u64) {
+        self.published.update(|count| count + messages);
     }
 
     pub(crate) fn note_handout(&self, kind: Handout, is_redelivered: bool) {

@@ -119,16 +119,18 @@ fn read_offset(r: &mut Reader) -> Result<(ShortStr, Option<StoredOffset>), Recor
     Ok((r.short()?, if r.bool()? { Some(StoredOffset { next: r.u64()?, limit: r.u64()? }) } else { None }))
 }
 
-/// The chunk of these messages, each with its arrival time. None of them may have parts.
-pub fn pack_chunk(messages: &[(u64, &Message)]) -> Message {
+/// The chunk that joins these blocks, each with its stored message. None of them may have parts.
+pub fn pack_chunk(blocks: &[(StreamBlock, &Message)]) -> Message {
     let content = |it: &Message| {
         6 + it.exchange.as_bytes().len() + it.routing_key.as_bytes().len() + it.properties.len() + it.body.len()
     };
-    let mut body = BytesMut::with_capacity(messages.iter().map(|(_, it)| 12 + content(it)).sum());
-    for (time_ms, message) in messages {
-        let w = &mut Writer(&mut body);
-        w.u64(*time_ms).u32(content(message).try_into().expect("a frame is far below 4 GiB"));
-        w.short(message.exchange.as_bytes()).short(message.routing_key.as_bytes()).bytes(&message.properties);
+    let mut body = BytesMut::with_capacity(blocks.iter().map(|(_, it)| 12 + content(it)).sum());
+    for (block, message) in blocks {
+        if !block.is_chunk() {
+            let w = &mut Writer(&mut body);
+            w.u64(block.time_ms).u32(content(message).try_into().expect("a frame is far below 4 GiB"));
+            w.short(message.exchange.as_bytes()).short(message.routing_key.as_bytes()).bytes(&message.properties);
+        }
         message.body.pieces().for_each(|piece| body.extend_from_slice(piece));
     }
     let (exchange, routing_key, properties) = (ShortStr::EMPTY, ShortStr::EMPTY, Bytes::from_static(&[0, 0]));

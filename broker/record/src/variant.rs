@@ -277,6 +277,10 @@ pub enum ExtraVariant {
     StoreDeliveredOffset,
     /// A move omits a stream's next offset.
     MoveWithoutNextOffset,
+    /// The stamp of a batch of publishes covers only the first one.
+    StampStartOfBatch,
+    /// Readers get the messages of any chunk before its commit.
+    ReadUncommittedChunk,
 }
 
 impl ExtraVariant {
@@ -301,6 +305,8 @@ impl ExtraVariant {
         Self::ReaderResolvesAgain,
         Self::StoreDeliveredOffset,
         Self::MoveWithoutNextOffset,
+        Self::StampStartOfBatch,
+        Self::ReadUncommittedChunk,
     ];
 
     /// Enables this variant on this thread.

@@ -54,6 +54,8 @@ impl Bug {
             Self::Extra(
                 ExtraVariant::SnapshotWithoutNextOffset
                 | ExtraVariant::SplitPacking
+                | ExtraVariant::StampStartOfBatch
+                | ExtraVariant::ReadUncommittedChunk
                 | ExtraVariant::RetainTooLittle
                 | ExtraVariant::ReaderRestarts
                 | ExtraVariant::ReaderResolvesAgain

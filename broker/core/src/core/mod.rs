@@ -240,6 +240,7 @@ impl Core {
 
     /// On a replica this does nothing and returns the default.
     fn on_primary<T: Default>(&mut self, action: impl FnOnce(&mut Primary) -> T) -> T {
+        debug_assert!(!self.primary().is_some_and(Primary::has_batch), "a batch of publishes must be written first");
         if let Role::Primary(primary) = &mut self.role { action(primary) } else { T::default() }
     }
 }

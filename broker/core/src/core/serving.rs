@@ -105,13 +105,33 @@ impl Core {
 
     /// Carries out one command. It is ignored if its connection or channel is not open, since it may have crossed the close.
     pub fn handle(&mut self, id: ConnectionId, channel: ChannelId, command: Command, out: &mut Outputs) {
-        self.on_primary(|primary| primary.handle(Origin { connection: id, channel }, command, out));
+        self.handle_in_batch(id, channel, command, out);
+        self.write_batch(out);
+    }
+
+    /// Like [`Self::handle`], but publishes to streams are collected. [`Self::write_batch`] must precede any call that changes the
+    /// core, other than this one and [`Self::prepare`].
+    pub fn handle_in_batch(&mut self, id: ConnectionId, channel: ChannelId, command: Command, out: &mut Outputs) {
+        let (Role::Primary(primary), origin) = (&mut self.role, Origin { connection: id, channel }) else { return };
+        primary.write_batch_before(origin, &command, out);
+        primary.handle(origin, command, out);
+    }
+
+    /// Writes what [`Self::handle_in_batch`] has collected.
+    pub fn write_batch(&mut self, out: &mut Outputs) {
+        if let Role::Primary(primary) = &mut self.role {
+            primary.write_batch(out);
+        }
     }
 
     /// Does one slice of a long command. Returns `false` when the rest is short enough for [`Self::handle`], which otherwise
     /// does it all in one go. The connection's other commands must wait until then.
     pub fn prepare(&mut self, id: ConnectionId, channel: ChannelId, command: &Command, out: &mut Outputs) -> bool {
-        self.on_primary(|primary| primary.prepare(Origin { connection: id, channel }, command, out))
+        let (Role::Primary(primary), origin) = (&mut self.role, Origin { connection: id, channel }) else {
+            return false;
+        };
+        primary.write_batch_before(origin, command, out);
+        primary.prepare(origin, command, out)
     }
 
     /// Starts waiting for the commit of everything that a closed channel has caused; channel 0 stands for the whole

@@ -32,6 +32,7 @@ use crate::primary::features::moves::Moves;
 use crate::primary::features::retries::Retries;
 use crate::primary::features::router::Router;
 use crate::primary::features::settlements::Settlements;
+use crate::primary::features::streams::batch::PublishBatch;
 use crate::primary::features::streams::offsets::StoredOffsets;
 use crate::primary::features::streams::packing::Packing;
 use crate::primary::features::streams::retention::Retention;
@@ -76,6 +77,7 @@ pub(crate) struct Primary {
     length_limits: LengthLimits,
     unused: Unused,
     fragments: Fragments,
+    batch: PublishBatch,
     packing: Packing,
     retention: Retention,
     offsets: StoredOffsets,
@@ -118,7 +120,8 @@ impl Primary {
             length_limits: LengthLimits::default(),
             unused: Unused::default(),
             fragments: Fragments::default(),
-            packing: Packing::default(),
+            batch: PublishBatch::default(),
+            packing: Packing::new(state.last_index()),
             retention: Retention::default(),
             offsets: StoredOffsets::default(),
             warnings: Warnings::default(),

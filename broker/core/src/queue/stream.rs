@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use understudy_protocol::stream::{ReaderPosition, StreamStart};
 use understudy_record::stream::{StoredOffset, StreamBlock, StreamChange};
+use understudy_record::variant::ExtraVariant;
 use understudy_record::{Index, ShortStr};
 
 use crate::queue::Queue;
@@ -21,6 +22,8 @@ pub(crate) struct Stream {
     blocks: VecDeque<StreamBlock>,
     next_offset: u64,
     offsets: BTreeMap<ShortStr, StoredOffset>,
+    /// Not replicated: the offset up to which this primary has packed committed messages.
+    packed_end: u64,
 }
 
 impl Stream {
@@ -53,7 +56,8 @@ impl Stream {
             StreamStart::Offset(offset) => at(offset),
             StreamStart::Time(time_ms) => since(time_ms),
             StreamStart::Ago(interval_ms) => since(wall_ms.saturating_sub(interval_ms)),
-            _ => at(self.next_offset),
+            StreamStart::Next => at(self.next_offset),
+            _ => unreachable!("the core handles every start that the protocol crate parses"),
         }
     }
 
@@ -73,10 +77,25 @@ impl Stream {
         all.chunks(ENTRIES_PER_RECORD).map(|offsets| StreamChange::Offsets(offsets.to_vec())).collect()
     }
 
+    /// Whether the block's messages were published up to this index, or were committed before it was packed.
+    pub(crate) fn is_readable(&self, block: StreamBlock, up_to: Index) -> bool {
+        block.index <= up_to
+            || block.is_chunk() && (block.end() <= self.packed_end || ExtraVariant::ReadUncommittedChunk.is_enabled())
+    }
+
+    pub(crate) fn note_packed(&mut self, end: u64) {
+        self.packed_end = end;
+    }
+
+    /// The block of a message that is published now.
+    pub(crate) fn next_block(&self, index: Index, wall_ms: u64) -> StreamBlock {
+        let time_ms = self.blocks.back().map_or(wall_ms, |last| last.time_ms.max(wall_ms));
+        StreamBlock::new(index, self.next_offset, 1, time_ms)
+    }
+
     /// Gives a published message the next offset.
     pub(crate) fn append(&mut self, index: Index, wall_ms: u64) {
-        let time_ms = self.blocks.back().map_or(wall_ms, |last| last.time_ms.max(wall_ms));
-        self.blocks.push_back(StreamBlock::new(index, self.next_offset, 1, time_ms));
+        self.blocks.push_back(self.next_block(index, wall_ms));
         self.next_offset = self.next_offset.saturating_add(1);
     }
 
@@ -137,7 +156,7 @@ impl Queue {
                     };
                 }
             }
-            _ => {}
+            _ => unreachable!("the core handles every change that the record crate decodes"),
         }
     }
 

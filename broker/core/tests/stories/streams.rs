@@ -125,6 +125,65 @@ fn nothing_is_delivered_before_its_commit_and_packing_delays_nothing() {
     assert_eq!(lengths(&story.core), [3]);
 }
 
+/// Runs commands of channel 1 as the node does with those that arrive in one turn.
+fn in_one_turn(story: &mut Story, commands: impl IntoIterator<Item = (u64, Command)>) {
+    let mut out = Outputs::default();
+    for (connection, command) in commands {
+        story.core.handle_in_batch(ConnectionId(connection), ChannelId(1), command, &mut out);
+    }
+    story.core.write_batch(&mut out);
+    story.end_step(out);
+}
+
+fn publishes(connection: u64, offsets: Range<u64>) -> impl Iterator<Item = (u64, Command)> {
+    offsets.map(move |offset| (connection, publish("s", &format!("{offset:04}"))))
+}
+
+#[test]
+fn a_batch_is_written_once_and_reaches_nobody_before_its_decision() {
+    let mut story = with_stream(&[]);
+    story.say(2, 1, [qos(100, false), subscribe(&[])]).say(1, 1, [Command::ConfirmSelect { no_wait: true }]);
+    let before = story.skip().auto_commit(false).core.last_index().0;
+    in_one_turn(&mut story, publishes(1, 0..4).chain(publishes(2, 4..8)));
+    for last in before..before + 3 {
+        assert_eq!(bounds(&successor_at(&story, Index(last)).core), 0..0);
+        let mut out = Outputs::default();
+        story.core.handle_committed(Index(last), Index(last), &mut out);
+        story.core.deliver(&mut out);
+        assert!(out.effects.is_empty(), "at {last}: {out:?}");
+    }
+    assert_eq!(delivered(story.commit()), Vec::from_iter(0..8));
+    assert_eq!((story.core.last_index().0, lengths(&story.core)), (before + 3, vec![1]));
+}
+
+#[test]
+fn a_batch_precedes_other_publishes_commands_and_errors() {
+    let mut story = with_stream(&[]);
+    story.say(2, 1, []);
+    let Command::BasicPublish(mut invalid) = publish("s", "9999") else { unreachable!() };
+    invalid.exchange = short("missing");
+    let first = publishes(1, 0..3).chain([(1, publish("s", "0003 is too long for a chunk"))]);
+    let second = publishes(1, 4..7).chain([(1, Command::ChannelClose)]);
+    in_one_turn(
+        &mut story,
+        first.chain(second).chain(publishes(2, 7..30)).chain([(2, Command::BasicPublish(invalid))]),
+    );
+    assert_eq!(read(&mut story, &named()), Vec::from_iter(0..30));
+}
+
+#[test]
+fn small_batches_are_joined_into_one_chunk() {
+    let mut story = marked_story();
+    story.core.set_cluster_version(STREAMS_SINCE);
+    story.say(1, 1, [declare_with("s", "durable", arguments(&[("x-queue-type", text_value("stream"))]))]);
+    for first in (0..4200).step_by(100) {
+        in_one_turn(&mut story, publishes(1, first..first + 99));
+        append(&mut story, first + 99..first + 100);
+    }
+    assert_eq!(lengths(&story.evict().core), [1 + 3]);
+    assert_eq!(read(&mut story, &[(OFFSET, FieldValue::I32(3850))]), Vec::from_iter(3850..4200));
+}
+
 #[test]
 fn retention_by_age_empties_a_stream_and_its_offsets_continue() {
     let mut story = with_stream(&[("x-max-age", text_value("10s"))]);

@@ -146,6 +146,9 @@ impl Node {
     }
 
     pub fn handle_client(&mut self, event: ClientEvent) {
+        if !matches!(event, ClientEvent::Commands { .. }) {
+            self.write_batch();
+        }
         if let Role::Primary(role) = &mut self.role {
             role.handle_client(event, &mut self.cx).unwrap_or_else(|failure| self.fail(failure));
         } else if let ClientEvent::Opened { outbox, .. } = &event {
@@ -154,6 +157,7 @@ impl Node {
     }
 
     pub fn handle(&mut self, event: Event) {
+        self.write_batch();
         match event {
             Event::Journal(event) => self.handle_journal(event),
             Event::Follower(stream, event) => self.handle_backup_stream(stream, event),
@@ -187,6 +191,7 @@ impl Node {
 
     /// Checks timeouts. Call it every few milliseconds.
     pub fn tick(&mut self) {
+        self.write_batch();
         match &mut self.role {
             Role::Restarting(restart) => restart.tick(&mut self.cx),
             Role::Recovering => {}
@@ -198,6 +203,7 @@ impl Node {
 
     /// Carries out the consequences of the batch, until nothing more follows from them.
     pub fn settle(&mut self) {
+        self.write_batch();
         match &mut self.role {
             Role::Primary(role) => role.begin_settle(&mut self.cx),
             _ => self.cx.core.set_switchover(false),
@@ -216,6 +222,12 @@ impl Node {
             role.end_settle(&mut self.cx);
         }
         self.checkpoints.drive(&self.role, &self.recorded_sets, &mut self.cx);
+    }
+
+    fn write_batch(&mut self) {
+        if let Role::Primary(role) = &mut self.role {
+            role.write_batch(&mut self.cx.core);
+        }
     }
 
     fn handle_control(&mut self, event: ControlEvent) {

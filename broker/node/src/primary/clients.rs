@@ -61,7 +61,7 @@ impl Clients {
         if let Some((channel, command)) = commands.pop_front_if(is_short) {
             let (opens, closes) = (matches!(command, Command::ChannelOpen), matches!(command, Command::ChannelClose));
             let part_bytes = if let Command::PublishPart { body } = &command { body.len() } else { 0 };
-            core.handle(id, channel, command, out);
+            core.handle_in_batch(id, channel, command, out);
             if part_bytes > 0 {
                 // The part was written, or ignored because its channel is closing. In the second case no commit may follow.
                 self.uploads.push_back((core.last_index(), id, part_bytes));

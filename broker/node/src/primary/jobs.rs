@@ -233,6 +233,9 @@ impl Jobs {
     /// Works on the job until it is done, has to wait or has cost `limit`. Returns whether it is done, and the cost.
     fn run(&mut self, job: &mut Job, limit: usize, executor: &mut Executor) -> (bool, usize) {
         let (core, out, clients) = (&mut *executor.core, &mut *executor.out, &mut *executor.clients);
+        if !matches!(job, Job::Commands(..)) {
+            core.write_batch(out);
+        }
         core.take_work();
         let (before, mut work, mut ordinary) = (core.last_index(), 0, 0);
         let is_done = loop {

@@ -432,9 +432,15 @@ impl PrimaryRole {
         self.jobs.wake_parked(&cx.core);
         if self.has_runnable_jobs(cx) {
             self.run_jobs(cx, Jobs::resume);
+            self.write_batch(&mut cx.core);
         }
         self.drive_moves(cx);
         self.more_to_deliver = cx.core.deliver(&mut self.out);
+    }
+
+    /// Call before anything other than a client's commands.
+    pub(crate) fn write_batch(&mut self, core: &mut Core) {
+        core.write_batch(&mut self.out);
     }
 
     pub(crate) fn request_loads(&mut self, cx: &mut Context) {

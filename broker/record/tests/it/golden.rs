@@ -852,7 +852,10 @@ fn chunks() {
     let message = packed.decode().unwrap();
     assert_eq!((packed.time_ms(), message.routing_key.as_bytes()), (9, &b"k"[..]));
     assert_eq!(message.body.to_contiguous(), "body");
-    assert_eq!(pack_chunk(&[(9, &message); 2]).body.to_contiguous(), bytes.repeat(2));
+    let block = |count| StreamBlock::new(Index(1), 0, count, 9);
+    let chunk = pack_chunk(&[(block(1), &message); 2]);
+    assert_eq!(chunk.body.to_contiguous(), bytes.repeat(2));
+    assert_eq!(pack_chunk(&[(block(2), &chunk), (block(1), &message)]).body.to_contiguous(), bytes.repeat(3));
     assert!((0..bytes.len()).all(|length| ChunkReader::new(&bytes[..length]).next().is_none()));
 }
 

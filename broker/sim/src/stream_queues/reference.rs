@@ -63,6 +63,11 @@ impl StreamState {
         &self.offsets
     }
 
+    /// Without the two bytes of property flags that each block has. Joining chunks saves those.
+    fn content_bytes(&self) -> u64 {
+        self.bytes - 2 * self.blocks
+    }
+
     pub(super) fn stored(&self) -> u64 {
         self.stored
     }
@@ -93,7 +98,9 @@ impl StreamState {
             "an offset has decreased"
         } else if start > before.offsets.start && !is_due() {
             "retention has removed messages early"
-        } else if self.offsets == before.offsets && (self.bytes < before.bytes || self.blocks > before.blocks) {
+        } else if self.offsets == before.offsets
+            && (self.content_bytes() < before.content_bytes() || self.blocks > before.blocks)
+        {
             "packing has lost or duplicated messages"
         } else {
             return Ok(());

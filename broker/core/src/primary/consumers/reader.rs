@@ -44,10 +44,10 @@ impl Reader {
         self.position
     }
 
-    /// Whether a message that was published up to this index is left to examine. A chunk has only committed messages.
+    /// Whether a message that was published up to this index is left to examine.
     pub(crate) fn has_work(&self, queue: &Queue, up_to: Index) -> bool {
-        let next = queue.stream().and_then(|stream| stream.blocks_from(self.position.offset).next());
-        next.is_some_and(|block| block.is_chunk() || block.index <= up_to)
+        let Some(stream) = queue.stream() else { return false };
+        stream.blocks_from(self.position.offset).next().is_some_and(|block| stream.is_readable(block, up_to))
     }
 
     /// Continues at a later offset, because the messages before it are gone.

@@ -64,6 +64,7 @@ impl Primary {
     /// so it waits for the commit of the topology.
     pub(in crate::primary) fn fail(&mut self, origin: Origin, error: AmqpError, out: &mut Outputs) {
         self.state.take_armed_stamp();
+        self.write_batch(out);
         let reason = match error.code {
             ReplyCode::ConnectionForced => RequeueReason::Interrupted,
             _ => RequeueReason::ConsumerFailed,

@@ -1,6 +1,7 @@
 //! Work that spans the primary's components and is not the reply to one AMQP method.
 
 pub(crate) mod announcement;
+mod batching;
 pub(crate) mod commit;
 pub(crate) mod connections;
 pub(crate) mod consistency;

@@ -86,7 +86,7 @@ impl Primary {
         let (stream, committed) = (queue.stream()?, self.cx.committed);
         let block = stream.blocks_from(reader.position().offset).next()?;
         let stored = self.loads.blocks().get(queue, block.index);
-        if block.index > committed && !(block.is_chunk() && stored.is_some()) {
+        if block.index > committed && !(stream.is_readable(block, committed) && stored.is_some()) {
             searched.wait_for([block.index]);
             return None;
         }

@@ -14,6 +14,7 @@ use crate::error::{self, Failure, precondition_failed};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
 use crate::primary::features::letter::mark_client_deaths;
+use crate::primary::features::streams::batch::can_batch;
 use crate::primary::methods::lookup::exchange_named;
 use crate::primary::methods::selective::{is_transient, is_unreplicated, requested_replication};
 use crate::primary::session::admission::stored_user;
@@ -86,6 +87,13 @@ impl Primary {
         };
         message.persistent = persistent && targets.iter().any(|id| self.state.is_durable(*id));
         self.direct_replies.offer(&message, Index(0));
+        if self.state.counts().streams > 0 {
+            if seen.is_empty() && can_batch(&message, &targets, &self.state) {
+                self.add_to_batch(origin, RoutedMessage { message, targets, seen }, out);
+                return Ok(());
+            }
+            self.write_batch(out);
+        }
         let waits = self.link_must_wait(origin, message.exchange.is_empty(), &targets, message.body_bytes());
         if waits {
             targets.clear();

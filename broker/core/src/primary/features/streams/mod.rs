@@ -1,5 +1,6 @@
 //! What the primary keeps for streams. A reader's position is part of its consumer.
 
+pub(crate) mod batch;
 pub(crate) mod cache;
 pub(crate) mod offsets;
 pub(crate) mod packing;

@@ -1,14 +1,14 @@
 //! Packs the committed messages of streams into chunks, so that memory and checkpoints do not grow with their number.
 //!
-//! One transaction adds a chunk and removes its messages. A message of a quarter of a chunk or more is not worth copying. It
-//! stays a block of its own, and ends the chunk before it.
+//! One transaction adds a chunk and removes the blocks that it joins. A block of a quarter of a chunk or more is not worth
+//! copying. It stays as it is, and ends the chunk before it.
 
 use std::collections::BTreeSet;
 
 use hashbrown::HashMap;
 use understudy_record::stream::{StreamBlock, StreamChange, StreamRecord, pack_chunk};
 use understudy_record::variant::ExtraVariant;
-use understudy_record::{Index, Message, QueueId, Record, Settled};
+use understudy_record::{Index, Message, QueueId, Record, SessionChange, Settled, Stamp};
 
 use super::cache::BlockCache;
 use crate::collections::timers::Timers;
@@ -18,7 +18,7 @@ use crate::queue::Queue;
 use crate::state::State;
 
 /// Bounds the work for a chunk of very small messages.
-const CHUNK_MESSAGES: usize = 4096;
+pub(super) const CHUNK_MESSAGES: usize = 4096;
 
 /// Packing waits while this many finished blocks are not committed and written.
 const MAX_FINISHED: usize = 64;
@@ -28,6 +28,8 @@ const BYTES_PER_UNIT: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Packing {
+    /// Packing continues after the last finished chunk up to this record.
+    inherited_up_to: Index,
     /// Each stream continues once this record is committed.
     gates: Timers<QueueId, Index>,
     runs: HashMap<QueueId, Run>,
@@ -40,16 +42,28 @@ pub(crate) struct Packing {
 struct Run {
     from: u64,
     to: u64,
+    blocks: usize,
     bytes: u64,
+}
+
+/// A block that has no index yet.
+pub(crate) struct NewBlock {
+    pub(crate) queue: QueueId,
+    pub(crate) block: StreamBlock,
+    pub(crate) message: Message,
 }
 
 impl Run {
     fn at(offset: u64) -> Self {
-        Self { from: offset, to: offset, bytes: 0 }
+        Self { from: offset, to: offset, blocks: 0, bytes: 0 }
     }
 }
 
 impl Packing {
+    pub(crate) fn new(inherited_up_to: Index) -> Self {
+        Self { inherited_up_to, ..Self::default() }
+    }
+
     pub(crate) fn watch(&mut self, id: QueueId, gate: Index) {
         if self.gates.get(id).is_none() {
             self.gates.set(id, Some(gate));
@@ -81,7 +95,7 @@ impl Packing {
         let (mut messages, mut missing) = (Vec::with_capacity(blocks.len()), Vec::new());
         for block in &blocks {
             match cache.get(queue, block.index) {
-                Some(message) => messages.push((block.time_ms, &**message)),
+                Some(message) => messages.push((*block, &**message)),
                 None => missing.push(block.index),
             }
         }
@@ -110,27 +124,31 @@ impl Packing {
         self.runs.remove(&id);
     }
 
-    /// Extends the stream's run. Returns its messages, of which there are at least two, if they make a chunk.
+    /// Extends the stream's run. Returns its blocks, of which there are at least two, if they make a chunk.
     fn complete_run(&mut self, queue: &Queue, work: &mut usize, cx: &Context) -> Option<Vec<StreamBlock>> {
         let (id, stream, chunk_bytes) = (queue.id, queue.stream()?, queue.rules.stream.as_ref()?.chunk_bytes);
-        let after_chunks = || stream.blocks_from(0).rfind(StreamBlock::is_chunk).map_or(0, |chunk| chunk.end());
+        let small_size = |block: &StreamBlock| {
+            let entry =
+                queue.entry(block.index).filter(|it| !it.is_large() && is_worth_packing(it.bytes(), chunk_bytes));
+            entry.map(|entry| u64::from(entry.bytes()))
+        };
+        let inherited = || stream.blocks_from(0).rev().filter(|block| block.index <= self.inherited_up_to);
+        let after_chunks = || inherited().find(|it| it.is_chunk() && small_size(it).is_none()).map_or(0, |it| it.end());
         let run = self.runs.entry(id).or_insert_with(|| Run::at(after_chunks()));
         if run.from < stream.first_offset() {
             *run = Run::at(stream.first_offset());
         }
         let mut upcoming = stream.blocks_from(run.to).enumerate();
-        while run.to - run.from < 2 || run.bytes < chunk_bytes && run.to - run.from < CHUNK_MESSAGES as u64 {
+        while run.blocks < 2 || run.bytes < chunk_bytes && run.to - run.from < CHUNK_MESSAGES as u64 {
             let (visited, block) = upcoming.next()?;
             if block.index > cx.committed || visited > CHUNK_MESSAGES {
                 self.gates.set(id, Some(block.index));
                 return None;
             }
             *work += 1;
-            let entry =
-                queue.entry(block.index).filter(|it| !it.is_large() && !block.is_chunk() && block.offset == run.to);
-            match entry.map(|entry| u64::from(entry.bytes())).filter(|bytes| *bytes < chunk_bytes / 4) {
-                Some(bytes) => (run.to, run.bytes) = (block.end(), run.bytes + bytes),
-                None if run.to - run.from >= 2 => break,
+            match small_size(&block).filter(|_| block.offset == run.to) {
+                Some(bytes) => (run.to, run.blocks, run.bytes) = (block.end(), run.blocks + 1, run.bytes + bytes),
+                None if run.blocks >= 2 => break,
                 None => {
                     let single = stream.blocks_from(run.from).take_while(|it| it.offset <= block.offset);
                     self.finished.extend(single.map(|it| (it.index, id)));
@@ -148,14 +166,36 @@ fn write_chunk(queue: QueueId, blocks: &[StreamBlock], chunk: Message, state: &m
     if ExtraVariant::SplitPacking.is_enabled() {
         state.write_dequeue(queue, std::mem::take(&mut dequeued), out);
     }
-    let (index, count) = (state.last_index().next().next(), blocks.len().try_into().expect("a run is limited"));
-    let block = StreamBlock::new(index, blocks[0].offset, count, blocks[blocks.len() - 1].time_ms);
-    state.write(Record::Stream(StreamRecord::staged(queue, StreamChange::Blocks(vec![block]))), out);
-    let written = state.write_message(vec![queue], chunk, true, out);
-    assert_eq!(written, index, "no stamp is armed at the end of a step");
-    state.write(
-        Record::Transaction { staged: 1, settled: vec![Settled { queue, dequeued, requeued: Vec::new() }] },
-        out,
-    );
-    index
+    let (first, last) = (blocks[0], blocks[blocks.len() - 1]);
+    let count = (last.end() - first.offset).try_into().expect("a run is limited");
+    let block =
+        NewBlock { queue, block: StreamBlock::new(Index(0), first.offset, count, last.time_ms), message: chunk };
+    state.queue_mut(queue).and_then(Queue::stream_mut).into_iter().for_each(|stream| stream.note_packed(last.end()));
+    write_blocks(vec![block], None, vec![Settled { queue, dequeued, requeued: Vec::new() }], state, out)
+}
+
+pub(super) fn is_worth_packing(bytes: u32, chunk_bytes: u64) -> bool {
+    u64::from(bytes) < chunk_bytes / 4
+}
+
+/// Writes one transaction. Returns the index of the first block, which the others follow directly.
+pub(crate) fn write_blocks(
+    mut blocks: Vec<NewBlock>,
+    stamp: Option<Stamp>,
+    settled: Vec<Settled>,
+    state: &mut State,
+    out: &mut Outputs,
+) -> Index {
+    let staged: u32 = blocks.len().try_into().expect("a batch is limited");
+    let first = Index(state.last_index().next().0 + u64::from(staged) + u64::from(stamp.is_some()));
+    for (NewBlock { queue, block, .. }, index) in blocks.iter_mut().zip(first.0..) {
+        block.index = Index(index);
+        state.write(Record::Stream(StreamRecord::staged(*queue, StreamChange::Blocks(vec![*block]))), out);
+    }
+    stamp.into_iter().for_each(|stamp| _ = state.write(Record::Session(SessionChange::Stamp(stamp)), out));
+    for NewBlock { queue, block, message } in blocks {
+        assert_eq!(state.write_message(vec![queue], message, true, out), block.index, "no other stamp is armed");
+    }
+    state.write(Record::Transaction { staged, settled }, out);
+    first
 }

@@ -1,0 +1,82 @@
+//! Writes batches of publishes to streams. A batch is written before anything else happens, so the order of commands is kept,
+//! and its streams, channels and session still exist.
+
+use understudy_record::Index;
+use understudy_record::variant::ExtraVariant;
+
+use crate::command::Command;
+use crate::effect::Outputs;
+use crate::primary::Primary;
+use crate::primary::features::streams::batch::BatchedPublish;
+use crate::primary::features::streams::packing::{NewBlock, write_blocks};
+use crate::primary::session::confirms::ConfirmGate;
+use crate::primary::session::origin::Origin;
+use crate::routing::batch::RoutedMessage;
+use crate::routing::delay::adjust_delay;
+
+impl Primary {
+    pub(crate) fn has_batch(&self) -> bool {
+        !self.batch.is_empty()
+    }
+
+    /// A publish writes the batch itself, if it cannot join it.
+    #[inline]
+    pub(crate) fn write_batch_before(&mut self, origin: Origin, command: &Command, out: &mut Outputs) {
+        if self.has_batch() && (!matches!(command, Command::BasicPublish(_)) || origin.connection.is_pull()) {
+            self.write_batch(out);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn write_batch(&mut self, out: &mut Outputs) {
+        if self.has_batch() {
+            self.write_publishes_of_batch(out);
+        }
+    }
+
+    pub(in crate::primary) fn add_to_batch(&mut self, origin: Origin, mut routed: RoutedMessage, out: &mut Outputs) {
+        adjust_delay(&mut routed.message, self.cx.time.wall_ms);
+        self.arm_stamp(origin, Vec::new);
+        let stamp = self.state.take_armed_stamp();
+        if stamp.as_ref().is_some_and(|stamp| self.batch.has_other_session(stamp)) {
+            self.write_batch(out);
+        }
+        if self.batch.add(BatchedPublish { origin, routed, stamp }, &self.state) {
+            self.write_batch(out);
+        }
+    }
+
+    fn write_publishes_of_batch(&mut self, out: &mut Outputs) {
+        let batch = std::mem::take(&mut self.batch);
+        let blocks = batch.blocks(&self.state, self.cx.time.wall_ms);
+        let publishes = batch.into_publishes();
+        let decision = blocks.map(|blocks| self.write_batched_blocks(blocks, &publishes, out));
+        for BatchedPublish { origin, routed, stamp } in publishes {
+            let index = decision.unwrap_or_else(|| {
+                stamp.into_iter().for_each(|stamp| self.state.arm_stamp(stamp));
+                self.write_publish(routed, out)
+            });
+            self.sessions.confirm_after(origin, ConfirmGate { index, from_memory: false });
+        }
+    }
+
+    /// Returns the record with which they take effect.
+    fn write_batched_blocks(
+        &mut self,
+        blocks: Vec<NewBlock>,
+        publishes: &[BatchedPublish],
+        out: &mut Outputs,
+    ) -> Index {
+        let mut stamps = publishes.iter().filter_map(|publish| publish.stamp.as_ref());
+        let stamp = if ExtraVariant::StampStartOfBatch.is_enabled() { stamps.next() } else { stamps.next_back() };
+        let counts = Vec::from_iter(blocks.iter().map(|it| (it.queue, u64::from(it.block.count))));
+        let first = write_blocks(blocks, stamp.cloned(), Vec::new(), &mut self.state, out);
+        self.transactions.note_written(first, self.state.last_index());
+        for ((id, count), index) in counts.into_iter().zip(first.0..) {
+            self.activity.routed += count;
+            self.state.queue(id).into_iter().for_each(|queue| queue.traffic.add_published(count));
+            self.note_published(id, Index(index));
+        }
+        self.state.last_index()
+    }
+}
