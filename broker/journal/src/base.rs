@@ -66,7 +66,7 @@ impl Journal {
         // Sort the snapshot's message index now. Otherwise a reader would sort it while the writer waits for the lock.
         lock(&self.shared).older.base();
         let Some(old) = self.previous.take() else { return Ok(durable) };
-        let ids = old.segments.iter().map(|segment| segment.id).chain(old.older.kept.iter().map(|kept| kept.id));
+        let ids = old.segments.iter().map(|segment| segment.id).chain(old.older.ids());
         ids.clone().for_each(|id| index_file::remove(&*self.storage, id));
         let names = ids.map(SegmentId::name).chain(old.checkpoint.map(|_| CHECKPOINT_NAME.to_owned()));
         let removed = self.remove_files(names.collect());

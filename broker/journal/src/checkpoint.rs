@@ -10,7 +10,9 @@
 //!     32   4  generation                           21   8  length
 //!     36  28  zero
 //! frames: snapshot pieces from `Start` to `End`, messages by reference (`Held`)
+//! location table, optional: see `locations`
 //! manifest: sequence number of the log's first segment (4), its first record (8), entry count (4), entries
+//!     and with a location table: its offset (8), entry count (4), entries of the snapshot segments
 //! footer, 24 bytes: offset of the manifest (8), crc32c of manifest and offset (4), zero (4), magic "undrchkp"
 //! ```
 //!
@@ -23,6 +25,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use understudy_record::{Frame, Index, StoreId};
 
 use crate::error::{Failure, OpenError};
+use crate::locations::LocationTable;
 use crate::reader::ReadError;
 use crate::recovery::Visit;
 use crate::segment::{Cursor, FORMAT, Item, ScanError, SegmentId, SegmentKind};
@@ -36,6 +39,7 @@ const MAGIC: &[u8; 8] = b"undrchkp";
 const HEADER_BYTES: u64 = 64;
 const FOOTER_BYTES: u64 = 24;
 const ENTRY_BYTES: usize = 29;
+const SHORT: &str = "its segment list is truncated";
 
 /// A manifest entry: one kept segment and its range of message indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +57,10 @@ pub(crate) struct Manifest {
     /// The first record of the log, which starts with segment `log_start`.
     pub(crate) first_record: Index,
     pub(crate) kept: Vec<Entry>,
+    /// The offset of the location table, if there is one.
+    pub(crate) table_at: Option<u64>,
+    /// The segments that only the location table needs. Their ranges may overlap.
+    pub(crate) snapshot: Vec<Entry>,
 }
 
 /// An open checkpoint file. Its header and manifest are verified, but its frames have not been read.
@@ -60,7 +68,7 @@ pub(crate) struct Found {
     pub(crate) manifest: Manifest,
     file: Arc<dyn StorageFile>,
     store: StoreId,
-    /// The offset at which the frames end.
+    /// The offset of the manifest.
     end: u64,
 }
 
@@ -95,13 +103,10 @@ impl Manifest {
         let mut bytes = BytesMut::new();
         bytes.put_u32_le(self.log_start);
         bytes.put_u64_le(self.first_record.0);
-        bytes.put_u32_le(u32::try_from(self.kept.len()).expect("as many files as a directory holds"));
-        for entry in &self.kept {
-            bytes.put_u8(u8::from(entry.id.kind == SegmentKind::Kept));
-            bytes.put_u32_le(entry.id.sequence);
-            bytes.put_u64_le(entry.first.0);
-            bytes.put_u64_le(entry.last.0);
-            bytes.put_u64_le(entry.len);
+        put_entries(&mut bytes, &self.kept);
+        if let Some(table_at) = self.table_at {
+            bytes.put_u64_le(table_at);
+            put_entries(&mut bytes, &self.snapshot);
         }
         let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes), &offset.to_le_bytes());
         bytes.put_u64_le(offset);
@@ -112,33 +117,52 @@ impl Manifest {
     }
 
     fn decode(generation: u32, mut bytes: &[u8]) -> Result<Self, &'static str> {
-        const SHORT: &str = "its segment list is truncated";
         if bytes.len() < 16 {
             return Err(SHORT);
         }
         let (log_start, first_record) = (bytes.get_u32_le(), Index(bytes.get_u64_le()));
-        let count = bytes.get_u32_le() as usize;
-        if bytes.len() != count.saturating_mul(ENTRY_BYTES) {
-            return Err(SHORT);
+        let kept: Vec<Entry> = take_entries(&mut bytes, generation, log_start)?;
+        if !kept.is_sorted_by(|one, next| one.last < next.first) || kept.iter().any(|kept| kept.first > kept.last) {
+            return Err("its segment ranges are out of order");
         }
-        let mut kept: Vec<Entry> = Vec::with_capacity(count);
-        for _ in 0..count {
-            let id = match bytes.get_u8() {
-                0 => SegmentId::log(generation, bytes.get_u32_le()),
-                1 => SegmentId::kept(generation, bytes.get_u32_le()),
-                _ => return Err("it lists a segment of an unknown kind"),
-            };
-            if id.kind == SegmentKind::Log && id.sequence >= log_start {
-                return Err("it lists a segment that is still part of the log");
-            }
-            let (first, last) = (Index(bytes.get_u64_le()), Index(bytes.get_u64_le()));
-            if first > last || kept.last().is_some_and(|before| before.last >= first) {
-                return Err("its segment ranges are out of order");
-            }
-            kept.push(Entry { id, first, last, len: bytes.get_u64_le() });
-        }
-        Ok(Self { generation, log_start, first_record, kept })
+        let (table_at, snapshot): (Option<u64>, Vec<Entry>) = match bytes.try_get_u64_le() {
+            Ok(table_at) => (Some(table_at), take_entries(&mut bytes, generation, log_start)?),
+            Err(_) => (None, Vec::new()),
+        };
+        bytes.is_empty().then_some(Self { generation, log_start, first_record, kept, table_at, snapshot }).ok_or(SHORT)
     }
+}
+
+fn put_entries(bytes: &mut BytesMut, entries: &[Entry]) {
+    bytes.put_u32_le(u32::try_from(entries.len()).expect("as many files as a directory holds"));
+    for entry in entries {
+        bytes.put_u8(u8::from(entry.id.kind == SegmentKind::Kept));
+        bytes.put_u32_le(entry.id.sequence);
+        bytes.put_u64_le(entry.first.0);
+        bytes.put_u64_le(entry.last.0);
+        bytes.put_u64_le(entry.len);
+    }
+}
+
+fn take_entries(bytes: &mut &[u8], generation: u32, log_start: u32) -> Result<Vec<Entry>, &'static str> {
+    let count: usize = bytes.try_get_u32_le().or(Err(SHORT))? as usize;
+    if bytes.len() < count.saturating_mul(ENTRY_BYTES) {
+        return Err(SHORT);
+    }
+    let mut entries: Vec<Entry> = Vec::with_capacity(count);
+    for _ in 0..count {
+        let id = match bytes.get_u8() {
+            0 => SegmentId::log(generation, bytes.get_u32_le()),
+            1 => SegmentId::kept(generation, bytes.get_u32_le()),
+            _ => return Err("it lists a segment of an unknown kind"),
+        };
+        if id.kind == SegmentKind::Log && id.sequence >= log_start {
+            return Err("it lists a segment that is still part of the log");
+        }
+        let (first, last) = (Index(bytes.get_u64_le()), Index(bytes.get_u64_le()));
+        entries.push(Entry { id, first, last, len: bytes.get_u64_le() });
+    }
+    Ok(entries)
 }
 
 /// Opens the checkpoint and verifies its header, footer and manifest.
@@ -181,13 +205,25 @@ pub(crate) fn find(storage: &dyn Storage, store: StoreId) -> Result<Found, FindE
         return Err(bad(end, "segment list checksum mismatch"));
     }
     let manifest = Manifest::decode(generation, &manifest).map_err(|reason| bad(end, reason))?;
+    if manifest.table_at.is_some_and(|offset| !(HEADER_BYTES..end).contains(&offset)) {
+        return Err(bad(end, "the offset of its location table is invalid"));
+    }
     Ok(Found { manifest, file, store, end })
 }
 
 impl Found {
     pub(crate) fn frames(&self) -> Frames {
         let id = SegmentId::log(self.manifest.generation, 0); // only used to check sync marks
-        Frames(Cursor::new(self.file.clone(), self.store, id, HEADER_BYTES, self.end))
+        Frames(Cursor::new(self.file.clone(), self.store, id, HEADER_BYTES, self.frames_end()))
+    }
+
+    /// Reads and verifies the location table, if there is one.
+    pub(crate) fn table(&self) -> Result<Option<Arc<LocationTable>>, FindError> {
+        LocationTable::open(self.file.clone(), self.manifest.generation, self.frames_end()..self.end)
+    }
+
+    fn frames_end(&self) -> u64 {
+        self.manifest.table_at.unwrap_or(self.end)
     }
 }
 
@@ -213,11 +249,7 @@ impl Frames {
 /// Passes each frame of the current checkpoint to `visit`.
 pub(crate) fn replay(storage: &dyn Storage, store: StoreId, visit: Visit<'_>) -> Result<(), ReadError> {
     let damaged = |offset, reason| ReadError::Damaged { segment: CHECKPOINT_NAME.to_owned(), offset, reason };
-    let found = find(storage, store).map_err(|error| match error {
-        FindError::Io(error) => Failure::of(storage, "read", CHECKPOINT_NAME)(error).into(),
-        FindError::Newer { found } => damaged(12, format!("it has unsupported format {found}")),
-        FindError::Bad { offset, reason } => damaged(offset, reason),
-    })?;
+    let found = find(storage, store).map_err(|error| error.into_read_error(storage))?;
     let mut frames = found.frames();
     loop {
         match frames.next() {
@@ -230,6 +262,15 @@ pub(crate) fn replay(storage: &dyn Storage, store: StoreId, visit: Visit<'_>) ->
 }
 
 impl FindError {
+    pub(crate) fn into_read_error(self, storage: &dyn Storage) -> ReadError {
+        let damaged = |offset, reason| ReadError::Damaged { segment: CHECKPOINT_NAME.to_owned(), offset, reason };
+        match self {
+            Self::Io(error) => Failure::of(storage, "read", CHECKPOINT_NAME)(error).into(),
+            Self::Newer { found } => damaged(12, format!("it has unsupported format {found}")),
+            Self::Bad { offset, reason } => damaged(offset, reason),
+        }
+    }
+
     pub(crate) fn into_open_error(self, storage: &dyn Storage) -> OpenError {
         match self {
             Self::Io(error) => Failure::of(storage, "read", CHECKPOINT_NAME)(error).into(),
@@ -263,7 +304,14 @@ mod tests {
     fn a_manifest_is_read_as_it_is_written_and_refused_when_it_cannot_be() {
         let entry = |id, first, last| Entry { id, first: Index(first), last: Index(last), len: 4096 };
         let kept = vec![entry(SegmentId::kept(3, 7), 1, 90), entry(SegmentId::log(3, 2), 91, 100)];
-        let manifest = Manifest { generation: 3, log_start: 5, first_record: Index(101), kept };
+        let manifest = Manifest {
+            generation: 3,
+            log_start: 5,
+            first_record: Index(101),
+            kept,
+            table_at: None,
+            snapshot: Vec::new(),
+        };
         let bytes = manifest.encode(1000);
         let list = &bytes[..bytes.len() - FOOTER_BYTES as usize];
         assert_eq!(Manifest::decode(3, list), Ok(manifest.clone()));

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use understudy_record::Index;
 
-use crate::segment::SegmentId;
+use crate::checkpoint::Entry;
+use crate::segment::{SEGMENT_HEADER_BYTES, SegmentId};
 
 /// A segment or snapshot that holds the messages `first..=last`. The ranges of sources ascend and do not overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub(crate) struct Source {
     pub(crate) len: u64,
     /// The estimated value of `live_bytes` if every message in the source were live.
     pub(crate) weight: u64,
-    /// The source holds snapshot messages. They are not in index order, so it cannot become a kept segment.
+    /// The source holds snapshot messages. They are not in index order, and the cluster version allows no location table.
     pub(crate) must_move: bool,
     pub(crate) live_messages: u64,
     /// The estimated size of the live messages' frames.
@@ -60,6 +61,30 @@ pub(crate) fn plan(sources: &[Source], segment_bytes: u64, postponed: &BTreeSet<
     }
     flush(&mut run, &mut steps);
     steps
+}
+
+/// Chooses the snapshot segments to copy, by the rules of [`postpone`] and [`plan`], except that any two can merge. Each
+/// comes with the size of its live messages. Also returns whether a mostly dead one is left for a later checkpoint.
+pub(crate) fn choose_snapshot_segments(
+    segments: &[(Entry, u64)],
+    segment_bytes: u64,
+    budget_bytes: u64,
+) -> (BTreeSet<SegmentId>, bool) {
+    let is_sparse = |(entry, live): &(Entry, u64)| *live < entry.len.saturating_sub(SEGMENT_HEADER_BYTES) / 2;
+    let mut candidates: Vec<(Entry, u64)> =
+        segments.iter().copied().filter(|it| is_sparse(it) || it.0.len < segment_bytes / 4).collect();
+    if matches!(candidates.as_slice(), [only] if !is_sparse(only)) {
+        candidates.clear();
+    }
+    candidates.sort_by_key(|it| (!is_sparse(it), it.1.saturating_mul(10) / it.0.len.max(1)));
+    let mut total: u64 = 0;
+    let fits = |(_, live): &&(Entry, u64)| {
+        total += live;
+        total <= budget_bytes.max(*live)
+    };
+    let chosen: BTreeSet<SegmentId> = candidates.iter().take_while(fits).map(|(entry, _)| entry.id).collect();
+    let has_more: bool = candidates.get(chosen.len()).is_some_and(is_sparse);
+    (chosen, has_more)
 }
 
 /// The plan for a full disk: drops sources without live messages, and copies only those that must move.

@@ -3,6 +3,7 @@
 //! that, recovery deletes them.
 
 mod copies;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -14,14 +15,16 @@ use bytes::BytesMut;
 use understudy_record::{BasePiece, Frame, HeldMessage, Index, PartRef, Position, StoreId};
 
 use self::copies::Copies;
+use self::snapshot::Snapshot;
 use crate::checkpoint::{self, CHECKPOINT_DRAFT_NAME, Entry, Manifest};
 use crate::compaction::{Source, Step, plan, plan_without_room, postpone};
 use crate::error::Failure;
 use crate::journal::Options;
 use crate::live::LiveSet;
+use crate::locations::LocationTable;
 use crate::reader::{LogReader, ReadError, Segment, Shared, lock};
 use crate::segment::SegmentId;
-use crate::store_map::KeptSegment;
+use crate::store_map::{KeptSegment, StoreMap};
 use crate::{Storage, StorageFile, index_file};
 
 /// The most messages that compaction reads in one batch.
@@ -100,8 +103,8 @@ pub struct Finished {
     pub(crate) floor: Index,
     pub(crate) log_start: u32,
     pub(crate) first_record: Index,
-    pub(crate) kept: Vec<KeptSegment>,
-    /// The segments in `kept` that were written for this checkpoint.
+    pub(crate) older: StoreMap,
+    /// The segments in `older` that were written for this checkpoint.
     created: Vec<SegmentId>,
     /// The segments that become unnecessary once it is installed.
     pub(crate) obsolete: Vec<SegmentId>,
@@ -260,6 +263,10 @@ impl Drop for Created {
 /// The result of compaction: the segments that the manifest will list, and which of them are new.
 struct Arranged {
     kept: Vec<KeptSegment>,
+    snapshot: Vec<Entry>,
+    /// The size of the location table, which follows the frames.
+    table_bytes: u64,
+    has_more_to_compact: bool,
     created: Created,
     moved_bytes: u64,
 }
@@ -314,28 +321,25 @@ impl Draft {
         let end = Frame::base(sync_point, floor, &BasePiece::End { floor }, &mut self.arena);
         self.write(&[end], pace)?;
         let version = lock(&self.maker.shared).version;
-        let (sources, log_start, first_record) = self.sources(sync_point.index, retain_from)?;
-        let segment_bytes: u64 = self.maker.options.segment_bytes;
-        let budget_bytes: u64 = segment_bytes.max(self.len * COPIES_PER_CHECKPOINT_BYTE);
-        let mut postponed: BTreeSet<Index> = postpone(&sources, segment_bytes, budget_bytes);
-        let arranged = match self.arrange(plan(&sources, segment_bytes, &postponed), pace) {
-            // A disk without room for copies can still drop the segments that have no live messages.
-            Err(CheckpointError::Failed(failure)) if failure.is_full() => {
-                postponed.clear(); // another checkpoint would have no room either
-                self.arrange(plan_without_room(&sources), pace)?
-            }
-            arranged => arranged?,
-        };
-        let Arranged { kept, mut created, moved_bytes } = arranged;
+        let snapshot: Snapshot = self.measure_snapshot()?;
+        let (sources, log_start, first_record) = self.sources(&snapshot, sync_point.index, retain_from)?;
+        let Arranged { kept, snapshot, table_bytes, has_more_to_compact, mut created, moved_bytes } =
+            self.compact(&sources, &snapshot, log_start, pace)?;
+        let table: Option<Arc<LocationTable>> =
+            LocationTable::open(self.file.clone(), self.generation, self.len..self.len + table_bytes)
+                .map_err(|error| error.into_read_error(&*self.maker.storage))?;
+        let table_at: Option<u64> = table.is_some().then_some(self.len);
+        self.len += table_bytes;
+        let older: StoreMap = StoreMap::new(kept, snapshot.clone(), table);
         // Readers locate messages by these ranges, so an invalid list must never be installed.
-        if !kept.is_sorted_by(|one, next| one.last < next.first) || kept.iter().any(|kept| kept.first > kept.last) {
+        if !older.is_ordered(first_record) {
             return Err(CheckpointError::Order { what: "overlapping segment ranges" });
         }
-        let listed: BTreeSet<SegmentId> = kept.iter().map(|kept| kept.id).collect();
+        let listed: BTreeSet<SegmentId> = older.ids().collect();
         let obsolete = self.superseded(log_start).into_iter().filter(|id| !listed.contains(id)).collect();
 
-        let entries = kept.iter().map(|kept| Entry { id: kept.id, first: kept.first, last: kept.last, len: kept.len });
-        let manifest = Manifest { generation: self.generation, log_start, first_record, kept: entries.collect() };
+        let kept: Vec<Entry> = older.kept.iter().map(KeptSegment::entry).collect();
+        let manifest = Manifest { generation: self.generation, log_start, first_record, kept, table_at, snapshot };
         let manifest = manifest.encode(self.len);
         self.append(&[IoSlice::new(&manifest)])?;
         self.len += manifest.len() as u64;
@@ -356,18 +360,60 @@ impl Draft {
             floor,
             log_start,
             first_record,
-            kept,
+            older,
             created,
             obsolete,
-            has_more_to_compact: !postponed.is_empty(),
+            has_more_to_compact,
             bytes,
             moved_bytes,
         })
     }
 
+    /// Copies live messages out of mostly dead segments, and writes the location table.
+    fn compact(
+        &self,
+        sources: &[Source],
+        snapshot: &Snapshot,
+        log_start: u32,
+        pace: Pace<'_>,
+    ) -> Result<Arranged, CheckpointError> {
+        let segment_bytes: u64 = self.maker.options.segment_bytes;
+        let budget_bytes: u64 = segment_bytes.max(self.len * COPIES_PER_CHECKPOINT_BYTE);
+        let postponed: BTreeSet<Index> = postpone(sources, segment_bytes, budget_bytes);
+        let mut attempt = |steps: Vec<Step>, budget_bytes: Option<u64>| {
+            let mut arranged: Arranged = self.arrange(steps, pace)?;
+            // Without room, another checkpoint could not continue either.
+            arranged.has_more_to_compact = budget_bytes.is_some() && !postponed.is_empty();
+            self.arrange_snapshot(snapshot, log_start, budget_bytes, &mut arranged, pace).map(|()| arranged)
+        };
+        match attempt(plan(sources, segment_bytes, &postponed), Some(budget_bytes)) {
+            // A disk without room for copies can still drop the segments that have no live messages.
+            Err(CheckpointError::Failed(failure)) if failure.is_full() => {
+                self.file.truncate(self.len).map_err(Failure::of(
+                    &*self.maker.storage,
+                    "shorten",
+                    CHECKPOINT_DRAFT_NAME,
+                ))?;
+                attempt(plan_without_room(sources), None)
+            }
+            arranged => arranged,
+        }
+    }
+
+    fn reader(&self) -> LogReader {
+        LogReader::new(self.maker.storage.clone(), self.maker.store, self.maker.shared.clone())
+    }
+
     fn arrange(&self, steps: Vec<Step>, pace: Pace<'_>) -> Result<Arranged, CheckpointError> {
         let created = Created { maker: self.maker.clone(), ids: Vec::new() };
-        let mut arranged = Arranged { kept: Vec::new(), created, moved_bytes: 0 };
+        let mut arranged = Arranged {
+            kept: Vec::new(),
+            snapshot: Vec::new(),
+            table_bytes: 0,
+            has_more_to_compact: false,
+            created,
+            moved_bytes: 0,
+        };
         for step in steps {
             match step {
                 Step::Keep(source) => arranged.kept.push(self.stays(source)?),
@@ -382,7 +428,7 @@ impl Draft {
         let shared = &mut *lock(&self.maker.shared);
         let log = shared.segments.iter().map(|segment| segment.first.max(shared.first));
         let mut starts: Vec<Index> = log.chain(shared.older.kept.iter().map(|kept| kept.first)).collect();
-        starts.extend(shared.older.base().first().map(|(first, ..)| *first));
+        starts.extend(shared.older.base().first().map(|first| first.index));
         starts
     }
 
@@ -392,20 +438,22 @@ impl Draft {
     }
 
     /// Returns the candidates for compaction, and the first segment and first record of the log that remains.
-    fn sources(&self, sync_point: Index, retain_from: Index) -> Result<(Vec<Source>, u32, Index), CheckpointError> {
-        let shared = &mut *lock(&self.maker.shared);
-        if shared.generation() != self.generation {
-            return Err(CheckpointError::GivenUp);
-        }
+    fn sources(
+        &self,
+        snapshot: &Snapshot,
+        sync_point: Index,
+        retain_from: Index,
+    ) -> Result<(Vec<Source>, u32, Index), CheckpointError> {
+        let shared = &mut *self.lock_current()?;
         let stays = |kept: &KeptSegment| {
             let source = self.source(Some(kept.id), kept.first, kept.last, kept.len, false);
             Source { weight: kept.weight, ..source }
         };
         let mut sources: Vec<Source> = shared.older.kept.iter().map(stays).collect();
-        let base = shared.older.base();
-        let with_base: BTreeSet<SegmentId> = base.iter().map(|(_, id, _)| *id).collect();
-        if let (Some((first, ..)), Some((last, ..))) = (base.first(), base.last()) {
-            sources.push(self.source(None, *first, *last, 0, true));
+        let base = if snapshot.must_move() { shared.older.base().as_slice() } else { &[] };
+        let with_base: BTreeSet<SegmentId> = base.iter().map(|location| location.id).collect();
+        if let (Some(first), Some(last)) = (base.first(), base.last()) {
+            sources.push(self.source(None, first.index, last.index, 0, true));
         }
         // Segments that end at or before the snapshot position leave the log. The newest of them are retained.
         let ends = shared.segments.iter().skip(1).map(|next| next.first.previous());
@@ -430,6 +478,10 @@ impl Draft {
                 sources.push(self.source(Some(segment.id), first, *last, segment.len, must_move));
             }
         }
+        for source in &mut sources {
+            // Snapshot messages between the records count towards the half of a segment that must be live.
+            source.weight = source.weight.saturating_sub(2 * source.id.map_or(0, |id| snapshot.live_bytes(id)));
+        }
         let start = shared.segments.get(log_start).ok_or(CheckpointError::GivenUp)?;
         Ok((sources, start.id.sequence, start.first.max(shared.first)))
     }
@@ -449,7 +501,7 @@ impl Draft {
     fn superseded(&self, log_start: u32) -> Vec<SegmentId> {
         let shared = lock(&self.maker.shared);
         let log = shared.segments.iter().map(|segment| segment.id).filter(|id| id.sequence < log_start);
-        log.chain(shared.older.kept.iter().map(|kept| kept.id)).collect()
+        log.chain(shared.older.ids()).collect()
     }
 
     /// Copies the live messages of `first..=last` to new compacted segments.
@@ -460,7 +512,7 @@ impl Draft {
         arranged: &mut Arranged,
         pace: Pace<'_>,
     ) -> Result<(), CheckpointError> {
-        let mut reader = LogReader::new(self.maker.storage.clone(), self.maker.store, self.maker.shared.clone());
+        let mut reader = self.reader();
         let (count, bytes) = self.live.within(first, last);
         let mean = (bytes / count.max(1)).max(1);
         let at_once = usize::try_from(COPY_BYTES / mean).unwrap_or(1).clamp(1, COPY_MESSAGES);

@@ -85,7 +85,7 @@ impl Checkpoint {
 pub(crate) struct Files {
     /// The log's segments, in order.
     pub(crate) log: Vec<SegmentId>,
-    /// The kept segments that the checkpoint lists, in index order, whether or not their files exist. If the checkpoint
+    /// The snapshot segments and kept segments in the manifest, whether or not their files exist. If the checkpoint
     /// is damaged, all compacted segments of this generation, without entries.
     pub(crate) kept: Vec<(SegmentId, Option<Entry>)>,
     /// Files of other generations, unfinished replacements, and segments that the checkpoint does not need.
@@ -110,7 +110,7 @@ impl Files {
     pub(crate) fn sort(names: &[String], meta: &StoreMeta, checkpoint: &Checkpoint) -> Self {
         let is_damaged = matches!(checkpoint, Checkpoint::Damaged);
         let manifest = checkpoint.current().map(|found| &found.manifest);
-        let entries: &[Entry] = manifest.map_or(&[], |manifest| &manifest.kept);
+        let entries: Vec<Entry> = manifest.iter().flat_map(|it| it.snapshot.iter().chain(&it.kept)).copied().collect();
         let log_start = manifest.map_or(0, |manifest| manifest.log_start);
         let listed: BTreeSet<SegmentId> = entries.iter().map(|entry| entry.id).collect();
         let log = SegmentId::log(meta.generation, log_start)..=SegmentId::log(meta.generation, u32::MAX);
@@ -252,7 +252,8 @@ mod tests {
         let (file, offset) = create_draft(&storage, META.id, generation).expect("a draft");
         let entry = |id, first, last| Entry { id, first: Index(first), last: Index(last), len: 100 };
         let kept = vec![entry(SegmentId::kept(generation, 4), 1, 10), entry(SegmentId::log(generation, 1), 11, 20)];
-        let manifest = Manifest { generation, log_start: 3, first_record: Index(21), kept };
+        let manifest =
+            Manifest { generation, log_start: 3, first_record: Index(21), kept, table_at: None, snapshot: Vec::new() };
         file.append(&mut [IoSlice::new(&manifest.encode(offset))]).expect("written");
         storage.rename(CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME).expect("renamed");
         Checkpoint::find(&storage, &META, &[CHECKPOINT_NAME.to_owned()]).expect("found")

@@ -12,6 +12,7 @@ use crate::base::PreviousLog;
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME};
 use crate::draft::{Checkpointer, Finished, Obsolete};
 use crate::error::{Failure, JournalError, OpenError};
+use crate::locations::Location;
 use crate::reader::{LogReader, Segment, Shared, lock};
 use crate::recovery::{self, Progress, Recovery, Visit, create_segment};
 use crate::segment::{Cursor, Item, SegmentId, encode_mark};
@@ -112,6 +113,7 @@ impl Journal {
         let tail = Tail::new(last.id, opened.tail, last.len);
         let shared = Shared {
             version: 0,
+            cluster_version: opened.meta.version,
             moves: 0,
             segments: opened.segments,
             older: opened.older,
@@ -242,12 +244,14 @@ impl Journal {
         }
         let renamed = renamed.and_then(|()| storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory")));
         self.or_fail(renamed)?;
-        let shared = &mut *lock(&self.shared);
+        let mut shared = lock(&self.shared);
         shared.moves += 1;
         shared.checkpoint = Some(finished.sync_point);
-        shared.older = StoreMap::of_kept(finished.kept.clone());
+        let replaced: StoreMap = std::mem::replace(&mut shared.older, finished.older.clone());
         shared.segments.retain(|segment| segment.id.sequence >= finished.log_start);
         shared.first = finished.first_record;
+        drop(shared);
+        drop(replaced); // closing the previous checkpoint frees its space, which readers must not wait for
         self.log.state.set_checkpoint(finished.sync_point, finished.floor, finished.first_record);
         Ok(Some(Obsolete(finished.obsolete.clone())))
     }
@@ -396,6 +400,7 @@ impl Journal {
     fn replace_meta(&mut self, meta: StoreMeta) -> Result<(), JournalError> {
         let written = meta.write(&*self.storage);
         self.or_fail(written)?;
+        lock(&self.shared).cluster_version = meta.version;
         self.meta = meta;
         Ok(())
     }
@@ -442,7 +447,7 @@ impl Journal {
         for frame in frames {
             segment.note(before.index.next(), offset);
             if let (FrameKind::Base, Some(index)) = (frame.kind, frame.message_index()) {
-                older.note_base_message(index, log.tail.id(), offset);
+                older.note_base_message(Location::of(index, log.tail.id(), offset, frame));
             }
             offset += frame.len() as u64;
             // A snapshot piece carries the snapshot position, which can be behind the records already written.

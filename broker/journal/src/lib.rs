@@ -31,7 +31,7 @@
 //! 2. [`Draft::finish`] compacts the segments before the position, except the newest, which stay for lagging backups. A
 //!    segment without live messages is dropped. If less than half is live, those messages are copied to a new
 //!    *compacted segment*, up to a limit per checkpoint. The others stay as *kept segments*, a term that includes the
-//!    compacted ones.
+//!    compacted ones. The messages of a full resync are not in index order, so the checkpoint lists their locations.
 //! 3. Once the floor is committed and durable, [`Journal::install`] renames the file to `checkpoint`. A crash before
 //!    that leaves the previous checkpoint in effect. The log can no longer be truncated below the floor.
 //! 4. [`Checkpointer::remove`] deletes the segments that the new checkpoint does not need, and writes index files.
@@ -50,6 +50,7 @@ mod index_file;
 pub mod inspect;
 mod journal;
 mod live;
+mod locations;
 mod lock;
 mod mark;
 mod order;

@@ -40,6 +40,10 @@ impl LiveSet {
         }
     }
 
+    pub(crate) fn contains(&self, index: Index) -> bool {
+        self.indexes.contains(index.0)
+    }
+
     /// The number and estimated size of the live messages in a range, which must consist of whole cells.
     pub(crate) fn within(&self, first: Index, last: Index) -> (u64, u64) {
         let from = self.cells.partition_point(|cell| cell.first < first);

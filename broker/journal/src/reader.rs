@@ -2,15 +2,19 @@
 //! the state. Readers also see frames that are not yet durable. They compare [`Shared::version`] to detect that the log
 //! was truncated or replaced during a read, and return [`ReadError::Changed`] then.
 
+mod snapshot;
+
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use understudy_record::version::ClusterVersion;
 use understudy_record::{Frame, FrameKind, Index, Position, StoreId};
 
 use crate::checkpoint;
 use crate::error::Failure;
 use crate::index_file::{self, SparseIndex};
+use crate::locations::LocationTable;
 use crate::order;
 use crate::recovery::{Visit, VisitError};
 use crate::segment::{Cursor, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentId, SegmentKind};
@@ -78,6 +82,8 @@ pub(crate) fn scan_range(sparse_index: &[(Index, u64)], index: Index) -> (u64, O
 pub(crate) struct Shared {
     /// Incremented whenever the log is truncated or replaced.
     pub(crate) version: u64,
+    /// The cluster version that is durable in the `store` file.
+    pub(crate) cluster_version: ClusterVersion,
     /// Incremented whenever a checkpoint is installed, which may move messages.
     pub(crate) moves: u64,
     pub(crate) segments: Vec<Segment>,
@@ -102,7 +108,7 @@ impl Shared {
     /// Whether this segment is part of the store.
     pub(crate) fn counts(&self, id: SegmentId) -> bool {
         let log = self.segments.iter().map(|segment| segment.id);
-        log.chain(self.older.kept.iter().map(|kept| kept.id)).any(|other| other == id)
+        log.chain(self.older.ids()).any(|other| other == id)
     }
 
     pub(crate) fn log_segment(&self, id: SegmentId) -> Option<&Segment> {
@@ -133,6 +139,11 @@ impl Shared {
         let after = self.segments.partition_point(|segment| segment.first <= index);
         after.checked_sub(1).map(|at| &self.segments[at])
     }
+}
+
+/// Copying a small frame frees the read buffer for reuse, which is cheaper than new memory.
+fn detach_if_small(frame: Frame) -> Frame {
+    if (frame.len() as u64) < INDEX_INTERVAL_BYTES { frame.detached() } else { frame }
 }
 
 pub(crate) fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
@@ -325,11 +336,24 @@ impl LogReader {
     }
 
     fn find_messages(&self, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
+        let (version, table): (u64, Option<Arc<LocationTable>>) = {
+            let shared = lock(&self.shared);
+            (shared.version, shared.older.table.clone())
+        };
+        let Some(table) = table else { return self.scan_for_messages(indexes, None) };
+        let (listed, later): (&[Index], &[Index]) =
+            indexes.split_at(indexes.partition_point(|index| *index <= table.last()));
+        let mut frames: Vec<Option<Frame>> = self.snapshot_messages(&table, version, listed)?;
+        frames.extend(self.scan_for_messages(later, Some(version))?);
+        Ok(frames)
+    }
+
+    /// Reads messages that are in no location table. `since` is [`Shared::version`] if the read began earlier.
+    fn scan_for_messages(&self, indexes: &[Index], mut since: Option<u64>) -> Result<Vec<Option<Frame>>, ReadError> {
         self.prefetch(indexes)?;
         let mut frames = Vec::with_capacity(indexes.len());
         // The segment and cursor of the previous message, and whether it was a snapshot piece.
         let mut at: Option<(SegmentId, Cursor, bool)> = None;
-        let mut since = None;
         for &index in indexes {
             let Some(located @ Located { version, id, end, offset, exact, .. }) = self.locate(index)? else {
                 frames.push(None);
@@ -357,9 +381,7 @@ impl LogReader {
                 let Item::Frame(frame) = item else { continue };
                 match frame.message_index() {
                     Some(other) if other == index => {
-                        // Copying a small frame frees the read buffer for reuse, which is cheaper than new memory.
-                        let is_small = (frame.len() as u64) < INDEX_INTERVAL_BYTES;
-                        found = Some(if is_small { frame.detached() } else { frame });
+                        found = Some(detach_if_small(frame));
                         break;
                     }
                     // Indexes ascend within the segment, so the message is not here.

@@ -9,6 +9,7 @@ use understudy_record::{Frame, FrameKind, RecordError};
 use crate::checkpoint::{CHECKPOINT_NAME, Entry, Found};
 use crate::error::{Failure, OpenError};
 use crate::files::{Files, Missing};
+use crate::locations::Location;
 use crate::order::{self, SequenceCheck, Taken, Unread};
 use crate::reader::Segment;
 use crate::recovery::{Progress, TornTail, Visit};
@@ -63,7 +64,14 @@ pub(crate) fn scan(
         Some(found) => read_checkpoint(storage, found, visit)?,
         None => SequenceCheck::of_log(meta.generation),
     };
-    let older = StoreMap::of_kept(files.kept.iter().filter_map(|(_, entry)| *entry).map(kept_segment).collect());
+    let older: StoreMap = match found {
+        Some(found) => StoreMap::new(
+            found.manifest.kept.iter().copied().map(kept_segment).collect(),
+            found.manifest.snapshot.clone(),
+            found.table().map_err(|error| error.into_open_error(storage))?,
+        ),
+        None => StoreMap::default(),
+    };
     let mut scan = Scan { storage, meta, order, segments: Vec::new(), older, synced_to: 0 };
     let unread = scan.skip_covered(&files.log)?;
     let ids = files.log.get(unread..).unwrap_or_default();
@@ -201,7 +209,7 @@ impl Scan<'_> {
 
     fn visit(&mut self, id: SegmentId, offset: u64, frame: Frame, visit: Visit<'_>) -> Result<(), OpenError> {
         if let (FrameKind::Base, Some(index)) = (frame.kind, frame.message_index()) {
-            self.older.note_base_message(index, id, offset);
+            self.older.note_base_message(Location::of(index, id, offset, &frame));
         }
         let place = || self.storage.place();
         visit(frame).map_err(|source| OpenError::Refused { place: place(), segment: id.name(), offset, source })

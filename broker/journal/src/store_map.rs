@@ -1,8 +1,12 @@
 //! Locates the messages that are not records of the log: those in kept segments, and those in the snapshot of a full
 //! resync. Queues refer to a message only by its index, so moving a message changes no queue.
 
+use std::sync::Arc;
+
 use understudy_record::Index;
 
+use crate::checkpoint::Entry;
+use crate::locations::{Location, LocationTable};
 use crate::reader::Segment;
 use crate::segment::SegmentId;
 
@@ -21,10 +25,14 @@ pub(crate) struct KeptSegment {
 }
 
 impl KeptSegment {
-    /// Turns a log segment into a kept segment for the records `first..=last`. It must hold no snapshot messages.
+    /// Turns a log segment into a kept segment for the records `first..=last`.
     pub(crate) fn of_log(segment: &Segment, first: Index, last: Index) -> Self {
         let Segment { id, len, ref sparse_index, .. } = *segment;
         Self { id, first, last, len, weight: len, sparse_index: sparse_index.clone() }
+    }
+
+    pub(crate) fn entry(&self) -> Entry {
+        Entry { id: self.id, first: self.first, last: self.last, len: self.len }
     }
 }
 
@@ -32,15 +40,30 @@ impl KeptSegment {
 pub(crate) struct StoreMap {
     /// The ranges ascend and do not overlap.
     pub(crate) kept: Vec<KeptSegment>,
-    /// The segment and offset of each message in the log's snapshot, at 24 bytes each. The entries exist until the
-    /// first checkpoint after the full resync has copied the messages to compacted segments.
-    base: Vec<(Index, SegmentId, u64)>,
+    /// The segments that `table` refers to, except those in `kept` or in the log.
+    pub(crate) snapshot: Vec<Entry>,
+    pub(crate) table: Option<Arc<LocationTable>>,
+    /// The location of each message in the log's snapshot, at 32 bytes each, until the first checkpoint.
+    base: Arc<Vec<Location>>,
     base_sorted: bool,
 }
 
 impl StoreMap {
-    pub(crate) fn of_kept(kept: Vec<KeptSegment>) -> Self {
-        Self { kept, ..Self::default() }
+    pub(crate) fn new(kept: Vec<KeptSegment>, snapshot: Vec<Entry>, table: Option<Arc<LocationTable>>) -> Self {
+        Self { kept, snapshot, table, ..Self::default() }
+    }
+
+    /// All segments outside the log.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = SegmentId> + Clone + '_ {
+        self.kept.iter().map(|kept| kept.id).chain(self.snapshot.iter().map(|entry| entry.id))
+    }
+
+    /// Whether the ranges ascend without overlap, and the table ends before them and before the log.
+    pub(crate) fn is_ordered(&self, first_record: Index) -> bool {
+        let first: Index = self.kept.first().map_or(first_record, |kept| kept.first);
+        self.table.as_ref().is_none_or(|table| table.last() < first)
+            && self.kept.is_sorted_by(|one, next| one.last < next.first)
+            && self.kept.iter().all(|kept| kept.first <= kept.last)
     }
 
     pub(crate) fn kept_with(&self, index: Index) -> Option<&KeptSegment> {
@@ -48,22 +71,22 @@ impl StoreMap {
         after.checked_sub(1).map(|at| &self.kept[at]).filter(|kept| index <= kept.last)
     }
 
-    /// Records the location of the snapshot piece that holds message `index`.
-    pub(crate) fn note_base_message(&mut self, index: Index, id: SegmentId, offset: u64) {
-        self.base.push((index, id, offset));
+    /// Records the location of a snapshot piece that holds a message.
+    pub(crate) fn note_base_message(&mut self, location: Location) {
+        Arc::make_mut(&mut self.base).push(location);
         self.base_sorted = false;
     }
 
     pub(crate) fn base_message(&mut self, index: Index) -> Option<(SegmentId, u64)> {
         let base = self.base();
-        let at = base.partition_point(|(other, ..)| *other < index);
-        base.get(at).filter(|(other, ..)| *other == index).map(|(_, id, offset)| (*id, *offset))
+        let at = base.partition_point(|other| other.index < index);
+        base.get(at).filter(|found| found.index == index).map(|found| (found.id, found.offset))
     }
 
     /// The snapshot's messages, sorted by index. A message appears once for each queue that holds it.
-    pub(crate) fn base(&mut self) -> &[(Index, SegmentId, u64)] {
+    pub(crate) fn base(&mut self) -> &Arc<Vec<Location>> {
         if !self.base_sorted {
-            self.base.sort_unstable();
+            Arc::make_mut(&mut self.base).sort_unstable();
             self.base_sorted = true;
         }
         &self.base
@@ -81,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_message_is_in_the_one_segment_whose_range_has_it() {
-        let map = StoreMap::of_kept(vec![kept(4, 1, 10), kept(2, 11, 11), kept(3, 20, 30)]);
+        let map = StoreMap::new(vec![kept(4, 1, 10), kept(2, 11, 11), kept(3, 20, 30)], Vec::new(), None);
         let found = |map: &StoreMap, index| map.kept_with(Index(index)).map(|kept| kept.id.sequence);
         let cases =
             [(0, None), (1, Some(4)), (10, Some(4)), (11, Some(2)), (12, None), (19, None), (20, Some(3)), (31, None)];
@@ -95,12 +118,12 @@ mod tests {
         let mut map = StoreMap::default();
         let id = SegmentId::log(2, 0);
         for (index, offset) in [(9, 100), (7, 200), (8, 300), (7, 400)] {
-            map.note_base_message(Index(index), id, offset);
+            map.note_base_message(Location { index: Index(index), id, offset, len: 100 });
         }
         assert_eq!(map.base_message(Index(7)), Some((id, 200)));
         assert_eq!(map.base_message(Index(8)), Some((id, 300)));
         assert_eq!(map.base_message(Index(6)), None);
-        map.note_base_message(Index(6), id, 500);
+        map.note_base_message(Location { index: Index(6), id, offset: 500, len: 100 });
         assert_eq!(map.base_message(Index(6)), Some((id, 500)));
     }
 }

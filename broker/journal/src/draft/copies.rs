@@ -8,6 +8,7 @@ use understudy_record::{Frame, Index, Position};
 use super::{CheckpointError, Checkpointer, Pace, SLICES_PER_WRITE, SYNC_BYTES};
 use crate::StorageFile;
 use crate::error::Failure;
+use crate::locations::Location;
 use crate::reader::{Segment, lock};
 use crate::recovery::create_segment;
 use crate::segment::SegmentId;
@@ -35,7 +36,14 @@ impl<'a> Copies<'a> {
         Self { maker, generation, created, next, done: Vec::new(), open: None, unsynced: 0, bytes: 0 }
     }
 
-    pub(super) fn add(&mut self, indexes: &[Index], frames: &[Frame], pace: Pace<'_>) -> Result<(), CheckpointError> {
+    /// Returns the locations of the copies.
+    pub(super) fn add(
+        &mut self,
+        indexes: &[Index],
+        frames: &[Frame],
+        pace: Pace<'_>,
+    ) -> Result<Vec<Location>, CheckpointError> {
+        let mut locations: Vec<Location> = Vec::with_capacity(frames.len());
         let storage = &*self.maker.storage;
         let mut copies = indexes.iter().zip(frames).peekable();
         while copies.peek().is_some() {
@@ -56,6 +64,7 @@ impl<'a> Copies<'a> {
             let end = self.maker.options.segment_bytes.min(start + WRITE_BYTES);
             for (index, frame) in copies.by_ref() {
                 slices.extend(frame.pieces().map(|piece| IoSlice::new(piece)));
+                locations.push(Location::of(*index, segment.id, segment.len, frame));
                 segment.note(*index, segment.len);
                 segment.len += frame.len() as u64;
                 *last = *index;
@@ -77,7 +86,7 @@ impl<'a> Copies<'a> {
                 return Err(CheckpointError::GivenUp);
             }
         }
-        Ok(())
+        Ok(locations)
     }
 
     /// Syncs and closes the open segment. Its range ends at `range_end`, or by default at its last message.

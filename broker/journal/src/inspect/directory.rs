@@ -1,6 +1,7 @@
 //! One pass of an inspection. It reads the directory, the segment headers and the checkpoint, and then `walk` reads the
 //! frames. Segments are opened one at a time, so their number is not limited by file descriptors.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use understudy_record::{BasePiece, Index, Position};
@@ -76,13 +77,10 @@ pub(super) fn read(storage: &dyn Storage, depth: Depth) -> Result<Inspection, St
     let segments = open_segments(storage, meta, &files, &mut found)?;
     found.leftovers = leftovers(storage, files);
     let (order, census) = match &checkpoint {
-        Checkpoint::Current(checkpoint) => {
-            let ranges = ranges(&segments, &checkpoint.manifest);
-            match read_checkpoint(storage, checkpoint, Census::new(ranges, segments.len()), &mut found)? {
-                Some((order, census)) => (Some(order), Some(census)),
-                None => (None, None),
-            }
-        }
+        Checkpoint::Current(checkpoint) => match read_checkpoint(storage, checkpoint, &segments, &mut found)? {
+            Some((order, census)) => (Some(order), Some(census)),
+            None => (None, None),
+        },
         Checkpoint::None => (Some(SequenceCheck::of_log(meta.generation)), None),
         Checkpoint::Damaged => (None, None),
     };
@@ -142,14 +140,18 @@ fn find_checkpoint(
     names: &[String],
     found: &mut Inspection,
 ) -> Result<Checkpoint, Stopped> {
-    let damage = match Checkpoint::find(storage, meta, names) {
-        Ok(checkpoint) => return Ok(checkpoint),
-        Err(FindError::Io(error)) => Damage::unreadable(CHECKPOINT_NAME, 0, &error)?,
-        Err(FindError::Newer { found }) => Damage::newer(CHECKPOINT_NAME, 0, found),
-        Err(FindError::Bad { offset, reason }) => Damage::bytes(CHECKPOINT_NAME, offset, reason),
-    };
-    found.damage.push(damage);
-    Ok(Checkpoint::Damaged)
+    Checkpoint::find(storage, meta, names).or_else(|error| {
+        found.damage.push(checkpoint_damage(error)?);
+        Ok(Checkpoint::Damaged)
+    })
+}
+
+fn checkpoint_damage(error: FindError) -> Result<Damage, Stopped> {
+    Ok(match error {
+        FindError::Io(error) => Damage::unreadable(CHECKPOINT_NAME, 0, &error)?,
+        FindError::Newer { found } => Damage::newer(CHECKPOINT_NAME, 0, found),
+        FindError::Bad { offset, reason } => Damage::bytes(CHECKPOINT_NAME, offset, reason),
+    })
 }
 
 /// Lists leftovers and foreign files, sorted by name.
@@ -240,9 +242,10 @@ impl Segment {
 /// The range of indexes that each segment covers, according to the headers and the manifest.
 fn ranges(segments: &[Segment], manifest: &Manifest) -> Vec<Range> {
     let mut ranges = Vec::new();
+    let snapshot: BTreeSet<SegmentId> = manifest.snapshot.iter().map(|entry| entry.id).collect();
     // Iterate backwards, because a log segment's range ends where the next one's begins.
     let mut last = Index(u64::MAX);
-    for (at, segment) in segments.iter().enumerate().rev() {
+    for (at, segment) in segments.iter().enumerate().rev().filter(|(_, segment)| !snapshot.contains(&segment.id)) {
         match (segment.entry, segment.before()) {
             (Some(entry), _) => ranges.push(Range { first: entry.first, last: entry.last, segment: at }),
             (None, Some(before)) => {
@@ -260,9 +263,10 @@ fn ranges(segments: &[Segment], manifest: &Manifest) -> Vec<Range> {
 fn read_checkpoint(
     storage: &dyn Storage,
     checkpoint: &Found,
-    mut census: Census,
+    segments: &[Segment],
     found: &mut Inspection,
 ) -> Result<Option<(SequenceCheck, Census)>, Stopped> {
+    let mut census: Census = Census::new(ranges(segments, &checkpoint.manifest), segments.len());
     let Manifest { log_start, first_record, .. } = checkpoint.manifest;
     let bytes = len_of(storage, CHECKPOINT_NAME)?;
     found.bytes_read += bytes;
@@ -283,8 +287,13 @@ fn read_checkpoint(
             return Ok(None);
         }
     };
+    let positions: BTreeMap<SegmentId, usize> = segments.iter().map(|segment| segment.id).zip(0..).collect();
+    if let Err(error) = checkpoint.table().and_then(|table| table.map_or(Ok(()), |it| census.locate(&it, &positions))) {
+        found.damage.push(checkpoint_damage(error)?);
+        return Ok(None);
+    }
     // Earlier damage would explain the missing messages, so do not report them again.
-    if let Some(offset) = unlocated_at.filter(|_| found.damage.is_empty()) {
+    if let Some(offset) = unlocated_at.filter(|_| census.unlocated > 0 && found.damage.is_empty()) {
         let reason = format!("{} of the messages referenced from this offset on are in no segment", census.unlocated);
         found.damage.push(Damage::missing(CHECKPOINT_NAME, offset, reason));
     }

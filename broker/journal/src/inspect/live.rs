@@ -1,11 +1,14 @@
 //! Counts the live messages that a checkpoint refers to, and assigns each to the segment that must hold it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringTreemap;
 use understudy_record::{FRAME_HEADER_BYTES, HeldMessage, Index, PartRef};
 
 use super::Live;
+use crate::checkpoint::FindError;
+use crate::locations::LocationTable;
+use crate::segment::SegmentId;
 
 /// The indexes that a segment covers.
 #[derive(Clone, Copy, Debug)]
@@ -24,10 +27,16 @@ pub(super) struct Census {
     /// Sorted by `first`. If several ranges begin at the same index, the last one covers it.
     ranges: Vec<Range>,
     by_segment: Vec<Live>,
+    /// The last index in the location table, or 0.
+    table_last: Index,
+    /// The offsets of the live messages that the location table places in each segment.
+    offsets: BTreeMap<SegmentId, RoaringTreemap>,
+    /// The segments without a range. Any live record in them has been copied elsewhere.
+    table_only: BTreeSet<SegmentId>,
     pub(super) messages: u64,
     pub(super) message_bytes: u64,
     pub(super) held: u64,
-    /// Messages that are in no range.
+    /// Messages that are neither in a range nor in the location table.
     pub(super) unlocated: u64,
     /// The total size of each large message's parts, in bytes.
     in_parts: BTreeMap<Index, u64>,
@@ -40,6 +49,9 @@ impl Census {
             set: RoaringTreemap::new(),
             ranges,
             by_segment: vec![Live::default(); segments],
+            table_last: Index(0),
+            offsets: BTreeMap::new(),
+            table_only: BTreeSet::new(),
             messages: 0,
             message_bytes: 0,
             held: 0,
@@ -81,6 +93,36 @@ impl Census {
             }
             None => self.unlocated += 1,
         }
+    }
+
+    /// Assigns the table's messages to their segments, once all messages are counted. `segments` has each segment's
+    /// position in the list of segments.
+    pub(super) fn locate(
+        &mut self,
+        table: &LocationTable,
+        segments: &BTreeMap<SegmentId, usize>,
+    ) -> Result<(), FindError> {
+        self.table_last = table.last();
+        let ranged: BTreeSet<usize> = self.ranges.iter().map(|range| range.segment).collect();
+        self.table_only = segments.iter().filter(|(_, at)| !ranged.contains(at)).map(|(id, _)| *id).collect();
+        for page in table.pages() {
+            for location in page?.into_iter().filter(|location| self.set.contains(location.index.0)) {
+                let Some(live) = segments.get(&location.id).and_then(|at| self.by_segment.get_mut(*at)) else {
+                    continue;
+                };
+                live.messages += 1;
+                live.bytes += u64::from(location.len);
+                self.unlocated = self.unlocated.saturating_sub(1);
+                self.offsets.entry(location.id).or_default().insert(location.offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the location table points at this copy of message `index`. `None` if ranges locate it instead.
+    pub(super) fn is_listed(&self, index: Index, id: SegmentId, offset: u64) -> Option<bool> {
+        (index <= self.table_last || self.table_only.contains(&id))
+            .then(|| self.offsets.get(&id).is_some_and(|offsets| offsets.contains(offset)))
     }
 
     pub(super) fn contains(&self, index: Index) -> bool {

@@ -102,7 +102,9 @@ pub(super) fn all(
             // The checkpoint says nothing about segments after its position.
             let is_told =
                 |sync_point: Position| segments[at].before().is_some_and(|before| before.index < sync_point.index);
-            seen.live = census.filter(|_| sync_point.is_some_and(is_told)).map(|census| census.of_segment(at));
+            seen.live = census
+                .map(|census| census.of_segment(at))
+                .filter(|live| live.messages > 0 || sync_point.is_some_and(is_told));
         } else {
             seen.live = census.map(|census| census.of_segment(at));
         }
@@ -205,7 +207,7 @@ impl Reader<'_> {
                         reading.damage.extend(undecodable(&name, offset, &frame));
                     }
                     if wrong.is_none() || !tail {
-                        reading.note(&frame, id.kind, self.census);
+                        reading.note(&frame, id, offset, self.census);
                     }
                     wrong
                 }
@@ -305,7 +307,7 @@ fn check_follows(passed: &mut Option<Position>, frame: &Frame) -> Result<(), Str
 }
 
 impl Reading {
-    fn note(&mut self, frame: &Frame, segment: SegmentKind, census: Option<&Census>) {
+    fn note(&mut self, frame: &Frame, id: SegmentId, offset: u64, census: Option<&Census>) {
         let index = frame.position.index;
         match frame.kind {
             FrameKind::Base => self.counts.pieces += 1,
@@ -316,8 +318,9 @@ impl Reading {
         }
         if let Some(message) = frame.message_index() {
             self.counts.messages += 1;
-            // Snapshot pieces in a log segment do not count, because a checkpoint has copied the live ones.
-            let counts = frame.kind == FrameKind::Record || segment == SegmentKind::Kept;
+            // A snapshot piece in a log segment counts only if the location table points at it.
+            let is_listed: Option<bool> = census.and_then(|census| census.is_listed(message, id, offset));
+            let counts = is_listed.unwrap_or(frame.kind == FrameKind::Record || id.kind == SegmentKind::Kept);
             if counts && census.is_some_and(|census| census.contains(message)) {
                 self.live.messages += 1;
                 self.live.bytes += frame.len() as u64;

@@ -8,11 +8,12 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{CheckpointError, Checkpointer, Draft, Finished, Journal, Storage};
+use understudy_record::version::ClusterVersion;
 use understudy_record::{
     BasePiece, Frame, HeldMessage, Index, Position, QueueId, QueueSpec, Record, Replicate, ShortStr, StoreId,
 };
 
-use crate::model::{Broker, History, check, check_messages, recover};
+use crate::model::{Broker, History, check, check_inspection, check_messages, recover};
 use crate::story::*;
 
 /// Messages per checkpoint piece. A small number lets many changes happen between pieces.
@@ -275,7 +276,7 @@ fn topology(sync_point: Position, broker: &Broker) -> Vec<BasePiece> {
     std::iter::once(start).chain(queues).chain(unclaimed).chain([BasePiece::TopologyEnd]).collect()
 }
 
-/// Runs `steps` steps or until power fails. Returns `true` if power did not fail.
+/// Runs `steps` steps or until power fails. Returns `true` if power did not fail. Odd seeds write location tables.
 fn run(storage: &SimStorage, seed: u64, steps: u64, history: &mut History, counts: &mut Counts) -> bool {
     let opened = Journal::open(Arc::new(storage.clone()), SMALL, STORE, &mut |_| Ok(()));
     let Ok((journal, _)) = opened else {
@@ -287,7 +288,8 @@ fn run(storage: &SimStorage, seed: u64, steps: u64, history: &mut History, count
     let mut run =
         Run { journal, maker: &maker, history, counts, broker: Broker::default(), in_progress: None, finished: None };
     let declares = queue_ids().map(|id| Record::QueueDeclare(spec(id))).collect();
-    let mut outcome = run.write(declares);
+    let raised = run.journal.persist_version(ClusterVersion(4 + (seed % 2) as u32));
+    let mut outcome = raised.map_err(Failed::from).and_then(|()| run.write(declares));
     for _ in 0..steps {
         if outcome.is_err() || storage.is_dead() {
             break;
@@ -330,6 +332,9 @@ fn every_message_is_there_whenever_power_fails() {
                 crashes += 1;
                 check(&recover(&copy), &history, &format!("{at}, and again during recovery"));
                 check(&recover(&storage), &history, &at);
+                if seed == 0 {
+                    check_inspection(&storage, &at);
+                }
             }
             points += 1;
             if whole {

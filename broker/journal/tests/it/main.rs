@@ -10,5 +10,6 @@ mod log;
 mod model;
 mod power_loss;
 mod preallocation;
+mod snapshot_segments;
 mod stopped;
 mod story;

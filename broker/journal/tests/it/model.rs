@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use understudy_journal::inspect::{Depth, inspect};
 use understudy_journal::sim::SimStorage;
 use understudy_journal::{Journal, LogReader};
 use understudy_record::{BasePiece, FrameKind, Index, Message, PartRef, QueueId, Record};
@@ -130,6 +132,13 @@ pub(crate) fn recover(storage: &SimStorage) -> Recovered {
         Ok((journal, _)) => Recovered { journal, broker },
         Err(error) => panic!("{error}; files: {:?}", segments(storage)),
     }
+}
+
+/// Inspection must find every message of the checkpoint, and no leftover.
+#[track_caller]
+pub(crate) fn check_inspection(storage: &SimStorage, at: &str) {
+    let found = inspect(storage, Depth::Everything, Duration::ZERO).unwrap_or_else(|error| panic!("{at}: {error}"));
+    assert!(found.damage.is_empty() && found.leftovers.is_empty(), "{at}: {:?} {:?}", found.damage, found.leftovers);
 }
 
 #[track_caller]

@@ -4,9 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::numbered::{body, number_of};
-use super::{
-    BUDGET_BYTES, CHECKPOINT_BYTES, SEGMENT_BYTES, files, make_primary, pass_traffic_until, resumptions, small,
-};
+use super::{BUDGET_BYTES, CHECKPOINT_BYTES, SEGMENT_BYTES, make_primary, pass_traffic_until, resumptions, small};
 use crate::harness::{Broker, Client, Cluster, Consumer, Load, await_true, drain_numbers};
 
 fn publish(client: &mut Client, queue: &str, numbers: std::ops::Range<u64>) {
@@ -70,16 +68,11 @@ fn a_backup_that_lost_its_disk_gets_a_stored_backlog_and_serves_it_all() {
     assert_eq!(resumptions(&cluster.brokers[backup]).last().map(String::as_str), Some("Base"));
     load.await_more(100);
 
-    // It makes checkpoints, and the base that stood in its log is gone with the first: its messages are in kept segments.
+    // After a checkpoint, a restart finds the snapshot's messages through the location table.
     let mut client = cluster.client();
     client.select_confirms();
     await_checkpoints(&cluster.brokers[backup], 2, &mut client);
     client.close();
-    let data = cluster.brokers[backup].settings.data.clone();
-    await_true(&format!("the base is gone from {:?}", files(&data, "")), || {
-        let first = files(&data, "log-").first().cloned().unwrap_or_default();
-        !files(&data, "kept-").is_empty() && !first.ends_with("-00000000.seg")
-    });
 
     let broker = &mut cluster.brokers[backup];
     broker.restart();

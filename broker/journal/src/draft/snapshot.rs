@@ -1,0 +1,182 @@
+//! Carries the live messages of a full resync's snapshot from one checkpoint to the next. They stay in their segments
+//! until those are mostly dead. Each checkpoint writes their [locations](crate::locations) again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IoSlice;
+use std::sync::{Arc, MutexGuard};
+
+use understudy_record::Index;
+
+use super::copies::Copies;
+use super::{Arranged, COPY_BYTES, CheckpointError, Draft, Pace, SYNC_BYTES};
+use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, Entry};
+use crate::compaction::choose_snapshot_segments;
+use crate::error::Failure;
+use crate::locations::{self, Location, LocationTable, PAGE_LOCATIONS};
+use crate::reader::{LogReader, Shared, lock};
+use crate::segment::SegmentId;
+use crate::store_map::KeptSegment;
+
+/// Locations per write, which then has about 64 KiB.
+const BATCH_LOCATIONS: usize = 32 * PAGE_LOCATIONS;
+
+/// The snapshot's messages before this checkpoint.
+pub(super) struct Snapshot {
+    /// The locations until the first checkpoint. `None` if the cluster version does not allow a table.
+    received: Option<Arc<Vec<Location>>>,
+    /// The locations after the first checkpoint.
+    table: Option<Arc<LocationTable>>,
+    usage: BTreeMap<SegmentId, Usage>,
+}
+
+/// The live snapshot messages of one segment.
+struct Usage {
+    first: Index,
+    last: Index,
+    bytes: u64,
+}
+
+impl Snapshot {
+    /// Whether the checkpoint must copy the whole snapshot into index order, so that older builds can read it.
+    pub(super) fn must_move(&self) -> bool {
+        self.received.is_none()
+    }
+
+    pub(super) fn live_bytes(&self, id: SegmentId) -> u64 {
+        self.usage.get(&id).map_or(0, |usage| usage.bytes)
+    }
+}
+
+impl Draft {
+    pub(super) fn measure_snapshot(&self) -> Result<Snapshot, CheckpointError> {
+        let snapshot: Snapshot = {
+            let mut shared: MutexGuard<'_, Shared> = self.lock_current()?;
+            let received: Option<Arc<Vec<Location>>> =
+                (shared.cluster_version >= locations::SINCE).then(|| shared.older.base().clone());
+            Snapshot { received, table: shared.older.table.clone(), usage: BTreeMap::new() }
+        };
+        let mut usage: BTreeMap<SegmentId, Usage> = BTreeMap::new();
+        self.visit_live(&snapshot, &mut |batch| {
+            for &Location { index, id, len, .. } in &*batch {
+                let used: &mut Usage = usage.entry(id).or_insert(Usage { first: index, last: index, bytes: 0 });
+                (used.last, used.bytes) = (index, used.bytes + u64::from(len));
+            }
+            Ok(())
+        })?;
+        Ok(Snapshot { usage, ..snapshot })
+    }
+
+    /// Copies about `budget_bytes` out of mostly dead segments, and appends the location table to the draft. `arranged`
+    /// must have its kept segments already. A budget of `None` copies nothing.
+    pub(super) fn arrange_snapshot(
+        &self,
+        snapshot: &Snapshot,
+        log_start: u32,
+        budget_bytes: Option<u64>,
+        arranged: &mut Arranged,
+        pace: Pace<'_>,
+    ) -> Result<(), CheckpointError> {
+        let Some(first) = snapshot.usage.values().map(|usage| usage.first).min() else { return Ok(()) };
+        let segments: Vec<(Entry, u64)> = self.snapshot_segments(snapshot, log_start, &arranged.kept)?;
+        let choose = |budget: u64| choose_snapshot_segments(&segments, self.maker.options.segment_bytes, budget);
+        let (moving, has_more): (BTreeSet<SegmentId>, bool) = budget_bytes.map(choose).unwrap_or_default();
+        let mut copies: Copies<'_> = Copies::new(&self.maker, self.generation, first, &mut arranged.created.ids);
+        let (mut last, mut synced): (Index, u64) = (first, 0);
+        self.visit_live(snapshot, &mut |batch| {
+            self.copy(batch.iter_mut().filter(|location| moving.contains(&location.id)), &mut copies, pace)?;
+            last = batch.last().map_or(last, |location| location.index);
+            let pages: Vec<u8> = locations::encode(batch);
+            self.append(&[IoSlice::new(&pages)])?;
+            arranged.table_bytes += pages.len() as u64;
+            if arranged.table_bytes >= synced + SYNC_BYTES {
+                self.file.sync_data().map_err(Failure::of(&*self.maker.storage, "sync", CHECKPOINT_DRAFT_NAME))?;
+                synced = arranged.table_bytes;
+            }
+            if pace(pages.len() as u64) { Ok(()) } else { Err(CheckpointError::GivenUp) }
+        })?;
+        let (written, moved_bytes): (Vec<KeptSegment>, u64) = copies.finish(last)?;
+        let staying = segments.iter().map(|(entry, _)| *entry).filter(|entry| !moving.contains(&entry.id));
+        arranged.snapshot = staying.chain(written.iter().map(KeptSegment::entry)).collect();
+        arranged.moved_bytes += moved_bytes;
+        arranged.has_more_to_compact |= has_more;
+        Ok(())
+    }
+
+    /// The segments that only the snapshot's messages still need, each with the size of those messages.
+    fn snapshot_segments(
+        &self,
+        snapshot: &Snapshot,
+        log_start: u32,
+        kept: &[KeptSegment],
+    ) -> Result<Vec<(Entry, u64)>, CheckpointError> {
+        let mut entries: BTreeMap<SegmentId, Entry> = {
+            let shared: MutexGuard<'_, Shared> = self.lock_current()?;
+            let aged = shared.segments.iter().filter(|it| it.id.sequence < log_start).map(|it| (it.id, it.len));
+            let entry = |(id, len): (SegmentId, u64)| {
+                snapshot.usage.get(&id).map(|usage| Entry { id, first: usage.first, last: usage.last, len })
+            };
+            let added = aged.chain(shared.older.kept.iter().map(|it| (it.id, it.len))).filter_map(entry);
+            added.chain(shared.older.snapshot.iter().copied()).map(|entry| (entry.id, entry)).collect()
+        };
+        for segment in kept {
+            entries.remove(&segment.id);
+        }
+        Ok(entries.into_values().filter_map(|entry| Some((entry, snapshot.usage.get(&entry.id)?.bytes))).collect())
+    }
+
+    /// Passes the locations of the live messages to `visit`, in index order and in batches.
+    fn visit_live(
+        &self,
+        snapshot: &Snapshot,
+        visit: &mut dyn FnMut(&mut [Location]) -> Result<(), CheckpointError>,
+    ) -> Result<(), CheckpointError> {
+        let received = snapshot.received.iter().flat_map(|all| all.chunks(PAGE_LOCATIONS));
+        let stored = snapshot.table.iter().flat_map(|table| table.pages());
+        let (mut batch, mut previous): (Vec<Location>, Option<Index>) = (Vec::new(), None);
+        for page in received.map(|page| Ok(page.to_vec())).chain(stored) {
+            for location in page.map_err(|error| error.into_read_error(&*self.maker.storage))? {
+                // A snapshot repeats a message for each queue that holds it. The first copy serves them all.
+                if previous.replace(location.index) != Some(location.index) && self.live.contains(location.index) {
+                    batch.push(location);
+                }
+                if batch.len() == BATCH_LOCATIONS {
+                    visit(&mut batch)?;
+                    batch.clear();
+                }
+            }
+        }
+        if batch.is_empty() { Ok(()) } else { visit(&mut batch) }
+    }
+
+    /// Copies messages, and changes their locations to those of the copies.
+    fn copy<'a>(
+        &self,
+        mut locations: impl Iterator<Item = &'a mut Location>,
+        copies: &mut Copies<'_>,
+        pace: Pace<'_>,
+    ) -> Result<(), CheckpointError> {
+        let mut reader: LogReader = self.reader();
+        loop {
+            let (mut group, mut bytes): (Vec<&mut Location>, u64) = (Vec::new(), 0);
+            while bytes < COPY_BYTES
+                && let Some(location) = locations.next()
+            {
+                bytes += u64::from(location.len);
+                group.push(location);
+            }
+            if group.is_empty() {
+                return Ok(());
+            }
+            let indexes: Vec<Index> = group.iter().map(|location| location.index).collect();
+            for (location, copy) in group.into_iter().zip(copies.add(&indexes, &reader.messages(&indexes)?, pace)?) {
+                *location = copy;
+            }
+        }
+    }
+
+    /// Locks the shared state, unless a full resync has replaced the log that this checkpoint describes.
+    pub(super) fn lock_current(&self) -> Result<MutexGuard<'_, Shared>, CheckpointError> {
+        let shared: MutexGuard<'_, Shared> = lock(&self.maker.shared);
+        if shared.generation() == self.generation { Ok(shared) } else { Err(CheckpointError::GivenUp) }
+    }
+}
