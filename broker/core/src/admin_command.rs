@@ -9,7 +9,7 @@ use understudy_record::{
 use crate::arguments;
 use crate::command::{ConnectionId, DEFAULT_VHOST};
 use crate::definitions::BindingDefinition;
-use crate::policy::keys::keys_without_effect;
+use crate::policy::keys::{check_max_age, keys_without_effect};
 use crate::transfer::Assignment;
 use crate::unenforced::{exchange_arguments_without_effect, queue_arguments_without_effect, without_effect};
 
@@ -185,6 +185,15 @@ impl AdminCommand {
     pub fn keys_without_effect(&self) -> Vec<&'static str> {
         let Self::SetPolicy { policy, .. } = self else { return Vec::new() };
         keys_without_effect(&arguments::decode(&policy.definition).unwrap_or_default())
+    }
+
+    /// Validates the policy values that the core accepts only because earlier releases have stored them.
+    ///
+    /// # Errors
+    /// If an administrator may not set one of them.
+    pub fn check_new_policy(&self) -> Result<(), String> {
+        let Self::SetPolicy { policy, operator: false, .. } = self else { return Ok(()) };
+        check_max_age(&arguments::decode(&policy.definition).unwrap_or_default())
     }
 
     /// A warning about the policy keys or arguments in this command that the broker stores but does not act on.

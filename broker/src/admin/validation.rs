@@ -1,7 +1,7 @@
 //! Validates and completes administrators' changes before the core gets them.
 //!
 //! The broker's own commands bypass this module. A group's catalog must reach every set unchanged, even if it has a
-//! pattern or a hash that was stored before 0.2.0 and would now be refused.
+//! pattern, hash or `max-age` that was stored before 0.2.0 and would now be refused.
 
 use std::sync::LazyLock;
 
@@ -18,7 +18,8 @@ pub(super) type Changes = Vec<Result<AdminCommand, String>>;
 /// Patterns are compiled one at a time, because each can briefly take tens of megabytes.
 static COMPILER: LazyLock<Turns> = LazyLock::new(|| Turns::new(1));
 
-/// Refuses patterns and password hashes that exceed a limit, and translates the patterns into the stored syntax.
+/// Refuses an invalid `max-age`, and patterns and password hashes that exceed a limit.
+/// Translates the patterns into the stored syntax.
 pub(super) async fn check_costs(user: &str, changes: impl Iterator<Item = Result<AdminCommand, String>>) -> Changes {
     use AdminCommand::{SetPermission, SetPolicy, SetTopicPermission};
     let mut checked = Vec::new();
@@ -67,6 +68,7 @@ fn check_cost(mut command: AdminCommand) -> Result<AdminCommand, String> {
     {
         check_hash_cost(&password.text).map_err(|why| format!("user '{name}' has {why}"))?;
     }
+    command.check_new_policy()?;
     command.store_patterns().map(|()| command)
 }
 

@@ -86,14 +86,20 @@ const OPERATORS: [&str; 14] = [
 ];
 
 pub(crate) fn keys_without_effect(definition: &FieldTable) -> Vec<&'static str> {
-    // Earlier releases accepted any value for it.
-    let invalid_age = definition.get(MAX_AGE).and_then(|it| interval_ms(it.as_str()?)).is_none().then_some(MAX_AGE);
+    let invalid_age: Option<&str> = check_max_age(definition).is_err().then_some(MAX_AGE);
     WITHOUT_EFFECT
         .into_iter()
         .chain(NUMBERS_WITHOUT_EFFECT)
         .chain(invalid_age)
         .filter(|key| definition.contains(key))
         .collect()
+}
+
+/// Only for an administrator's change. Earlier releases stored any value, and a group must still pass those policies on.
+pub(crate) fn check_max_age(definition: &FieldTable) -> Result<(), String> {
+    const FORMS: &str = "use a positive whole number with the unit Y, M, D, h, m or s, such as \"7D\"";
+    let invalid: Option<&FieldValue> = definition.get(MAX_AGE).filter(|it| it.as_str().and_then(interval_ms).is_none());
+    invalid.map_or(Ok(()), |value| Err(format!("{} is not a valid max age; {FORMS}", term(value))))
 }
 
 /// # Errors
@@ -212,6 +218,19 @@ mod tests {
         assert_eq!(refusal("max-length", 0_i32, true), "");
         assert_eq!(refusal("understudy-replicate", text("none"), false), "");
         assert_ne!(refusal("understudy-replicate", text("no"), false), "");
+    }
+
+    #[test]
+    fn an_invalid_max_age_is_refused_unless_it_is_stored_already() {
+        assert_eq!(check_max_age(&FieldTable::new().with(MAX_AGE, "7D")), Ok(()));
+        for value in [text("7d"), text("0s"), text(""), text("1.5h"), 7_i32.into()] {
+            let definition = FieldTable::new().with(MAX_AGE, value);
+            assert!(check_max_age(&definition).is_err(), "{definition:?}");
+            assert_eq!(
+                (check_definition(&definition, false), keys_without_effect(&definition)),
+                (Ok(()), vec![MAX_AGE])
+            );
+        }
     }
 
     #[test]
