@@ -47,7 +47,8 @@ impl StreamStart {
             (Some(time), _) => number(time).map(Self::Time),
             (_, None) => Some(Self::Next),
             (_, Some(FieldValue::Timestamp(seconds))) => Some(Self::Time(seconds.saturating_mul(1000))),
-            (_, Some(value)) => number(value).map(Self::Offset).or_else(|| Self::named(value.as_str()?)),
+            (_, Some(FieldValue::Text(text) | FieldValue::Binary(text))) => Self::named(str::from_utf8(text).ok()?),
+            (_, Some(value)) => number(value).map(Self::Offset),
         }
     }
 
