@@ -42,6 +42,9 @@ class Pair:
     def await_running(self, name: str) -> None:
         wait_until(f"link {name} runs", lambda: self.link(name).get("state") == "running")
 
+    def await_problem(self, name: str, text: str) -> None:
+        wait_until(f"link {name} reports: {text}", lambda: text in str(self.link(name).get("problem")))
+
     def clear(self, component: str, name: str) -> None:
         self.ours.administer("parameter", "clear", component, name)
 
@@ -84,18 +87,47 @@ def streams(pair: Pair) -> str:
     pair.declare("replayed", pair.here)
     pair.shovel("log", "amqp://", "log", pair.there, "log")
     back = {"src-uri": pair.there, "src-queue": "log", "dest-uri": "amqp://", "dest-queue": "replayed"}
-    pair.set("shovel", "replay", back)
+    pair.set("shovel", "replay", {**back, "src-consumer-args": {"x-stream-offset": "next"}})
+    pair.await_problem("replay", "would skip messages")
     publisher, consumer = Publisher(pair.here, "", "log"), Consumer(pair.here, "replayed", Counter())
-    wait_until("the missing start is reported", lambda: "can skip" in str(pair.link("replay").get("problem")))
-    pair.set("shovel", "replay", {**back, "src-consumer-args": {"x-stream-offset": "first"}})
+    publisher.await_more()
+    pair.set("shovel", "replay", back)
     pair.kill_each_end(publisher)
     figures = account(publisher, consumer.received)
-    # The edit and each new primary start again. RabbitMQ's restart does not.
-    assert consumer.received[min(consumer.received)] <= 4, figures
+    # Each new primary starts again. RabbitMQ's restart does not.
+    assert consumer.received[min(consumer.received)] <= 3, figures
     consumer.stop()
-    for name in ("log", "replay"):
-        pair.clear("shovel", name)
+    pair.clear("shovel", "log")
+    with channel(pair.there) as opened:
+        opened.queue_delete("log")
+    pair.await_problem("replay", "it was a stream")
+    pair.clear("shovel", "replay")
     return figures
+
+
+def sources(pair: Pair) -> str:
+    """Each of RabbitMQ's queue types is read from its first message, over both protocols."""
+
+    def check(kind: str, protocol: str) -> None:
+        name = f"{kind}-{protocol}"
+        pair.declare(name, pair.here)
+        with channel(pair.there) as opened:
+            opened.queue_declare(name, durable=True, arguments={"x-queue-type": kind})
+            opened.confirm_delivery()
+            for _ in range(3):
+                opened.basic_publish("", name, b"m", PERSISTENT)
+        source = {"src-address": f"/queues/{name}"} if protocol == "amqp10" else {"src-queue": name}
+        ends = {"src-protocol": protocol, "src-uri": pair.there, "dest-uri": "amqp://", "dest-queue": name}
+        # Without a reconnect delay, any failure stops the shovel.
+        pair.set("shovel", name, {**source, **ends, "reconnect-delay": 0})
+        wait_until(f"{name} has arrived", lambda: ready(pair.here, name) == 3)
+        pair.await_running(name)
+        pair.clear("shovel", name)
+
+    for kind in ("classic", "quorum", "stream"):
+        for protocol in ("amqp091", "amqp10"):
+            check(kind, protocol)
+    return "3 queue types over 2 protocols"
 
 
 def federation(pair: Pair) -> str:
@@ -259,7 +291,7 @@ def rate(pair: Pair) -> str:
 def main() -> None:
     # Unwinding stops the brokers.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped by SIGTERM"))
-    scenarios = {it.__name__: it for it in (migration, shovels, streams, federation, proxies, export, rate)}
+    scenarios = {it.__name__: it for it in (migration, shovels, streams, sources, federation, proxies, export, rate)}
     names = sys.argv[1:] or [name for name in scenarios if name != "rate"]
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are: {', '.join(scenarios)}")

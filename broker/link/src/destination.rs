@@ -114,7 +114,7 @@ fn declare(peer: &mut Peer, spec: &LinkSpec) {
                 queue::Declare { queue: queue.name.clone(), passive: true, ..Default::default() }.into(),
             ));
         }
-        Destination::Queue(queue) => peer.push(Step::ensure_queue(queue)),
+        Destination::Queue(queue) => peer.ensure_queue(queue),
         Destination::Exchange { exchange: Some(exchange), .. } if !exchange.is_empty() => {
             let declare = exchange::Declare { exchange: exchange.clone(), passive: true, ..Default::default() };
             peer.push(Step::Call(declare.into()));

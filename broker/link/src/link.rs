@@ -8,7 +8,9 @@
 
 use std::time::Duration;
 
-use understudy_protocol::{ChannelId, ClientConfig, ClientConnection, ClientEvent, Delivery, FieldTable, Method};
+use understudy_protocol::{
+    ChannelId, ClientConfig, ClientConnection, ClientEvent, Delivery, FieldTable, Method, queue,
+};
 
 use crate::destination::Publisher;
 use crate::peer::{Event, Failure, Peer};
@@ -17,7 +19,7 @@ use crate::receipts::Receipts;
 use crate::removal::{Removal, Remover};
 use crate::rewrite::{MAX_VISITS, Place, VISITED, Verdict, rewrite};
 use crate::source::{Subscription, upstream_bindings};
-use crate::spec::{Binding, Kind, Limit, LinkSpec};
+use crate::spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, declares_stream};
 use crate::window::{Message, Window};
 
 /// The source is not read while the link holds this many bytes of messages. One more message may be arriving.
@@ -32,6 +34,8 @@ const REMOVAL_RETRY: Duration = Duration::from_secs(1);
 /// The bindings at the source are made again after this time, plus [`REBIND_TIME`] for each of them.
 const REBIND_INTERVAL: Duration = Duration::from_secs(10);
 const REBIND_TIME: Duration = Duration::from_millis(100);
+
+const DELETED_STREAM: &str = "; it was a stream, so declare it again, or restart the link to use an ordinary queue";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
@@ -91,6 +95,8 @@ pub struct Link {
     publisher: Publisher,
     window: Window,
     position: Position,
+    /// The ends whose queues the link no longer declares, because they were streams.
+    protected: [bool; 2],
     /// Only between fragments.
     receipts: Option<Receipts>,
     bindings: Vec<Binding>,
@@ -132,6 +138,7 @@ impl Link {
             publisher: Publisher::default(),
             window: Window::default(),
             position: Position::default(),
+            protected: [false; 2],
             bindings: Vec::new(),
             limit,
             holds_cycle: false,
@@ -152,8 +159,7 @@ impl Link {
             problem: failure
                 .or_else(refused)
                 .or_else(|| self.withheld.clone())
-                .or_else(|| self.holds_cycle.then(cycle))
-                .or_else(|| self.position.problem().map(str::to_owned)),
+                .or_else(|| self.holds_cycle.then(cycle)),
             forwarded: self.window.confirmed(),
             unacknowledged: self.window.unacknowledged(),
         }
@@ -321,6 +327,10 @@ impl Link {
     fn handle(&mut self, now: Duration, unix_seconds: u64, end: End, event: Event) {
         let Some(peer) = peer_of(&mut self.sides, end) else { return };
         match (end, event) {
+            (End::Source, Event::Failed(failure)) if peer.is_open() && self.position.withdraw_start(&failure) => {
+                peer.reopen_data_channel();
+                self.subscription = None;
+            }
             (_, Event::Failed(failure)) => self.fail(now, end, &failure),
             (_, Event::Closed) => self.sides[end as usize] = Side::Ended,
             (_, Event::Connected) => {
@@ -330,16 +340,12 @@ impl Link {
                 }
             }
             (_, Event::Reply(reply)) => {
-                if let (End::Source, Method::QueueDeclareOk(queue)) = (end, reply) {
-                    if let Kind::Shovel { limit: Some(Limit::QueueLength), .. } = self.spec.kind {
-                        self.limit.get_or_insert(queue.message_count.into());
-                    }
-                    if let (Some(remover), Some(subscription)) = (&mut self.remover, &self.subscription) {
-                        remover.handle_count(now, &queue, subscription.is_consuming());
-                    }
-                }
                 if peer.is_idle() {
                     self.failures[end as usize] = None;
+                }
+                if let Method::QueueDeclareOk(queue) = reply {
+                    let is_stream: bool = peer.reveals_stream(&queue);
+                    self.handle_declared(now, end, &queue, is_stream);
                 }
             }
             (_, Event::Other(ClientEvent::Method(channel, method)))
@@ -356,18 +362,51 @@ impl Link {
                     self.stop(now, false);
                 }
             }
-            (End::Source, Event::Other(ClientEvent::Delivery(_, delivery))) => self.take(delivery, unix_seconds),
+            (End::Source, Event::Other(ClientEvent::Delivery(_, delivery))) => {
+                match self.position.check_delivery(&self.spec, &delivery) {
+                    Ok(()) => self.take(delivery, unix_seconds),
+                    Err(reason) => self.fail(now, end, &Failure::new(reason)),
+                }
+            }
             (End::Source, Event::Other(ClientEvent::Method(_, Method::BasicCancel(_)))) => {
-                self.fail(now, end, &Failure::new("the consumer was cancelled; the queue may have been deleted"));
+                let reason: &str = "the consumer was cancelled; the queue may have been deleted";
+                self.fail(now, end, &Failure { is_not_found: true, ..Failure::new(reason) });
             }
             (End::Source, Event::Other(_)) => {}
         }
     }
 
+    fn handle_declared(&mut self, now: Duration, end: End, queue: &queue::DeclareOk, is_stream: bool) {
+        if is_stream {
+            self.protect_stream(end);
+        }
+        if end == End::Destination {
+            return;
+        }
+        if let Err(reason) = self.position.check_declared(&self.spec, is_stream) {
+            return self.fail(now, end, &Failure::new(reason));
+        }
+        if let Kind::Shovel { limit: Some(Limit::QueueLength), .. } = self.spec.kind {
+            self.limit.get_or_insert(queue.message_count.into());
+        }
+        if let (Some(remover), Some(subscription)) = (&mut self.remover, &self.subscription) {
+            remover.handle_count(now, queue, subscription.is_consuming());
+        }
+    }
+
+    /// Keeps the link from declaring this end's stream again as an ordinary queue.
+    fn protect_stream(&mut self, end: End) {
+        let queue: &mut Declaration = match (end, &mut self.spec.destination) {
+            (End::Source, _) if self.spec.source.tap.is_none() => &mut self.spec.source.queue,
+            (End::Destination, Destination::Queue(queue)) => queue,
+            _ => return,
+        };
+        self.protected[end as usize] |= queue.arguments.take_if(|it| !declares_stream(it)).is_some();
+    }
+
     fn take(&mut self, delivery: Delivery, unix_seconds: u64) {
         let (tag, is_redelivered) = (delivery.delivery_tag, delivery.redelivered);
         let id = self.receipts.as_mut().and_then(Receipts::take_delivery);
-        self.position.note_delivery(&delivery);
         if self.has_taken_all() || self.window.has_copies() || self.discards() {
             return self.window.hold(tag);
         }
@@ -405,7 +444,7 @@ impl Link {
                 self.subscription = Some(Subscription::start_without_bindings(peer, source, prefetch));
             } else if is_destination_ready {
                 let bindings = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
-                let arguments: FieldTable = self.position.subscribe(source, peer.is_understudy());
+                let arguments: FieldTable = self.position.subscribe(&self.spec, peer.product());
                 self.subscription =
                     Some(Subscription::start(peer, source, &bindings, prefetch).with_arguments(arguments));
             }
@@ -479,7 +518,11 @@ impl Link {
 
     fn fail(&mut self, now: Duration, end: End, failure: &Failure) {
         let uri = peer_of(&mut self.sides, end).map(|peer| format!(" {}", peer.uri())).unwrap_or_default();
-        self.failures[end as usize] = Some(format!("{}{uri}: {}", end.name(), failure.reason));
+        if self.position.suggests_stream() {
+            self.protect_stream(End::Source);
+        }
+        let remedy: &str = if failure.is_not_found && self.protected[end as usize] { DELETED_STREAM } else { "" };
+        self.failures[end as usize] = Some(format!("{}{uri}: {}{remedy}", end.name(), failure.reason));
         // Dropping a connection, unlike closing it, leaves its session to the next attempt.
         match self.receipts.as_mut().filter(|receipts| receipts.has_begun()) {
             Some(receipts) => {
@@ -499,6 +542,7 @@ impl Link {
                     self.prefetch = u16::try_from(self.window.unacknowledged() / 2).unwrap_or(u16::MAX).max(1);
                 }
                 self.window.forget_source();
+                self.position.forget_connection(failure.is_not_found);
                 if !self.source_counts_requeues {
                     self.window.drop_copies();
                 }

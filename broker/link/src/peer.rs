@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use understudy_protocol::discovery::LINK_CAPABILITY;
 use understudy_protocol::{
-    ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, DeliveryTag, FieldValue, Method, ReplyCode,
-    queue,
+    ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, DeliveryTag, FieldTable, FieldValue, Method,
+    ReplyCode, queue,
 };
 
-use crate::spec::Declaration;
+use crate::spec::{Declaration, declares_stream};
 
 pub(crate) const CONTROL: ChannelId = ChannelId(1);
 pub(crate) const DATA: ChannelId = ChannelId(2);
@@ -21,6 +21,16 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Changes of bindings that are sent ahead of their replies, which a link does not read while its window is full.
 const MAX_PIPELINED: usize = 1024;
+
+/// With this argument, Understudy answers a passive declaration of a stream with `u32::MAX` consumers.
+const REVEAL_STREAM: &str = "x-understudy-reveal-stream";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Product {
+    Understudy,
+    RabbitMq,
+    Other,
+}
 
 #[derive(Debug)]
 pub(crate) enum Step {
@@ -33,15 +43,6 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Leaves an existing queue as it is, whatever its arguments.
-    pub(crate) fn ensure_queue(queue: &Declaration) -> Self {
-        let passive = queue::Declare { queue: queue.name.clone(), passive: true, ..Default::default() }.into();
-        match queue.method() {
-            Some(declare) => Self::IfMissing(passive, Some(declare)),
-            None => Self::Call(passive),
-        }
-    }
-
     fn method(&self) -> &Method {
         let (Self::Call(method) | Self::IfMissing(method, _) | Self::Data(method)) = self;
         method
@@ -75,7 +76,7 @@ pub(crate) struct Failure {
     pub(crate) reason: String,
     /// The broker objected to something that was sent, so sending it again may fail again.
     pub(crate) is_refusal: bool,
-    /// The broker closed the channel with reply code 404.
+    /// The broker closed the channel with reply code 404, or cancelled the consumer.
     pub(crate) is_not_found: bool,
 }
 
@@ -96,6 +97,8 @@ pub(crate) struct Peer {
     sent: usize,
     /// The last step has closed its channel, and the next may too. That discards whatever was sent after it.
     has_missed: bool,
+    /// The last reply was to the declaration of a missing stream.
+    has_declared_stream: bool,
     /// The channels are opened by [`Self::open_channels`], instead of after the handshake.
     defers_channels: bool,
     opening_channels: u8,
@@ -117,6 +120,7 @@ impl Peer {
             steps: VecDeque::new(),
             sent: 0,
             has_missed: false,
+            has_declared_stream: false,
             defers_channels: false,
             opening_channels: 0,
             commands: 0,
@@ -169,6 +173,14 @@ impl Peer {
         self.property("cluster_id").is_some()
     }
 
+    pub(crate) fn product(&self) -> Product {
+        match self.property("product") {
+            _ if self.is_understudy() => Product::Understudy,
+            Some("RabbitMQ") => Product::RabbitMq,
+            _ => Product::Other,
+        }
+    }
+
     pub(crate) fn has_capability(&self, name: &str) -> bool {
         let capabilities = self.connection.server_properties().get("capabilities").and_then(FieldValue::as_table);
         capabilities.and_then(|table| table.get(name)?.as_bool()).unwrap_or(false)
@@ -193,6 +205,28 @@ impl Peer {
         self.send_step();
     }
 
+    /// Leaves an existing queue as it is, whatever its arguments.
+    pub(crate) fn ensure_queue(&mut self, queue: &Declaration) {
+        let arguments: FieldTable =
+            if self.is_understudy() { FieldTable::new().with(REVEAL_STREAM, true) } else { FieldTable::new() };
+        let passive: Method =
+            queue::Declare { queue: queue.name.clone(), passive: true, arguments, ..Default::default() }.into();
+        self.push(match queue.method() {
+            Some(declare) => Step::IfMissing(passive, Some(declare)),
+            None => Step::Call(passive),
+        });
+    }
+
+    /// Whether this answer to [`Self::ensure_queue`] shows a stream. Other brokers do not reveal an existing one.
+    pub(crate) fn reveals_stream(&self, answer: &queue::DeclareOk) -> bool {
+        self.has_declared_stream || answer.consumer_count == u32::MAX && self.is_understudy()
+    }
+
+    /// Continues after the broker has refused a [`Step::Data`].
+    pub(crate) fn reopen_data_channel(&mut self) {
+        self.open(DATA);
+    }
+
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.connection.poll_timeout().into_iter().chain(self.handshake_deadline).min()
     }
@@ -202,7 +236,7 @@ impl Peer {
         self.is_late |= self.handshake_deadline.is_some_and(|deadline| now >= deadline);
     }
 
-    /// The peer must be dropped after `Closed` or `Failed`.
+    /// The peer must be dropped after `Closed` or `Failed`, except for [`Self::reopen_data_channel`].
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         if self.is_late {
             return Some(Event::Failed(Failure::new(format!("no handshake within {HANDSHAKE_TIMEOUT:?}"))));
@@ -221,7 +255,9 @@ impl Peer {
                     self.send_step();
                 }
                 ClientEvent::Method(channel, method) if self.is_reply(channel, &method) => {
-                    self.finish_step();
+                    let step: Option<Step> = self.finish_step();
+                    self.has_declared_stream =
+                        matches!(step, Some(Step::Call(Method::QueueDeclare(it))) if declares_stream(&it.arguments));
                     self.has_missed = false;
                     self.send_step();
                     return Some(Event::Reply(method));

@@ -1,71 +1,118 @@
-//! A link's position in a source that may be a stream. AMQP 0-9-1 does not reveal a queue's type.
+//! A shovel's position in a source that may be a stream. It may repeat messages, but must not skip any.
 //!
-//! Understudy stores the position under a name, and its ordinary queues ignore the arguments for that. RabbitMQ stores none
-//! and its ordinary queues refuse a start offset, so there the link remembers a position only if it was given a start.
+//! Understudy stores the position under a name, and its ordinary queues ignore the arguments for that. At another broker, the
+//! shovel needs a fixed start, and remembers its position only while it runs. AMQP 0-9-1 does not reveal a queue's type, so the
+//! shovel asks for the first message, and subscribes again without that if RabbitMQ's ordinary queue refuses it.
 
 use std::collections::BTreeMap;
 
-use understudy_protocol::stream::{OFFSET, OFFSET_NAME, OFFSET_TRACKING};
+use understudy_protocol::stream::{FILTER, OFFSET, OFFSET_NAME, OFFSET_TRACKING, StreamStart};
 use understudy_protocol::{Delivery, DeliveryTag, FieldTable, FieldValue, Properties};
 use understudy_record::ShortStr;
 
-use crate::spec::Source;
+use crate::peer::{Failure, Product};
+use crate::spec::{Kind, Limit, LinkSpec, Source};
 use crate::window::Ack;
 
 const FIRST: &str = "first";
 
-const MAY_SKIP: &str = "source: it appears to be a stream and stores no offset for this link, so a restart can skip messages; \
-    use an AMQP 0-9-1 shovel with \"x-stream-offset\": \"first\" in src-consumer-args";
+const RELATIVE_START: &str = "the stream stores no offset for this shovel, so its relative start would skip messages after a \
+    restart; set x-stream-offset in src-consumer-args to \"first\" or a number";
+
+const NO_LENGTH: &str = "src-delete-after cannot be queue-length for a stream, whose length includes messages that the shovel \
+    may never get; use a number or never";
+
+const REPLACED: &str = "an ordinary queue has replaced the stream; declare the stream again, or restart the shovel to move \
+    the messages out of that queue";
 
 impl Source {
     /// If the queue is a stream of Understudy, it stores the link's offset under `name`, unless the consumer's arguments say
     /// otherwise. The name must be unique to the link and survive its restarts.
     pub fn store_offset_as(&mut self, name: ShortStr) {
-        let arguments: &mut FieldTable = &mut self.consumer_arguments;
-        let is_refused: bool = arguments.get(OFFSET_TRACKING).and_then(FieldValue::as_bool) == Some(false);
-        if self.tap.is_none() && !is_refused && !arguments.contains(OFFSET_NAME) {
-            *arguments = std::mem::take(arguments).with(OFFSET_NAME, name);
+        if self.tap.is_none() && self.allows_tracking() && !self.consumer_arguments.contains(OFFSET_NAME) {
+            self.consumer_arguments.insert(ShortStr::from_static(OFFSET_NAME), name);
         }
+    }
+
+    /// The name under which a stream of Understudy stores the link's offset.
+    pub fn offset_name(&self) -> Option<&str> {
+        self.consumer_arguments.get(OFFSET_NAME).filter(|_| self.allows_tracking())?.as_str()
+    }
+
+    fn allows_tracking(&self) -> bool {
+        self.consumer_arguments.get(OFFSET_TRACKING).and_then(FieldValue::as_bool) != Some(false)
+    }
+
+    fn has_relative_start(&self) -> bool {
+        let start: Option<StreamStart> = StreamStart::of_arguments(&self.consumer_arguments);
+        self.consumer_arguments.contains(OFFSET)
+            && matches!(start, Some(StreamStart::Last | StreamStart::Next | StreamStart::Ago(_)))
     }
 }
 
 /// It lasts through all connections to the source.
 #[derive(Debug, Default)]
 pub(crate) struct Position {
-    /// The source stores no offset, so the link reads the offsets of its deliveries.
-    watches: bool,
-    /// A new link would start at the same message as this one, or the administrator has chosen how offsets are stored.
-    is_start_safe: bool,
+    /// The source's broker, if the current subscription asks it for a start.
+    asked: Option<Product>,
+    /// The source has refused a start on this connection.
+    is_ordinary: bool,
+    is_stream: bool,
     /// The offsets of the current connection's unacknowledged deliveries.
     pending: BTreeMap<DeliveryTag, i64>,
-    /// The offset after the last delivery, if that had one.
+    /// The offset after the last delivery that had one.
     next: Option<i64>,
 }
 
 impl Position {
-    /// Returns the consumer's arguments for a new connection.
-    pub(crate) fn subscribe(&mut self, source: &Source, is_understudy: bool) -> FieldTable {
-        let mut arguments: FieldTable = source.consumer_arguments.clone();
-        let start: Option<&FieldValue> = source.consumer_arguments.get(OFFSET);
-        self.next = std::mem::take(&mut self.pending).into_values().next().or(self.next);
-        self.watches = !is_understudy && (start.is_some() || arguments.contains(OFFSET_NAME));
-        self.is_start_safe =
-            arguments.contains(OFFSET_TRACKING) || start.is_some_and(|it| it.as_str().is_none_or(|text| text == FIRST));
-        if is_understudy {
-            let needs_start: bool = start.is_none() && arguments.contains(OFFSET_NAME);
-            return if needs_start { arguments.with(OFFSET, FIRST) } else { arguments };
+    /// Whether the source is or was a stream. Offsets alone are no proof, because a message keeps that header in other queues.
+    pub(crate) fn suggests_stream(&self) -> bool {
+        self.is_stream || self.next.is_some()
+    }
+
+    /// Returns the consumer's arguments for a new subscription.
+    pub(crate) fn subscribe(&mut self, spec: &LinkSpec, product: Product) -> FieldTable {
+        let mut arguments: FieldTable = spec.source.consumer_arguments.clone();
+        if !matches!(spec.kind, Kind::Shovel { .. }) || spec.source.tap.is_some() {
+            return arguments;
         }
-        arguments.remove(OFFSET_NAME);
-        match start.and(self.next) {
+        if product != Product::Understudy {
+            // LavinMQ would store the offset under the consumer tag, which all shovels share.
+            arguments.remove(OFFSET_TRACKING);
+            arguments.remove(OFFSET_NAME);
+            self.is_stream |= arguments.contains(OFFSET) || arguments.contains(FILTER);
+        }
+        self.asked = (!self.is_ordinary).then_some(product);
+        match self.next {
+            _ if self.is_ordinary => arguments,
             Some(next) => arguments.with(OFFSET, next),
-            None => arguments,
+            None if arguments.contains(OFFSET) => arguments,
+            None => arguments.with(OFFSET, FIRST),
         }
     }
 
-    pub(crate) fn note_delivery(&mut self, delivery: &Delivery) {
-        if self.watches {
-            self.note_offset(delivery.delivery_tag, offset_of(&delivery.properties));
+    /// Returns whether the failure only shows that the source is an ordinary queue. The link then subscribes again.
+    pub(crate) fn withdraw_start(&mut self, failure: &Failure) -> bool {
+        let is_refused: bool = failure.is_refusal && !failure.is_not_found && failure.reason.contains(OFFSET);
+        let is_guess: bool = self.reads_offsets() && !self.suggests_stream();
+        self.is_ordinary = is_refused && is_guess;
+        self.is_ordinary
+    }
+
+    /// `is_stream`: the declaration has revealed a stream. Fails if the shovel must not consume.
+    pub(crate) fn check_declared(&mut self, spec: &LinkSpec, is_stream: bool) -> Result<(), &'static str> {
+        let is_replaced: bool = self.asked == Some(Product::Understudy) && self.is_stream && !is_stream;
+        self.is_stream |= is_stream;
+        if is_replaced { Err(REPLACED) } else { self.check(spec) }
+    }
+
+    /// Fails if the delivery reveals a stream that the shovel must not consume.
+    pub(crate) fn check_delivery(&mut self, spec: &LinkSpec, delivery: &Delivery) -> Result<(), &'static str> {
+        if !self.reads_offsets() {
+            return Ok(());
         }
+        self.note_offset(delivery.delivery_tag, offset_of(&delivery.properties));
+        self.check(spec)
     }
 
     pub(crate) fn note_ack(&mut self, ack: &Ack) {
@@ -75,13 +122,31 @@ impl Position {
         self.pending.remove(&ack.tag);
     }
 
-    pub(crate) fn problem(&self) -> Option<&'static str> {
-        (self.next.is_some() && !self.is_start_safe).then_some(MAY_SKIP)
+    /// A stream that `may_be_deleted` can return with its offsets starting at 0.
+    pub(crate) fn forget_connection(&mut self, may_be_deleted: bool) {
+        let first_pending: Option<i64> = std::mem::take(&mut self.pending).into_values().next();
+        self.next = first_pending.or(self.next).filter(|_| !may_be_deleted);
+        (self.asked, self.is_ordinary) = (None, false);
+    }
+
+    fn reads_offsets(&self) -> bool {
+        self.asked.is_some_and(|product| product != Product::Understudy)
+    }
+
+    fn check(&self, spec: &LinkSpec) -> Result<(), &'static str> {
+        let is_stored = || !self.reads_offsets() && spec.source.offset_name().is_some();
+        match spec.kind {
+            _ if !self.is_stream || self.asked.is_none() => Ok(()),
+            Kind::Shovel { limit: Some(Limit::QueueLength), .. } => Err(NO_LENGTH),
+            _ if spec.source.has_relative_start() && !is_stored() => Err(RELATIVE_START),
+            _ => Ok(()),
+        }
     }
 
     fn note_offset(&mut self, tag: DeliveryTag, offset: Option<i64>) {
-        self.pending.extend(offset.map(|offset| (tag, offset)));
-        self.next = offset.map(|offset| offset.saturating_add(1));
+        self.is_stream |= offset.is_some() && self.asked == Some(Product::RabbitMq);
+        self.pending.extend(offset.or(self.next).map(|offset| (tag, offset)));
+        self.next = offset.map(|offset| offset.saturating_add(1)).or(self.next);
     }
 }
 
@@ -94,44 +159,74 @@ fn offset_of(properties: &Properties) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Declaration;
 
-    fn source(consumer_arguments: FieldTable) -> Source {
-        let queue = Declaration { name: ShortStr::from_static("q"), arguments: None };
-        let mut source = Source { queue, consumer_arguments, tap: None };
-        source.store_offset_as(ShortStr::from_static("link"));
-        source
+    fn shovel(arguments: FieldTable, limit: Option<Limit>) -> LinkSpec {
+        let mut spec = LinkSpec::between_fragments(ShortStr::from_static("a"), ShortStr::from_static("b"));
+        spec.kind = Kind::Shovel { forward_header: None, timestamp_header: false, properties: Box::default(), limit };
+        spec.source.consumer_arguments = arguments;
+        spec.source.store_offset_as(ShortStr::from_static("link"));
+        spec
+    }
+
+    fn start(value: impl Into<FieldValue>) -> FieldTable {
+        FieldTable::new().with(OFFSET, value)
     }
 
     #[test]
     fn another_broker_is_asked_for_the_first_unacknowledged_offset() {
-        let (mut position, source) = (Position::default(), source(FieldTable::new().with(OFFSET, FIRST)));
-        assert_eq!(position.subscribe(&source, false), FieldTable::new().with(OFFSET, FIRST));
+        let (mut position, spec) = (Position::default(), shovel(FieldTable::new(), None));
+        let reconnect = |position: &mut Position, may_be_deleted| {
+            position.forget_connection(may_be_deleted);
+            position.subscribe(&spec, Product::RabbitMq)
+        };
+        assert_eq!(reconnect(&mut position, false), start(FIRST));
         (1..=4).zip(10..).for_each(|(tag, offset)| position.note_offset(DeliveryTag(tag), Some(offset)));
         position.note_ack(&Ack { tag: DeliveryTag(2), multiple: true });
         position.note_ack(&Ack { tag: DeliveryTag(4), multiple: false });
         for _ in 0..2 {
-            assert_eq!(position.subscribe(&source, false), FieldTable::new().with(OFFSET, 12_i64));
+            assert_eq!(reconnect(&mut position, false), start(12_i64));
         }
         position.note_offset(DeliveryTag(1), Some(12));
         position.note_ack(&Ack { tag: DeliveryTag(1), multiple: true });
-        assert_eq!(position.subscribe(&source, false), FieldTable::new().with(OFFSET, 13_i64));
+        assert_eq!(reconnect(&mut position, false), start(13_i64));
+        assert_eq!(reconnect(&mut position, true), start(FIRST));
     }
 
     #[test]
-    fn a_start_that_can_skip_messages_is_reported() {
-        for (arguments, is_reported) in [
-            (FieldTable::new(), true),
-            (FieldTable::new().with(OFFSET, "next"), true),
-            (FieldTable::new().with(OFFSET, FIRST), false),
-            (FieldTable::new().with(OFFSET, 5_i64), false),
-            (FieldTable::new().with(OFFSET_TRACKING, false), false),
+    fn the_default_start_is_withdrawn_once_per_connection_and_never_from_a_stream() {
+        let (mut position, spec) = (Position::default(), shovel(FieldTable::new(), None));
+        let refusal = Failure { is_refusal: true, ..Failure::new("406 invalid arg 'x-stream-offset'") };
+        position.subscribe(&spec, Product::RabbitMq);
+        assert!(position.withdraw_start(&refusal));
+        assert_eq!(position.subscribe(&spec, Product::RabbitMq), FieldTable::new());
+        assert!(!position.withdraw_start(&refusal));
+        position.forget_connection(false);
+        assert_eq!(position.subscribe(&spec, Product::RabbitMq), start(FIRST));
+        position.note_offset(DeliveryTag(1), Some(0));
+        assert!(!position.withdraw_start(&refusal));
+    }
+
+    #[test]
+    fn a_shovel_that_could_skip_messages_or_never_end_is_refused() {
+        let length = Some(Limit::QueueLength);
+        for (product, arguments, limit, expected) in [
+            (Product::RabbitMq, start("next"), None, Err(RELATIVE_START)),
+            (Product::Other, start("1h").with(OFFSET_TRACKING, true), None, Err(RELATIVE_START)),
+            (Product::Understudy, start("last").with(OFFSET_TRACKING, false), None, Err(RELATIVE_START)),
+            (Product::Understudy, start("next"), None, Ok(())),
+            (Product::RabbitMq, start(5_i64), None, Ok(())),
+            (Product::RabbitMq, FieldTable::new(), length, Err(NO_LENGTH)),
+            (Product::Other, FieldTable::new().with(FILTER, "a"), length, Err(NO_LENGTH)),
+            (Product::Other, FieldTable::new(), length, Ok(())),
         ] {
-            let mut position = Position::default();
-            assert_eq!(position.subscribe(&source(arguments.clone()), false), arguments);
-            assert_eq!(position.problem(), None);
+            let (mut position, spec) = (Position::default(), shovel(arguments, limit));
+            position.subscribe(&spec, product);
             position.note_offset(DeliveryTag(1), Some(7));
-            assert_eq!(position.problem().is_some(), is_reported, "{arguments:?}");
+            assert_eq!(
+                position.check_declared(&spec, product == Product::Understudy),
+                expected,
+                "{product:?} {spec:?}"
+            );
         }
     }
 }

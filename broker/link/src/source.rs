@@ -63,7 +63,7 @@ impl Subscription {
     /// Declares the queue, and does not need the tapped exchange.
     pub(crate) fn start_without_bindings(peer: &mut Peer, source: &Source, prefetch: u16) -> Self {
         peer.push(Step::Data(basic::Qos { prefetch_count: prefetch, ..Default::default() }.into()));
-        peer.push(Step::ensure_queue(&source.queue));
+        peer.ensure_queue(&source.queue);
         Self {
             funnel: None,
             bound: Bindings::new(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use understudy_protocol::{BasicProperties, FieldTable, Method, queue};
+use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Method, queue};
 use understudy_record::ShortStr;
 
 /// Bounds the messages in transit between two fragments.
@@ -109,6 +109,10 @@ impl LinkSpec {
             keeps_user_id: true,
         }
     }
+}
+
+pub(crate) fn declares_stream(arguments: &FieldTable) -> bool {
+    arguments.get("x-queue-type").and_then(FieldValue::as_str) == Some("stream")
 }
 
 impl Declaration {

@@ -24,6 +24,10 @@ impl Amqp10 {
         Some(Self(Box::new(adapter)))
     }
 
+    pub(super) fn adapter(&mut self) -> &mut Adapter {
+        &mut self.0
+    }
+
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
         self.0.poll_timeout()
     }

@@ -36,6 +36,9 @@ pub(super) struct Task {
     id: LinkId,
     link: Link,
     ends: [Endpoint; 2],
+    /// For an AMQP 1.0 source: the name of its stored offset, and whether a connection has found a stream.
+    offset_name: Option<String>,
+    was_stream: bool,
     started: Instant,
     timer: Timer,
 }
@@ -59,12 +62,13 @@ struct Endpoint {
 
 impl Task {
     pub(super) fn new(host: Arc<Host>, id: LinkId, spec: LinkSpec, addresses: [Address; 2]) -> Self {
+        let offset_name: Option<String> = spec.source.offset_name().map(str::to_owned);
         let mut link = Link::new(spec);
         if matches!(&addresses[0], Address::Uris(uris) if uris.iter().all(|uri| uri.remote.is_none())) {
             link.allow_requeues();
         }
         let ends = addresses.map(|address| Endpoint { address, dialling: None, socket: None, amqp10: None });
-        Self { host, id, link, ends, started: Instant::now(), timer: Timer::default() }
+        Self { host, id, link, ends, offset_name, was_stream: false, started: Instant::now(), timer: Timer::default() }
     }
 
     /// Runs the link. Returns whether a shovel has reached its limit, or the link has removed its own queue.
@@ -123,8 +127,9 @@ impl Task {
         match (self.link.connection(end), &mut endpoint.socket, &mut endpoint.amqp10) {
             (Some(_), Some(socket), Some(amqp10)) => return amqp10.transfer(context, now, socket, &mut self.link, end),
             (Some(connection), Some(socket), None) => return socket.transfer(context, now, connection, may_read),
-            _ => (endpoint.socket, endpoint.amqp10) = (None, None),
+            _ => endpoint.socket = None,
         }
+        self.was_stream |= endpoint.amqp10.take().is_some_and(|mut it| it.adapter().has_found_stream());
         if self.link.wants_connection(now, end) {
             endpoint.dialling = Some(endpoint.address.dial(self.host.clone(), &self.id));
         }
@@ -136,6 +141,9 @@ impl Task {
             Ok((socket, mut config)) => {
                 if let Address::Uris(uris) = &endpoint.address {
                     endpoint.amqp10 = Amqp10::of(now, &current(uris), end, &mut config);
+                }
+                if let (End::Source, Some(amqp10), Some(name)) = (end, &mut endpoint.amqp10, &self.offset_name) {
+                    amqp10.adapter().resume_stream(name, self.was_stream);
                 }
                 endpoint.socket = Some(socket);
                 self.link.handle_connected(now, end, config, endpoint.address.label());

@@ -11,6 +11,7 @@
 mod annotations;
 mod receiver;
 mod sender;
+mod stream_start;
 mod transport;
 
 use std::time::Duration;
@@ -24,6 +25,7 @@ use understudy_protocol::{
 
 use self::receiver::Receiver;
 use self::sender::Sender;
+use self::stream_start::StreamStart;
 use self::transport::Transport;
 use crate::codec::frame;
 use crate::error::{Error, description};
@@ -72,6 +74,17 @@ impl Adapter {
         };
         let transport = Transport::new(now, config, host, terminus);
         (Self { shovel: ServerConnection::new(now, limits), transport, link, failure: None }, own)
+    }
+
+    /// Makes a source that is a stream start at its first message, or at the offset that Understudy stores under this name.
+    /// `was_stream` is the previous connection's [`Self::has_found_stream`]. Call this before any input.
+    pub fn resume_stream(&mut self, offset_name: &str, was_stream: bool) {
+        self.transport.set_start(StreamStart::new(offset_name, was_stream));
+    }
+
+    /// Whether the source is or was a stream of Understudy. No ordinary queue is then accepted in its place.
+    pub fn has_found_stream(&self) -> bool {
+        self.transport.start().is_stream()
     }
 
     /// Once [`Self::exchange`] returns `false` too, drop the adapter, its socket and the shovel's connection.
@@ -138,7 +151,9 @@ impl Adapter {
     fn consume(&mut self, now: Duration, buffer: &mut BytesMut) -> Result<(), AdapterFailure> {
         while let Some((performative, payload)) = self.transport.next_for_link(now, buffer)? {
             match (&mut self.link, performative) {
-                (Link::Receiver(receiver), Performative::Attach(attach)) => receiver.handle_attach(&attach)?,
+                (Link::Receiver(receiver), Performative::Attach(attach)) => {
+                    receiver.handle_attach(&attach, self.transport.start().is_unsupported())?;
+                }
                 (Link::Receiver(receiver), Performative::Transfer(transfer)) => {
                     receiver.handle_transfer(&transfer, &payload, &mut self.shovel)?;
                 }

@@ -7,14 +7,14 @@ use bytes::{Bytes, BytesMut};
 use fe2o3_amqp_types::definitions::SenderSettleMode;
 use fe2o3_amqp_types::messaging::{Accepted, DeliveryState, Released};
 use fe2o3_amqp_types::performatives::{Attach, Transfer};
-use understudy_protocol::{ChannelId, DeliverRef, DeliveryTag, ServerConnection, basic};
+use understudy_protocol::{ChannelId, DeliverRef, DeliveryTag, ServerConnection, basic, stream};
 use understudy_record::ShortStr;
 
 use super::AdapterFailure;
 use super::transport::Transport;
 use crate::address::Address;
 use crate::codec::fields::to_short;
-use crate::error::{Error, description, over_limit, unsupported};
+use crate::error::{Error, description, invalid, over_limit, unsupported};
 use crate::message::sections::Sections;
 use crate::message::to_publish;
 
@@ -35,6 +35,8 @@ pub(super) struct Receiver {
     /// Delivery IDs by the shovel's tag.
     unsettled: BTreeMap<u64, u32>,
     held: Vec<u32>,
+    /// The link has no start, so it would skip messages of a stream.
+    refuses_streams: bool,
     problem: Option<String>,
 }
 
@@ -51,12 +53,13 @@ impl Receiver {
         self.is_consuming = is_consuming;
     }
 
-    pub(super) fn handle_attach(&mut self, attach: &Attach) -> Result<(), AdapterFailure> {
+    pub(super) fn handle_attach(&mut self, attach: &Attach, refuses_streams: bool) -> Result<(), AdapterFailure> {
         if attach.snd_settle_mode == SenderSettleMode::Settled {
             return Err(AdapterFailure::new(
                 "the broker would send its messages settled, so a failure could lose them",
             ));
         }
+        self.refuses_streams = refuses_streams;
         self.delivery_count = attach.initial_delivery_count.unwrap_or(0);
         Ok(())
     }
@@ -137,6 +140,9 @@ impl Receiver {
         let ([_, _, _, _, failures], [_, _, _, subject]) = (sections.header.fields(), sections.properties.fields());
         let address = Address::Exchange { name: ShortStr::EMPTY, key: Some(to_short(subject).unwrap_or_default()) };
         let publish = to_publish(message, &sections, &address)?;
+        if self.refuses_streams && publish.properties.headers().is_some_and(|it| it.contains(stream::OFFSET)) {
+            return Err(invalid("a stream of RabbitMQ 3 would skip messages over AMQP 1.0; use src-protocol amqp091"));
+        }
         self.last_tag += 1;
         let delivery = DeliverRef {
             consumer_tag: &ShortStr::EMPTY,

@@ -7,12 +7,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use fe2o3_amqp_types::definitions::{Handle, ReceiverSettleMode, Role, SenderSettleMode};
 use fe2o3_amqp_types::messaging::{DeliveryState, Outcome, Released, Source, Target};
 use fe2o3_amqp_types::performatives::{
-    Attach, Begin, ChannelMax, Close, Disposition, End, Flow, MaxFrameSize, Open, Performative,
+    Attach, Begin, ChannelMax, Close, Detach, Disposition, End, Flow, MaxFrameSize, Open, Performative,
 };
 use fe2o3_amqp_types::primitives::Symbol;
 use fe2o3_amqp_types::sasl::{SaslCode, SaslInit, SaslMechanisms, SaslOutcome};
 use understudy_protocol::{ClientConfig, FieldValue, Output, sasl};
 
+use super::stream_start::StreamStart;
 use super::{AdapterFailure, Terminus};
 use crate::codec::frame::{self, AMQP_HEADER, FrameWriter, Layer, SASL_HEADER, TransferHead};
 use crate::codec::value::Value;
@@ -35,6 +36,7 @@ pub(super) struct Transport {
     config: ClientConfig,
     host: String,
     terminus: Terminus,
+    start: StreamStart,
     phase: Phase,
     frames: FrameWriter,
     last_received: Duration,
@@ -70,6 +72,7 @@ impl Transport {
             config,
             host: host.to_owned(),
             terminus,
+            start: StreamStart::default(),
             phase: Phase::SaslHeader,
             frames,
             last_received: now,
@@ -83,6 +86,14 @@ impl Transport {
 
     pub(super) fn output(&mut self) -> &mut Output {
         self.frames.output()
+    }
+
+    pub(super) fn start(&self) -> &StreamStart {
+        &self.start
+    }
+
+    pub(super) fn set_start(&mut self, start: StreamStart) {
+        self.start = start;
     }
 
     pub(super) fn is_attached(&self) -> bool {
@@ -285,14 +296,23 @@ impl Transport {
             (_, Performative::Close(close)) => return ended("the broker closed the connection", &close.error),
             (Phase::Closing | Phase::Closed, _) => {}
             (_, Performative::End(end)) => return ended("the broker ended the session", &end.error),
+            (Phase::Attach, Performative::Detach(detach)) if self.start.found_no_stream(detach.error.as_ref()) => {
+                self.attach_to_queue()?;
+            }
             (_, Performative::Detach(detach)) => return ended("the broker detached the link", &detach.error),
             (Phase::Open, Performative::Open(open)) => self.begin(now, open),
-            (Phase::Begin, Performative::Begin(begin)) => self.attach(begin)?,
+            (Phase::Begin, Performative::Begin(begin)) => {
+                (self.next_incoming, self.remote_room) = (begin.next_outgoing_id, begin.incoming_window);
+                self.attach()?;
+            }
             (Phase::Attach, Performative::Attach(attach)) => {
                 // Without the terminus, a detach with the reason follows (AMQP 1.0, section 2.6.3).
                 let exists =
                     if self.role() == Role::Receiver { attach.source.is_some() } else { attach.target.is_some() };
-                self.phase = if exists { Phase::Attached } else { Phase::Attach };
+                if exists {
+                    self.phase = Phase::Attached;
+                    self.start.note_attached();
+                }
             }
             (Phase::Attach | Phase::Attached, Performative::Flow(flow)) => {
                 let in_transit = self.next_outgoing.wrapping_sub(flow.next_incoming_id.unwrap_or(0));
@@ -321,13 +341,24 @@ impl Transport {
             desired_capabilities: None,
             properties: None,
         };
+        self.start.handle_open(open);
         self.frames.limit_frames(open.max_frame_size.0);
         self.frames.send(0, &begin);
         self.phase = Phase::Begin;
     }
 
-    fn attach(&mut self, begin: &Begin) -> Result<(), AdapterFailure> {
-        (self.next_incoming, self.remote_room) = (begin.next_outgoing_id, begin.incoming_window);
+    fn attach_to_queue(&mut self) -> Result<(), AdapterFailure> {
+        if self.start.is_stream() {
+            return Err(AdapterFailure::new(
+                "the stream has been deleted; declare it again, or restart the shovel to use an ordinary queue",
+            ));
+        }
+        self.start.withdraw();
+        self.frames.send(0, &Detach { handle: Handle(0), closed: true, error: None });
+        self.attach()
+    }
+
+    fn attach(&mut self) -> Result<(), AdapterFailure> {
         // Without the capability, Artemis creates a missing address as multicast, which accepts messages and drops them.
         let queue = Some(vec![Symbol::from("queue")].into());
         let outcomes =
@@ -338,6 +369,7 @@ impl Transport {
             Terminus::Source(address) => {
                 // ADDRESS::QUEUE may name a subscription, which Artemis refuses with the capability.
                 source.capabilities = queue.filter(|_| !address.contains("::"));
+                source.filter = self.start.filters();
                 (source.address, source.default_outcome) =
                     (Some(address.clone()), Some(Outcome::Released(Released {})));
             }

@@ -1,6 +1,6 @@
 //! Streams as the source and the destination of links and proxies.
 
-use understudy_protocol::basic;
+use understudy_protocol::{FieldValue, basic};
 
 use super::*;
 
@@ -70,14 +70,73 @@ fn links_that_cannot_keep_their_place_in_a_stream_say_so() {
     set(&cluster, "shovel", "tapping", tapping);
     await_problem(&cluster, "cannot be a stream");
 
-    let amqp10 = json!({
-        "src-protocol": "amqp10", "src-uri": uri(&remote), "src-address": "/queues/fed.log",
-        "dest-uri": "amqp://", "dest-queue": "out",
-    });
-    set(&cluster, "shovel", "amqp10", amqp10);
-    await_true("the shovel reads", || there.declare_as(passive("fed.log")).unwrap().consumer_count == 1);
-    publish_numbers(&mut there, "", "fed.log", 0..1);
-    await_problem(&cluster, "a restart can skip messages");
+    shovel(&cluster, "fed.local", "out", json!("queue-length"));
+    await_problem(&cluster, "cannot be queue-length for a stream");
+}
+
+#[test]
+fn a_policy_with_an_invalid_max_age_is_refused() {
+    let refusal = Cluster::start().understudy(&["policy", "set", "age", "", r#"{"max-age": "7d"}"#]).unwrap_err();
+    assert!(refusal.contains("is not a valid max age; use a positive whole number"), "{refusal}");
+}
+
+#[test]
+fn a_deleted_stream_is_not_replaced_by_an_ordinary_queue() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    ["log", "copy"].into_iter().for_each(|name| declare_stream(&mut client, name));
+    for (from, to) in [("log", "out"), ("in", "copy")] {
+        shovel(&cluster, from, to, json!("never"));
+        await_link(&cluster, to, "running");
+    }
+    ["log", "copy"].into_iter().for_each(|name| _ = client.delete(name).unwrap());
+    publish_numbers(&mut client, "", "in", 0..1);
+    for name in ["log", "copy"] {
+        await_problem(&cluster, &format!("no queue '{name}' in vhost '/'; it was a stream"));
+    }
+    declare_stream(&mut client, "copy");
+    client.declare("log").unwrap();
+    publish_numbers(&mut client, "", "log", 0..1);
+    await_problem(&cluster, "an ordinary queue has replaced the stream");
+    await_ready(&mut client, "copy", 1);
+    assert_eq!(ready(&mut client, "log"), 1);
+}
+
+#[test]
+fn an_amqp10_shovel_continues_at_its_stored_offset_and_does_not_replace_the_stream() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let (mut client, mut there) = (cluster.client(), confirming(remote.client()));
+    declare_stream(&mut there, "log");
+    client.declare("out").unwrap();
+    let start = |limit: Value| {
+        let value = json!({
+            "src-protocol": "amqp10", "src-uri": uri(&remote), "src-address": "log", "src-delete-after": limit,
+            "dest-uri": "amqp://", "dest-queue": "out",
+        });
+        set(&cluster, "shovel", "amqp10", value);
+    };
+    publish_numbers(&mut there, "", "log", 0..5);
+    start(json!(3));
+    await_ready(&mut client, "out", 3);
+    await_true("the limited shovel is deleted", || links(&cluster).is_empty());
+    publish_numbers(&mut there, "", "log", 5..10);
+    start(json!("never"));
+    await_ready(&mut client, "out", 10);
+    assert_eq!(take_numbers(&mut client, "out"), Vec::from_iter(0..10));
+    there.delete("log").unwrap();
+    await_problem(&cluster, "the stream has been deleted; declare it again");
+}
+
+#[test]
+fn a_start_may_be_a_byte_array() {
+    let broker = Single::start();
+    let mut client = confirming(broker.client());
+    declare_stream(&mut client, "log");
+    publish_numbers(&mut client, "", "log", 0..2);
+    let arguments = FieldTable::new().with("x-stream-offset", FieldValue::Binary("last".into()));
+    client.call(basic::Qos { prefetch_count: 1, ..Default::default() }).unwrap();
+    client.call(basic::Consume { queue: short("log"), arguments, ..Default::default() }).unwrap();
+    assert_eq!(receive(&mut client), "1");
 }
 
 #[test]

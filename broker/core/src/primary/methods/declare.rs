@@ -25,6 +25,10 @@ use crate::primary::session::origin::{Caller, Origin};
 use crate::routing::delay::routing_kind;
 use crate::unenforced::exchange_arguments_without_effect;
 
+/// A passive declaration with this argument reports `u32::MAX` consumers for a stream. Links use it, because the reply has no
+/// field for the queue's type.
+const REVEAL_STREAM: &str = "x-understudy-reveal-stream";
+
 #[derive(Debug)]
 pub(crate) struct ExchangeRequest {
     pub(crate) name: ShortStr,
@@ -124,6 +128,8 @@ impl Primary {
                 EffectKind::QueueDeclareOk { name: request.name, message_count: 0, consumer_count: 1 },
             ));
         }
+        let asks_type: bool =
+            passive && arguments::decode(&request.arguments).is_some_and(|it| it.contains(REVEAL_STREAM));
         let (id, gate) = if passive {
             // Clients use a passive declare to read the message count.
             (self.unlocked_queue(vhost, &request.name, Some(origin))?.id, self.state.last_index())
@@ -143,7 +149,9 @@ impl Primary {
             self.note_use(id);
         }
         let queue = self.state.queue(id).expect("the queue has just been found or created");
-        let (message_count, consumer_count) = (amqp_count(queue.available()), amqp_count(self.consumers.count(id)));
+        let message_count: u32 = amqp_count(queue.available());
+        let consumer_count: u32 =
+            if asks_type && queue.is_stream() { u32::MAX } else { amqp_count(self.consumers.count(id)) };
         self.sessions.channel(origin).last_queue = queue.spec.name.clone();
         Ok((gate, EffectKind::QueueDeclareOk { name: queue.spec.name.clone(), message_count, consumer_count }))
     }

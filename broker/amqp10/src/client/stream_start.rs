@@ -1,0 +1,89 @@
+//! Keeps a shovel from skipping the messages of a stream, which by default starts each link at the next message.
+//!
+//! An address does not reveal whether it names a stream, so the filters depend on the broker. RabbitMQ 4 ignores the start on
+//! an ordinary queue. Understudy refuses it there, and the link is then attached again without filters.
+
+use fe2o3_amqp_types::definitions::AmqpError;
+use fe2o3_amqp_types::messaging::FilterSet;
+use fe2o3_amqp_types::performatives::Open;
+use fe2o3_amqp_types::primitives::{Symbol, Value};
+use serde_amqp::described::Described;
+use serde_amqp::descriptor::Descriptor;
+
+use crate::error::Error;
+
+#[derive(Default)]
+pub(super) struct StreamStart {
+    offset_name: Option<String>,
+    /// This connection or an earlier one has found a stream of Understudy.
+    is_stream: bool,
+    mode: Mode,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Mode {
+    #[default]
+    Unfiltered,
+    /// RabbitMQ 3 has streams, but a start can make its ordinary queues fail.
+    Unsupported,
+    First,
+    Stored,
+}
+
+impl StreamStart {
+    pub(super) fn new(offset_name: &str, is_stream: bool) -> Self {
+        Self { offset_name: Some(offset_name.to_owned()), is_stream, mode: Mode::Unfiltered }
+    }
+
+    pub(super) fn is_stream(&self) -> bool {
+        self.is_stream
+    }
+
+    pub(super) fn is_unsupported(&self) -> bool {
+        self.mode == Mode::Unsupported
+    }
+
+    pub(super) fn handle_open(&mut self, open: &Open) {
+        let property = |name: &str| match open.properties.as_ref().and_then(|all| all.get(&Symbol::from(name))) {
+            Some(Value::String(text)) => text.as_str(),
+            _ => "",
+        };
+        // By default, Understudy gives its product as RabbitMQ too.
+        self.mode = match property("product") {
+            _ if self.offset_name.is_none() => Mode::Unfiltered,
+            _ if property("platform").starts_with("Understudy") => Mode::Stored,
+            "RabbitMQ" if property("version").starts_with("3.") => Mode::Unsupported,
+            "RabbitMQ" => Mode::First,
+            _ => Mode::Unfiltered,
+        };
+    }
+
+    pub(super) fn filters(&self) -> Option<FilterSet> {
+        let filter = |name: &str, value: &str| {
+            let (descriptor, value): (Descriptor, Value) = (Descriptor::Name(name.into()), Value::String(value.into()));
+            (Symbol::from(name), Value::Described(Box::new(Described { descriptor, value })))
+        };
+        let first: (Symbol, Value) = filter("rabbitmq:stream-offset-spec", "first");
+        match self.mode {
+            Mode::Unfiltered | Mode::Unsupported => None,
+            Mode::First => Some(FilterSet::from_iter([first])),
+            Mode::Stored => {
+                Some(FilterSet::from_iter([first, filter("understudy:stream-offset-name", self.offset_name.as_ref()?)]))
+            }
+        }
+    }
+
+    pub(super) fn note_attached(&mut self) {
+        self.is_stream |= self.mode == Mode::Stored;
+    }
+
+    /// Whether Understudy has refused the link because the address names no stream.
+    pub(super) fn found_no_stream(&self, error: Option<&Error>) -> bool {
+        let has = |condition: AmqpError| error.is_some_and(|error| error.condition == condition.into());
+        self.mode == Mode::Stored && (has(AmqpError::NotImplemented) || has(AmqpError::NotFound))
+    }
+
+    pub(super) fn withdraw(&mut self) {
+        self.mode = Mode::Unfiltered;
+    }
+}
