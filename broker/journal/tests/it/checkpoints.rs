@@ -60,6 +60,8 @@ struct Counts {
     installed: u32,
     moved: u32,
     bases: u32,
+    /// Checkpoints that followed a full resync at cluster version 5.
+    tables: u32,
     /// Publishes that claimed parts.
     large: u32,
 }
@@ -290,11 +292,16 @@ fn run(storage: &SimStorage, seed: u64, steps: u64, history: &mut History, count
     let declares = queue_ids().map(|id| Record::QueueDeclare(spec(id))).collect();
     let raised = run.journal.persist_version(ClusterVersion(4 + (seed % 2) as u32));
     let mut outcome = raised.map_err(Failed::from).and_then(|()| run.write(declares));
+    let earlier_bases = run.counts.bases;
     for _ in 0..steps {
         if outcome.is_err() || storage.is_dead() {
             break;
         }
+        let installed = run.counts.installed;
         outcome = run.step(&mut rng);
+        if seed % 2 == 1 && run.counts.bases > earlier_bases {
+            run.counts.tables += run.counts.installed - installed;
+        }
         if outcome.is_ok() && !storage.is_dead() && rng.random_ratio(1, 30) {
             check_messages(&mut run.journal.reader(), &run.broker, run.history, "while it runs");
         }
@@ -342,7 +349,8 @@ fn every_message_is_there_whenever_power_fails() {
             }
         }
     }
-    let Counts { installed, moved, bases, large } = counts;
+    let Counts { installed, moved, bases, tables, large } = counts;
+    assert!(tables > 50, "{tables} checkpoints with a location table");
     println!(
         "{points} points of failure, {crashes} crashes; {installed} checkpoints, {moved} of which moved messages, {bases} bases, {large} large messages"
     );
