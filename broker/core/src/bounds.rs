@@ -302,3 +302,21 @@ pub const STREAMS_SINCE: u32 = 5;
 
 /// The consumer offsets that one stream stores. Every snapshot copies them in one step.
 pub const MAX_STORED_OFFSETS: usize = 10_000;
+
+/// The cluster version from which the branches of distributed transactions are logged.
+pub const BRANCHES_SINCE: u32 = 5;
+
+/// Prepared branches and heuristic decisions per cluster.
+pub const MAX_BRANCHES: usize = 10_000;
+
+/// Memory for all prepared branches, in bytes. Every replica holds it, and every snapshot has it in its topology.
+pub const MAX_BRANCH_MEMORY_BYTES: u64 = 64 << 20;
+
+/// Disk space for the parts of their large messages, in bytes.
+pub const MAX_BRANCH_PART_BYTES: u64 = 1 << 30;
+
+/// From the start of a branch to its prepare, unless the client chooses another time.
+pub const DEFAULT_BRANCH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
+
+/// A move refuses new branches while it waits for those that are prepared, but only until one has reached this age.
+pub const MAX_BRANCH_AGE_IN_MOVE: std::time::Duration = std::time::Duration::from_secs(2);

@@ -90,6 +90,7 @@
 mod admin_command;
 mod arguments;
 mod bounds;
+mod branch_command;
 mod collections;
 mod command;
 mod context;
@@ -113,6 +114,7 @@ mod work;
 pub use admin_command::{AdminCommand, Limit, LimitOf, Refusal};
 pub use arguments::decode as decode_arguments;
 pub use bounds::*;
+pub use branch_command::{BranchDescription, BranchFigures};
 pub use command::{
     Account, Attach, BRIDGE_ID, Command, ConnectionId, ConnectionInfo, DEFAULT_VHOST, LINK_USER, Publish, Restore,
     SessionCommand, bridge_name, bridged_name,

@@ -337,11 +337,24 @@ impl ClientConnection {
     /// # Errors
     /// If the properties do not fit in a frame.
     pub fn publish(&mut self, channel: ChannelId, message: &PublishRef<'_>) -> Result<(), HeaderTooLarge> {
+        self.publish_with(channel, message, false)
+    }
+
+    /// Like [`Self::publish`], with the flag `immediate`.
+    ///
+    /// # Errors
+    /// If the properties do not fit in a frame.
+    pub fn publish_with(
+        &mut self,
+        channel: ChannelId,
+        message: &PublishRef<'_>,
+        immediate: bool,
+    ) -> Result<(), HeaderTooLarge> {
         if !self.is_channel_open(channel) {
             return Ok(());
         }
         let frame_max = if self.frame_max == 0 { u32::MAX } else { self.frame_max };
-        self.output.push_content(channel, frame_max, message, message.properties, message.body)
+        self.output.push_content(channel, frame_max, &(message, immediate), message.properties, message.body)
     }
 
     /// Acknowledges deliveries.

@@ -108,15 +108,17 @@ pub(crate) trait ContentHead {
     fn write_method(&self, writer: &mut Writer<'_>);
 }
 
-impl ContentHead for PublishRef<'_> {
+/// With the flag `immediate`.
+impl ContentHead for (&PublishRef<'_>, bool) {
     #[inline]
     fn write_method(&self, writer: &mut Writer<'_>) {
+        let (message, immediate) = self;
         write_id(writer, basic::Publish::ID);
         0u16.write(writer);
-        writer.short_bytes(self.exchange);
-        writer.short_bytes(self.routing_key);
-        self.mandatory.write(writer);
-        false.write(writer);
+        writer.short_bytes(message.exchange);
+        writer.short_bytes(message.routing_key);
+        message.mandatory.write(writer);
+        immediate.write(writer);
     }
 }
 

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use understudy_record::{Index, QueueId, ShortStr};
 
+use crate::xa::{XaAnswer, XaRequest};
 use crate::{DeliveryId, DeliveryTag, FieldTable, FieldValue, Method, ReplyCode, Return, session};
 
 /// The server capability that announces this module's commands.
@@ -16,6 +17,9 @@ pub const DELAY_EXCHANGE_PREFIX: &[u8] = b"understudy.delayed.";
 
 /// That time, in Unix milliseconds. The primary derives `x-delay` from this header when it stores the message.
 pub const DELIVERY_TIME: &str = "x-opt-delivery-time";
+
+/// Set in the position of a logged return if the message was immediate, and no consumer could take it.
+pub const NO_CONSUMERS_FLAG: u32 = 1 << 31;
 
 /// The queue argument that defines a JMS subscription. A redeclaration must have the same value.
 pub const SUBSCRIPTION_ARGUMENT: &str = "x-understudy-subscription";
@@ -44,6 +48,8 @@ pub enum Extension {
     FindBindings { source: ShortStr, destination: ShortStr, to_queue: bool, key: ShortStr },
     /// Answered by [`Answer::Queue`] or [`Answer::Missing`].
     DescribeQueue { queue: ShortStr },
+    /// Answered by [`Answer::Xa`], except for a start.
+    Xa(XaRequest),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -57,6 +63,7 @@ pub enum Answer {
     Bindings(Vec<FieldTable>),
     Missing,
     Queue(QueueInfo),
+    Xa(XaAnswer),
     /// A `basic.consume` with a credit has failed. The channel stays open.
     Refused {
         code: ReplyCode,
@@ -170,6 +177,7 @@ impl Extension {
                 properties: table.get("properties")?.as_table()?.clone(),
             },
             "nack-returns" => Self::NackReturns,
+            "xa" => Self::Xa(XaRequest::decode(table)?),
             "find-target" => Self::FindTarget { exchange: name(table, "exchange")?, key: name(table, "key") },
             "find-source" => Self::FindSource {
                 exclusive: table.get("exclusive")?.as_bool()?,
@@ -198,6 +206,7 @@ impl From<Extension> for Method {
                 kind("identify").with("link", link.map_or(FieldValue::Void, Into::into)).with("properties", properties)
             }
             Extension::NackReturns => kind("nack-returns"),
+            Extension::Xa(request) => request.add_to(kind("xa")),
             Extension::FindTarget { exchange, key } => {
                 kind("find-target").with("exchange", exchange).with("key", key.map_or(FieldValue::Void, Into::into))
             }
@@ -229,6 +238,7 @@ impl Answer {
                 kind("bindings").with("all", Vec::from_iter(all.iter().map(|it| FieldValue::from(it.to_bytes()))))
             }
             Self::Missing => kind("missing"),
+            Self::Xa(answer) => answer.add_to(kind("xa")),
             Self::Queue(queue) => kind("queue")
                 .with("durable", queue.durable)
                 .with("exclusive", queue.exclusive)
@@ -259,6 +269,7 @@ impl Answer {
                 Self::Bindings(all.map(|it| FieldTable::from_bytes(it.as_bytes()?).ok()).collect::<Option<_>>()?)
             }
             "missing" => Self::Missing,
+            "xa" => Self::Xa(XaAnswer::decode(table)?),
             "queue" => Self::Queue(QueueInfo {
                 durable: flag("durable")?,
                 exclusive: flag("exclusive")?,

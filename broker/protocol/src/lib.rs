@@ -31,6 +31,7 @@ pub mod stream;
 mod table;
 mod ticket;
 mod wire;
+pub mod xa;
 
 pub use claim::{Claim, DeliveryId};
 pub use client::{ClientConfig, ClientConnection, ClientEnd, ClientEvent};

@@ -10,6 +10,7 @@
 mod admin;
 mod alarms;
 mod body;
+pub mod branch;
 mod cursor;
 mod fields;
 mod frame;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::admin::Admin;
+use crate::branch::BranchRecord;
 use crate::fields::{
     read_any_replicate, read_binding, read_exchange, read_extended_exchange, read_message, read_queue, read_replicate,
     read_settled, write_binding, write_exchange, write_message, write_queue, write_settled,
@@ -102,6 +103,8 @@ pub enum Record {
     Session(SessionChange),
     /// Changes a stream's directory or stored offsets.
     Stream(StreamRecord),
+    /// Changes the table of prepared branches.
+    Branch(Box<BranchRecord>),
     /// A record of a fictitious next cluster version, for upgrade tests. Changes nothing.
     #[cfg(feature = "made-up-version")]
     MadeUp { epoch: crate::Epoch },
@@ -225,6 +228,7 @@ impl Record {
     /// An exchange of a kind that cluster version 4 introduced.
     const EXCHANGE_DECLARE_EXTENDED: u8 = 110;
     const STREAM: u8 = 120;
+    const BRANCH: u8 = 121;
 
     /// Whether [`Self::In`] may wrap a record with this tag.
     const fn can_be_wrapped(tag: u8) -> bool {
@@ -325,6 +329,7 @@ impl Record {
             Self::In { vhost, change } => change.encode_meta(w.u8(Self::IN_VHOST).vhost(*vhost).0),
             Self::Admin(change) => change.write(w),
             Self::Stream(record) => record.write(w.u8(Self::STREAM)),
+            Self::Branch(record) => record.write(w.u8(Self::BRANCH)),
             Self::Session(change) => change.write(w.u8(Self::SESSION)),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
@@ -416,6 +421,7 @@ impl Record {
             Self::RETAIN => Self::Retain { queue: r.queue()?, messages: read_retained(&mut r)? },
             Self::SESSION => Self::Session(SessionChange::read(&mut r)?),
             Self::STREAM => Self::Stream(StreamRecord::read(&mut r)?),
+            Self::BRANCH => Self::Branch(Box::new(BranchRecord::read(&mut r)?)),
             Self::TIME => Self::Time { wall_ms: r.u64()? },
             Self::SEEN => {
                 let alone = r.bool()?;

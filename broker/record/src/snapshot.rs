@@ -4,6 +4,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::admin::{Admin, read_vhost, write_vhost};
+use crate::branch::BranchRecord;
 use crate::fields::{
     read_any_replicate, read_binding, read_exchange, read_extended_exchange, read_held, read_message, read_parts,
     read_queue, read_replicate, write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
@@ -90,6 +91,8 @@ pub enum BasePiece {
     End { floor: Index },
     /// A stream's state at the snapshot position. After its queue and before [`Self::TopologyEnd`].
     Stream(StreamRecord),
+    /// Part of a prepared branch. After the unclaimed parts and before [`Self::TopologyEnd`].
+    Branch(Box<BranchRecord>),
 }
 
 /// The owner of a set of deduplication keys.
@@ -156,6 +159,7 @@ impl BasePiece {
     const UNREPLICATED: u8 = 35;
     const EXTENDED_EXCHANGE: u8 = 50;
     const STREAM: u8 = 60;
+    const BRANCH: u8 = 61;
 
     /// Whether [`Self::In`] may wrap a piece with this tag.
     const fn can_be_wrapped(tag: u8) -> bool {
@@ -206,6 +210,7 @@ impl BasePiece {
             }
             Self::TopologyEnd => _ = w.u8(5),
             Self::Stream(record) => record.write(w.u8(Self::STREAM)),
+            Self::Branch(record) => record.write(w.u8(Self::BRANCH)),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
             Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
@@ -302,6 +307,7 @@ impl BasePiece {
             }
             5 => Self::TopologyEnd,
             Self::STREAM => Self::Stream(StreamRecord::read(&mut r)?),
+            Self::BRANCH => Self::Branch(Box::new(BranchRecord::read(&mut r)?)),
             Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },
             Self::CONSUMED => Self::Consumed { queue: r.queue()? },

@@ -281,6 +281,18 @@ pub enum ExtraVariant {
     StampStartOfBatch,
     /// Readers get the messages of any chunk before its commit.
     ReadUncommittedChunk,
+    /// A snapshot omits the prepared branches.
+    SnapshotWithoutBranches,
+    /// A prepare is answered before its commit.
+    PrepareOkAtOnce,
+    /// A new primary delivers the messages that prepared branches settle.
+    DeliverPrepared,
+    /// A branch is removed before its effects are written.
+    SplitDecision,
+    /// A branch is prepared although its timeout has requeued its deliveries before a resume.
+    PrepareLostDeliveries,
+    /// A move does not wait for prepared branches.
+    MoveWithoutBranches,
 }
 
 impl ExtraVariant {
@@ -307,6 +319,12 @@ impl ExtraVariant {
         Self::MoveWithoutNextOffset,
         Self::StampStartOfBatch,
         Self::ReadUncommittedChunk,
+        Self::SnapshotWithoutBranches,
+        Self::PrepareOkAtOnce,
+        Self::DeliverPrepared,
+        Self::SplitDecision,
+        Self::PrepareLostDeliveries,
+        Self::MoveWithoutBranches,
     ];
 
     /// Enables this variant on this thread.

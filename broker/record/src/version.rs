@@ -8,7 +8,7 @@
 //! | 2 | Transactions, unreplicated queues, scrub records |
 //! | 3 | Time, expiry, priorities in checkpoints, virtual hosts, users, permissions, limits, policies, deduplication |
 //! | 4 | The features in the next paragraph |
-//! | 5 | Streams |
+//! | 5 | Streams and distributed transactions |
 //!
 //! Version 4 adds delivery marks, the consumer history of auto-delete queues, the log ID on the replication stream,
 //! batched backlog requests, rejections in transactions, retained dead letters, property sizes in checkpoints, default
@@ -124,7 +124,7 @@ impl Record {
             16..=29 => Some(ClusterVersion(2)),
             30 | 40..=50 | 60..=61 | 70..=72 => Some(ClusterVersion(3)),
             80..=90 | 95..=96 | 110 => Some(ClusterVersion(4)),
-            120 => Some(ClusterVersion(5)),
+            120..=121 => Some(ClusterVersion(5)),
             #[cfg(feature = "made-up-version")]
             Self::MADE_UP => Some(ClusterVersion::NEWEST),
             _ => None,
@@ -152,7 +152,7 @@ impl BasePiece {
             13..=15 => Some(ClusterVersion(2)),
             16..=25 => Some(ClusterVersion(3)),
             30..=35 | 40..=42 | 50 => Some(ClusterVersion(4)),
-            60 => Some(ClusterVersion(5)),
+            60..=61 => Some(ClusterVersion(5)),
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! The crate's public interface: a replica's state in one of two roles. This file has the role, the settings and the log;
 //! the modules below have the other methods.
 
+mod branches;
 pub(crate) mod delayed;
 mod group;
 pub(crate) mod inspect;

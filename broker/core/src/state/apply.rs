@@ -49,6 +49,7 @@ impl State {
                 self.staged_for_streams = Vec::new();
                 self.seen = Vec::new();
                 self.parts.discard_all();
+                self.begin_epoch_of_branches();
                 self.sessions.end_stamp();
             }
             Record::InSyncSet { .. } | Record::Withheld => {}
@@ -72,6 +73,7 @@ impl State {
             }
             Record::Seen { keys, alone } => self.see(index, keys, *alone)?,
             Record::Session(change) => self.change_session(index, change)?,
+            Record::Branch(record) => self.change_branches(index, record)?,
             Record::Stream(record) => self.change_stream(index, record)?,
             Record::Marks { marks } => self.set_marks(index, marks)?,
             Record::MarksBegin { unmarked_up_to } => self.begin_version_4(*unmarked_up_to),

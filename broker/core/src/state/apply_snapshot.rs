@@ -72,6 +72,9 @@ impl State {
             (SnapshotState::Topology { sync_point }, BasePiece::Stream(record)) => {
                 self.change_stream(sync_point, &record)
             }
+            (SnapshotState::Topology { sync_point }, BasePiece::Branch(record)) => {
+                self.change_branches(sync_point, &record)
+            }
             (SnapshotState::Topology { sync_point }, BasePiece::Marks { marks }) => self.set_marks(sync_point, &marks),
             (SnapshotState::Topology { sync_point }, BasePiece::Rejections { rejections }) => {
                 self.restore_rejections(sync_point, &rejections)

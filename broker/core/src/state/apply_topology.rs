@@ -153,6 +153,7 @@ impl State {
                 }
                 self.accounts.forget_vhost(*id);
                 self.parameters.forget_vhost(*id);
+                self.delete_branches_of(*id);
             }
             Admin::PolicyPut { vhost, operator, policy } => {
                 self.vhost_mut(index, *vhost)?;

@@ -64,6 +64,7 @@ impl State {
             self.take_in(index, &targets, &[], arriving);
         }
         self.commit_stream_changes();
+        self.branches.apply_staged_decision();
         Ok(())
     }
 }

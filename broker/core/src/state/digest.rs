@@ -97,6 +97,7 @@ impl State {
                 | BasePiece::Consumed { .. }
                 | BasePiece::Session(_)
                 | BasePiece::Stream(_)
+                | BasePiece::Branch(_)
                 | BasePiece::Tracked { .. } => {
                     writeln!(out, "{piece:?}")?;
                 }

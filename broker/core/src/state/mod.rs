@@ -13,6 +13,7 @@ mod apply_stream;
 pub(crate) mod apply_topology;
 pub(crate) mod apply_transaction;
 pub(crate) mod backlog;
+pub(crate) mod branches;
 pub(crate) mod digest;
 pub(crate) mod divergence;
 pub(crate) mod error;
@@ -104,6 +105,7 @@ pub(crate) struct State {
     /// The caller's JSON text, while this cluster is a set of a group.
     group: Option<String>,
     sessions: SessionTable,
+    branches: branches::BranchTable,
 }
 
 /// The progress of applying a snapshot.
@@ -244,6 +246,7 @@ impl State {
         !self.staged.is_empty()
             || !self.staged_for_streams.is_empty()
             || !self.seen.is_empty()
+            || self.branches.has_staged()
             || self.sessions.has_pending_stamp()
     }
 

@@ -22,6 +22,7 @@ use crate::queue::Queue;
 use crate::queue::entry::Entry;
 use crate::queue::stream::Stream;
 use crate::state::State;
+use crate::state::branches::Branch;
 use crate::state::divergence::Difference;
 
 /// Visiting a queue costs about as much as visiting this many messages.
@@ -148,6 +149,7 @@ impl State {
             words.fold(Digest::default().bytes(&session.key.0), Digest::word).finish()
         });
         let digest = sessions.reduce(u64::wrapping_add).map_or(digest, |sum| digest.word(sum));
+        let digest = self.branches.iter().fold(digest, |digest, branch| digest.branch(branch));
         StateDigest::Topology { exchanges, queues: self.queues.len() as u64, digest: digest.finish() }
     }
 
@@ -318,6 +320,16 @@ impl Digest {
     fn queue(self, spec: &QueueSpec) -> Self {
         let flags = [spec.durable, spec.exclusive, spec.auto_delete];
         self.bytes(spec.name.as_bytes()).flags(flags).bytes(&spec.arguments)
+    }
+
+    /// Like a queue's digest, it covers the sizes of messages and not their content.
+    fn branch(self, branch: &Branch) -> Self {
+        let spec = &branch.spec;
+        let head = [spec.vhost.0.0, spec.prepared_ms, spec.heuristic.map_or(0, |decision| decision as u64)];
+        let sizes = branch.messages.iter().map(|(_, message)| message.body_bytes());
+        let settled = spec.settlements.iter().map(|(_, index, _)| index.0);
+        let words = head.into_iter().chain(sizes).chain(settled).chain(branch.queues().map(|id| id.0.0));
+        words.fold(self.bytes(spec.xid.global()).bytes(spec.xid.qualifier()).bytes(spec.user.as_bytes()), Self::word)
     }
 
     fn stream(self, stream: &Stream) -> Self {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use understudy_record::variant::{Variant, is_broken};
+use understudy_record::variant::{ExtraVariant, Variant, is_broken};
 use understudy_record::{
     Admin, BasePiece, Binding, Destination, Index, PartRef, QueueId, QueueType, ShortStr, VhostId, VhostLimits,
     VhostSpec,
@@ -24,7 +24,7 @@ pub struct TopologyReader {
     head: VecDeque<BasePiece>,
     /// `None` once all queues are read.
     queues: Option<ScanHandle>,
-    /// The bindings, and then the sessions. `None` once all are read.
+    /// The bindings, and then the sessions and branches. `None` once all are read.
     bindings: Option<Pieces>,
     backlogs: Vec<(QueueId, u64, u64)>,
 }
@@ -66,7 +66,8 @@ impl State {
             .into_iter()
             .flat_map(|(vhost, bindings)| bindings.map(move |binding| BasePiece::Binding(binding).within(vhost)));
         self.sessions.end_stamp();
-        let bindings = bindings.chain(self.sessions.pieces());
+        let branches = self.branches.pieces().filter(|_| !ExtraVariant::SnapshotWithoutBranches.is_enabled());
+        let bindings = bindings.chain(self.sessions.pieces()).chain(branches);
         let backlogs = Vec::with_capacity(self.queues.len());
         let queues = Some(self.queues.begin_scan(scope));
         TopologyReader { head, queues, bindings: Some(Box::new(bindings)), backlogs }
@@ -113,6 +114,7 @@ impl State {
         pieces.extend(self.limits_and_accounts().map(BasePiece::Admin));
         pieces.extend(self.vhosts.iter().flat_map(Vhost::key_pieces).chain(of_queues).chain(self.cluster_pieces()));
         pieces.extend(self.sessions.pieces());
+        pieces.extend(self.branches.pieces());
         pieces
     }
 

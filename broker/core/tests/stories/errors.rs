@@ -199,13 +199,11 @@ fn an_unknown_exchange_type_closes_only_the_channel() {
 #[test]
 fn hard_errors_close_the_connection() {
     let commands = [
-        publish_with("", "q", "", "immediate", &BasicProperties::default()),
         Command::BasicQos { prefetch_size: 1, prefetch_count: 0, global: false },
         Command::BasicRecover { requeue: false },
         declare_with("s", "", arguments(&[("x-queue-type", text_value("stream"))])),
     ];
     expect![[r#"
-        connection.close 540 NOT_IMPLEMENTED - immediate=true (60,40)
         connection.close 540 NOT_IMPLEMENTED - prefetch_size!=0 (1) (60,10)
         connection.close 540 NOT_IMPLEMENTED - requeue=false (60,110)
         connection.close 540 NOT_IMPLEMENTED - queue 's' in vhost '/': streams need cluster version 5; upgrade all replicas first (50,10)

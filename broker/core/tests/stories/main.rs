@@ -8,6 +8,7 @@
 mod abandoned;
 mod answers;
 mod blind_keys;
+mod branches;
 mod client_deaths;
 mod confirms;
 mod consistent_hash;
@@ -24,6 +25,7 @@ mod failover_exchange;
 mod fragments;
 mod growth;
 mod harness;
+mod immediate;
 mod large;
 mod limits;
 mod long_waits;

@@ -70,7 +70,7 @@ fn stored(core: &Core) -> Vec<u64> {
 }
 
 /// A new primary whose log ends at `last`.
-fn successor_at(story: &Story, last: Index) -> Story {
+pub(crate) fn successor_at(story: &Story, last: Index) -> Story {
     let (mut core, mut out) = (story.replica_at(last), Outputs::default());
     core.apply(last.next(), &epoch_start()).unwrap();
     core.set_cluster_version(STREAMS_SINCE);

@@ -328,6 +328,7 @@ impl CheckpointSeen {
             | BasePiece::Tracked { .. }
             | BasePiece::Retained { .. }
             | BasePiece::Stream(_)
+            | BasePiece::Branch(_)
             | BasePiece::PropertySizes { .. }
             | BasePiece::Unreplicated { .. }
             | BasePiece::Message { .. }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use understudy_core::{Core, QueueFilter};
+use understudy_record::branch::BranchRecord;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{BasePiece, Body, Frame, KeyedBy, Message, QueueId, Record, RecordError, ShortStr};
 
@@ -60,6 +61,10 @@ impl ChosenQueues {
             BasePiece::Keys { of: KeyedBy::Queue(queue), .. } | BasePiece::Retained { queue, .. } => {
                 self.contains(*queue, core)
             }
+            BasePiece::Branch(record) => {
+                self.filter_branch(record, core);
+                true
+            }
             BasePiece::Stream(record) => self.contains(record.queue, core),
             BasePiece::Rejections { rejections } => {
                 rejections.retain(|rejection| self.contains(rejection.queue, core));
@@ -90,10 +95,24 @@ impl ChosenQueues {
                 rejections.retain(|rejection| self.contains(rejection.queue, core));
                 Some(Record::TransactionWithRejections { staged, settled, rejections })
             }
+            Record::Branch(mut record) => {
+                self.filter_branch(&mut record, core);
+                Some(Record::Branch(record))
+            }
             Record::Stream(record) => (!self.contains(record.queue, core)).then_some(Record::Withheld),
             // Its digests cover messages that the standby lacks.
             Record::Scrub { .. } => Some(Record::Withheld),
             _ => None,
+        }
+    }
+
+    /// Every branch stays, so that its transaction manager can finish it after a promotion.
+    fn filter_branch(&mut self, record: &mut BranchRecord, core: &Core) {
+        if let BranchRecord::Message { targets, message } = record {
+            targets.retain(|queue| self.contains(*queue, core));
+            if targets.is_empty() {
+                *message = without_content(message.clone());
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use expect_test::{Expect, expect};
+use understudy_record::branch::{BranchRecord, BranchSpec, Decision, SettlementKind, Xid};
 use understudy_record::stream::{ChunkReader, StoredOffset, StreamBlock, StreamChange, StreamRecord, pack_chunk};
 use understudy_record::{
     BasePiece, Binding, Body, DeathReason, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, Frame,
@@ -842,6 +843,26 @@ fn streams() {
     check_record(
         &Record::Stream(StreamRecord::new(queue(5), StreamChange::Offsets(offsets))),
         &expect!["78050000000000000000030200000001\n61010600000000000000ffffffffffff\nffff016200\n"],
+    );
+}
+
+#[test]
+fn branches() {
+    let (vhost, xid) = (VhostId(Index(4)), Xid::parse("-2:0aFF:").unwrap());
+    assert_eq!(xid.to_string(), "-2:0aff:");
+    for invalid in ["-1:00:", "1::00", "1:0:", "1:+1:", "1:é:", "1:00", "1:00::", &format!("1:00:{:0130}", 0)] {
+        assert_eq!(Xid::parse(invalid), None, "{invalid}");
+    }
+    let [exchange, routing_key, user] = ["x", "k", "u"].map(ShortStr::from_static);
+    let (properties, body) = (Bytes::from_static(&[0, 0]), Bytes::from_static(b"body").into());
+    let message = Message { exchange, routing_key, properties, persistent: true, parts: None, body };
+    check_record(&Record::Branch(Box::new(BranchRecord::Message { targets: vec![queue(5)], message })), &expect![""]);
+    let mut spec = BranchSpec::new(vhost, xid.clone(), user, 9);
+    spec.settlements.push((queue(5), Index(6), SettlementKind::Reject));
+    check_piece(&BasePiece::Branch(Box::new(BranchRecord::Add(spec))), &expect![""]);
+    check_record(
+        &Record::Branch(Box::new(BranchRecord::Decide { vhost, xid, heuristic: Some(Decision::Commit) })),
+        &expect![""],
     );
 }
 

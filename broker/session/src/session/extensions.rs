@@ -1,7 +1,11 @@
 //! The client side of [`understudy_protocol::extension`].
 
 use understudy_protocol::extension::{Answer, Extension, are_supported};
-use understudy_protocol::{ChannelId, Claim, DeliveryTag, Method, MethodId, ReplyCode, Return, session};
+use understudy_protocol::xa::{XaAnswer, XaCode, XaRequest};
+use understudy_protocol::{
+    ChannelId, Claim, DeliveryTag, Method, MethodId, Properties, ReplyCode, Return, session, tx,
+};
+use understudy_record::{OutcomeKind, ShortStr};
 
 use super::Session;
 use crate::channel::{CallKind, Channel};
@@ -27,6 +31,10 @@ impl Session {
                 self.send_once(id, carrier);
             }
             Some(Extension::Release { tags }) => self.release(id, tags),
+            // It is repeated with the rest of its transaction.
+            Some(Extension::Xa(XaRequest::Start { .. })) => {
+                self.send(id, Command::Settle { method: carrier.into(), deliveries: Vec::new() }, true)
+            }
             Some(Extension::NackReturns) => channel.nacks_returns = true,
             Some(_) => self.call(id, CallKind::Method(carrier.into()), true),
             None => {
@@ -71,6 +79,7 @@ impl Session {
     pub(super) fn handle_answer(&mut self, id: ChannelId, carrier: Return) {
         let Some(answer) = Answer::decode(&carrier) else { return self.fail_on_violation("basic.return") };
         let Some(channel) = self.channels.get_mut(&id).filter(|channel| !channel.is_closing()) else { return };
+        let ends_transaction = channel.called().is_some_and(ends_transaction);
         match answer {
             Answer::Drained { consumer_tag, drain } => {
                 let credit = channel.consumers.credit_mut(&consumer_tag);
@@ -79,10 +88,28 @@ impl Session {
                 credit.end_drain();
             }
             _ if channel.call.take().is_none() => return self.fail_on_violation("an answer without a question"),
+            _ if ends_transaction => _ = self.take_transaction(id),
             _ => {}
         }
         self.events.push_back(SessionEvent::Return(id, carrier));
         self.continue_channel(id);
+    }
+
+    /// Answers a commit or an XA request from its outcome, which may now be confirmed.
+    pub(super) fn finish_logged_call(&mut self, id: ChannelId) {
+        let call = self.channels.get(&id).and_then(|it| it.called().and_then(xa_request).and(it.call.as_ref()));
+        let Some(OutcomeKind::Applied { count }) = call.and_then(|call| call.outcome.clone()) else {
+            return self.finish_call(id, tx::CommitOk {}.into());
+        };
+        let Some(code) = XaCode::from_number(count.cast_signed()) else {
+            return self.fail_on_violation("an unknown XA result");
+        };
+        let (body, [text, exchange, routing_key]) =
+            (Answer::Xa(XaAnswer::new(code, "")).encode().into(), [ShortStr::EMPTY; 3]);
+        self.handle_answer(
+            id,
+            Return { code: Answer::CODE.number(), text, exchange, routing_key, properties: Properties::EMPTY, body },
+        );
     }
 
     /// The deliveries are forgotten at once. The broker does not log a release, so another client may hold
@@ -94,4 +121,13 @@ impl Session {
             self.send_once(id, Extension::Release { tags: tags.to_vec() });
         }
     }
+}
+
+pub(super) fn xa_request(method: &Method) -> Option<XaRequest> {
+    let Method::SessionRestoreConsumer(carrier) = method else { return None };
+    if let Extension::Xa(request) = Extension::decode(&carrier.arguments)? { Some(request) } else { None }
+}
+
+pub(super) fn ends_transaction(method: &Method) -> bool {
+    matches!(method, Method::TxCommit(_)) || xa_request(method).is_some_and(|request| request.ends_transaction())
 }

@@ -1,8 +1,9 @@
 //! Handles what the broker sends: answers, deliveries, outcomes and the progress of the commit.
 
+use understudy_protocol::extension::NO_CONSUMERS_FLAG;
 use understudy_protocol::{
     ChannelId, ClientEnd, ClientEvent, Delivery, DeliveryId, DeliveryTag, GotMessage, Method, MethodId, Publish,
-    ReplyCode, Return, basic, session, tx,
+    ReplyCode, Return, basic, session,
 };
 use understudy_record::{Index, Outcome, OutcomeKind, QueueId, ShortStr};
 
@@ -161,7 +162,7 @@ impl Session {
             self.unconfirmed.pop_front_if(|first| first.sequence <= done.confirmed)
         {
             match (publish, acks.iter_mut().rev().find(|(id, _)| *id == channel)) {
-                (None, _) => self.finish_call(channel, tx::CommitOk {}.into()),
+                (None, _) => self.finish_logged_call(channel),
                 (Some(delivery_tag), Some((_, ack))) => *ack = basic::Ack { delivery_tag, multiple: true },
                 (Some(delivery_tag), None) => acks.push((channel, basic::Ack { delivery_tag, multiple: false })),
             }
@@ -195,12 +196,18 @@ impl Session {
                     Command::Publish { publish, .. } => Some(publish),
                     _ => None,
                 });
-                self.events.extend(publishes.nth(position as usize).map(|publish| returned(id, publish)));
+                self.events.extend(
+                    publishes
+                        .nth((position & !NO_CONSUMERS_FLAG) as usize)
+                        .map(|publish| returned(id, publish, position)),
+                );
             }
             (kind, Some(call)) => call.outcome = Some(kind),
             (kind, None) => match (kind, self.in_flight.command_mut(sequence).filter(|_| is_open)) {
-                (OutcomeKind::Returned { .. }, Some(Command::Publish { publish, .. })) if !channel.nacks_returns => {
-                    self.events.push_back(returned(id, publish));
+                (OutcomeKind::Returned { position }, Some(Command::Publish { publish, .. }))
+                    if !channel.nacks_returns =>
+                {
+                    self.events.push_back(returned(id, publish, position));
                 }
                 (
                     kind @ (OutcomeKind::Refused | OutcomeKind::Returned { .. }),
@@ -273,8 +280,9 @@ impl Session {
     }
 }
 
-fn returned(id: ChannelId, publish: &Publish) -> SessionEvent {
+fn returned(id: ChannelId, publish: &Publish, position: u32) -> SessionEvent {
     let Publish { exchange, routing_key, properties, body, .. } = publish.clone();
-    let (code, text) = (ReplyCode::NoRoute.number(), ShortStr::from_static(ReplyCode::NoRoute.name()));
+    let code = if position & NO_CONSUMERS_FLAG == 0 { ReplyCode::NoRoute } else { ReplyCode::NoConsumers };
+    let (code, text) = (code.number(), ShortStr::from_static(code.name()));
     SessionEvent::Return(id, Return { code, text, exchange, routing_key, properties, body })
 }

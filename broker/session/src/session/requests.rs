@@ -104,7 +104,7 @@ impl Session {
                     properties: publish.properties.as_bytes(),
                     body: &publish.body,
                 };
-                if let Err(error) = link.publish(id, &message) {
+                if let Err(error) = link.publish_with(id, &message, publish.immediate) {
                     return self.fail(Fault::new(ReplyCode::FrameError, basic::Publish::ID, error.to_string()));
                 }
                 bytes = publish_bytes(publish);
@@ -139,9 +139,6 @@ impl Session {
     }
 
     fn publish(&mut self, id: ChannelId, publish: Publish) {
-        if publish.immediate {
-            return self.fail(Fault::new(ReplyCode::NotImplemented, basic::Publish::ID, "immediate=true"));
-        }
         let (size, max) = (publish.body.len() as u64, self.max_message_bytes);
         if size > max {
             let text = format!("message size {size} is larger than configured max size {max}");

@@ -9,6 +9,7 @@ use understudy_protocol::{
 };
 use understudy_record::{OutcomeKind, ShortStr};
 
+use super::extensions::{ends_transaction, xa_request};
 use super::{Phase, Session, Unconfirmed};
 use crate::channel::{Call, CallKind};
 use crate::event::{Fault, SessionEvent};
@@ -135,6 +136,9 @@ impl Session {
         let Some(call) = self.channels.get(&id).and_then(|channel| channel.call.as_ref()) else { return };
         match (&call.kind, logged_answer(call)) {
             (CallKind::Open, _) => self.finish_open(id),
+            (CallKind::Method(method), _) if call.outcome.is_some() && xa_request(method).is_some() => {
+                self.unconfirmed.push_back(Unconfirmed { sequence: started_at, channel: id, publish: None });
+            }
             (_, Some(answer)) => self.finish_call(id, answer),
             (_, None) => self.send_call(id),
         }
@@ -142,7 +146,9 @@ impl Session {
 }
 
 fn has_committed(call: Option<&Call>) -> bool {
-    call.is_some_and(|call| call.outcome.is_some() && matches!(call.kind, CallKind::Method(Method::TxCommit(_))))
+    call.is_some_and(|call| {
+        call.outcome.is_some() && matches!(&call.kind, CallKind::Method(it) if ends_transaction(it))
+    })
 }
 
 /// `None` if the call has to be repeated.

@@ -75,9 +75,9 @@ fn a_channel_fails_while_a_get_is_unanswered() {
 #[test]
 fn a_session_fails_before_it_has_reported_a_delivery() {
     let mut pair = delivering();
-    let immediate = Request::Publish(Publish { immediate: true, ..message("q", "x") });
+    let invalid = Request::Method(understudy_protocol::tx::CommitOk {}.into());
     pair.joins_frames = true;
-    assert!(pair.say(0, 1, [prefetch(1), immediate]).starts_with("1 is a; Failed"));
+    assert!(pair.say(0, 1, [prefetch(1), invalid]).starts_with("1 is a; Failed"));
     assert_eq!((pair.queues().as_str(), pair.core.sessions()), ("q 0/0", (0, 0)));
 }
 

@@ -7,10 +7,12 @@
 
 use std::collections::BTreeSet;
 
+use understudy_record::branch::Decision;
 use understudy_record::{Admin, QueueId, Record, ShortStr, UserSpec, VhostId};
 
 use crate::admin_command::{AdminCommand, DISCONNECT_USER, Refusal, refused};
 use crate::arguments;
+use crate::branch_command::Resolution;
 use crate::command::Account;
 use crate::definitions::BindingDefinition;
 use crate::effect::Outputs;
@@ -30,6 +32,9 @@ impl Primary {
     pub(crate) fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<(), Refusal> {
         if let Some(repair) = GroupRepair::of(&command) {
             return self.repair(repair, out);
+        }
+        if let Some(resolution) = Resolution::of(&command) {
+            return self.resolve_branch(resolution, out);
         }
         if let Some(object) = SpreadObject::removed_by(&command) {
             self.remove_spread_object(object, out);
@@ -82,6 +87,26 @@ impl Primary {
             AdminCommand::CancelMove { vhost } => self.cancel_vhost_move(&vhost, out)?,
             AdminCommand::SpreadVhost { vhost } => self.spread_vhost(&vhost, out)?,
             command => self.write_changes(planner.plan(command)?, out),
+        }
+        Ok(())
+    }
+
+    /// Repeating a decision changes nothing.
+    fn resolve_branch(
+        &mut self,
+        Resolution { vhost, xid, decision, user }: Resolution,
+        out: &mut Outputs,
+    ) -> Result<(), Refusal> {
+        let branch = self.state.vhosts().named(&vhost).and_then(|vhost| self.state.branches().get(vhost.id, &xid));
+        let Some(branch) = branch.filter(|branch| branch.spec.user == user).cloned() else {
+            return refused(format!("virtual host '{vhost}' has no branch {xid}; it may just have been decided"));
+        };
+        self.served(branch.spec.vhost)?;
+        match (branch.spec.heuristic, decision) {
+            (None, None) => return refused("the branch is in doubt; commit it or roll it back first"),
+            (Some(earlier), Some(decision)) if earlier == decision => {}
+            (Some(_), Some(_)) => return refused("the branch has already been decided the other way"),
+            _ => self.write_decision(&branch, decision.unwrap_or(Decision::Rollback), decision, out),
         }
         Ok(())
     }

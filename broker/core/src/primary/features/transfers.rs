@@ -37,6 +37,8 @@ pub(crate) struct Attempt {
     pub(crate) next: NextStep,
     /// When the clients were closed.
     pub(crate) paused_at: Option<Duration>,
+    /// Only prepared branches delay the pause, so no new ones are accepted.
+    pub(crate) awaits_branches: bool,
 }
 
 /// What follows once the target has accepted the outstanding step.
@@ -98,6 +100,7 @@ impl Transfers {
             export: Export::new(vhost, !self.target_refuses_sessions),
             next: NextStep::Copy,
             paused_at: None,
+            awaits_branches: false,
         }));
     }
 

@@ -30,7 +30,8 @@ impl Primary {
         let held = held.flat_map(|held| held.routed.message.parts.as_deref().unwrap_or_default());
         let copied =
             self.dead_letters.copied_parts().chain(self.moves.copied_parts()).chain(self.transfers.imported_parts());
-        let mut parts: Vec<_> = self.uploads.parts().chain(held).chain(copied).copied().collect();
+        let prepared = state.branches().iter().flat_map(|branch| branch.parts());
+        let mut parts: Vec<_> = self.uploads.parts().chain(prepared).chain(held).chain(copied).copied().collect();
         parts.sort_unstable_by_key(|part| part.index);
         assert_eq!(state.parts().unclaimed().collect::<Vec<_>>(), parts, "each unclaimed part has one owner");
 
@@ -58,9 +59,10 @@ impl Primary {
         }
     }
 
-    /// Every message that is handed out is on one channel, about to be settled, or pending dead-letter.
+    /// Every message that is handed out is on one channel, in a prepared branch, about to be settled, or pending dead-letter.
     fn assert_handed_out_have_owners(&self) {
         let mut owned = self.settlements.messages();
+        owned += self.state.branches().iter().flat_map(|branch| self.withheld(branch)).count();
         for channel in self.sessions.channels() {
             let held = channel.transaction().into_iter().flat_map(|it| &it.settled).map(|(_, unacked, _)| *unacked);
             owned += channel

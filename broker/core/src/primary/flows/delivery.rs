@@ -44,6 +44,7 @@ impl Primary {
         let more_to_revoke = self.admission.has_rechecks() && self.continue_revocation(out);
         let have_expired = self.expire_sessions(out);
         self.end_overdue_pause();
+        self.time_out_branches(out);
         self.write_settled(out);
         self.direct_replies.deliver(&mut self.sessions, &self.cx, out);
         self.fragments.wake_due(&mut self.consumers, &self.cx);

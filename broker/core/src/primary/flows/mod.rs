@@ -2,6 +2,7 @@
 
 pub(crate) mod announcement;
 mod batching;
+mod branches;
 pub(crate) mod commit;
 pub(crate) mod connections;
 pub(crate) mod consistency;

@@ -28,6 +28,7 @@ impl Primary {
         if self.state.has_new_writer() {
             self.clear_unreplicated(out);
         }
+        self.inherit_branches(out);
         if !is_broken(Variant::ForgetRejections) {
             self.resume_rejections(out);
         }

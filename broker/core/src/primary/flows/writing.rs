@@ -44,7 +44,7 @@ impl Primary {
         mut seen: Vec<SeenKey>,
         out: &mut Outputs,
     ) -> Option<Index> {
-        if settled.is_empty() && rejections.is_empty() && routed.len() <= 1 {
+        if settled.is_empty() && rejections.is_empty() && routed.len() <= 1 && !self.state.branches().has_staged() {
             let Some(mut only) = routed.pop() else { return self.state.write_seen(seen, true, out) };
             only.seen.splice(..0, seen);
             return Some(self.write_publish(only, out));

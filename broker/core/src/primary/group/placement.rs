@@ -133,6 +133,9 @@ impl Primary {
                 "virtual host '{name}' has queues or exchanges; spread a new virtual host, and move the messages with a shovel"
             ));
         }
+        if self.awaits_branches(id) != Ok(false) {
+            return refused(format!("virtual host '{name}' has XA branches; see `understudy transaction list`"));
+        }
         self.advance_role(id, VhostRole::Spread, out);
         let failure = error::connection_forced(format!("vhost '{name}' is now spread over all sets; connect again"));
         self.close_connections(|_, connection| connection.vhost == id, failure, out);

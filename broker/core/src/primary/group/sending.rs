@@ -51,6 +51,7 @@ impl Primary {
                 return None;
             }
             None => {
+                self.awaits_branches(id).map_err(|problem| self.transfers.note_problem(problem)).ok()?;
                 self.advance_role(id, VhostRole::Sending { to: to.clone() }, out);
                 self.transfers.begin_attempt(id);
                 Step::Begin
@@ -88,6 +89,15 @@ impl Primary {
             NextStep::Copy => self.copy(&mut attempt, false),
             NextStep::Pause if is_broken(Variant::MoveWithoutPause) => self.copy(&mut attempt, true),
             NextStep::Pause if carries && self.awaits_sessions(id) => self.copy(&mut attempt, false),
+            NextStep::Pause if self.awaits_branches(id) != Ok(false) => {
+                if let Err(problem) = self.awaits_branches(id) {
+                    self.transfers.put_attempt(attempt);
+                    self.fail_attempt(problem);
+                    return None;
+                }
+                attempt.awaits_branches = true;
+                self.copy(&mut attempt, false)
+            }
             NextStep::Pause => {
                 attempt.paused_at = Some(self.cx.time.steady);
                 self.transfers.put_attempt(attempt);

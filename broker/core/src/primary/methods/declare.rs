@@ -213,7 +213,11 @@ impl Primary {
             let id = self.unlocked_queue(vhost, &name, Some(origin))?.id;
             self.write_last_letters(id, out);
             let (queue, vhost) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
-            if if_empty && (queue.available() > 0 || self.dead_letters.has_any(queue, &self.cx)) {
+            if if_empty
+                && (queue.available() > 0
+                    || self.state.branches().uses(id)
+                    || self.dead_letters.has_any(queue, &self.cx))
+            {
                 return Err(error::not_empty(vhost, &name));
             }
             if if_unused && (self.consumers.count(id) > 0 || self.is_bound_bridge(queue)) {

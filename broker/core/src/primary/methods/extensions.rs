@@ -1,4 +1,4 @@
-//! The session commands behind AMQP 1.0 links. None of them writes a record.
+//! The session commands behind AMQP 1.0 links. Only those of distributed transactions write records.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +39,7 @@ impl Primary {
                 }
                 return Ok(());
             }
+            Some(Extension::Xa(request)) => return self.handle_xa(caller, request, out),
             // The connection's task has noted it.
             Some(Extension::Identify { .. }) => return Ok(()),
             Some(Extension::Release { tags }) => {

@@ -22,3 +22,4 @@ pub(crate) mod spread_removals;
 mod streams;
 pub(crate) mod temporary;
 pub(crate) mod transaction;
+mod xa;

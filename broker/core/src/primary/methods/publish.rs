@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use understudy_protocol::extension::NO_CONSUMERS_FLAG;
 use understudy_protocol::{Properties, ReplyCode};
 use understudy_record::variant::{ExtraVariant, Variant, is_broken};
 use understudy_record::{Index, Message, OutcomeKind, QueueId, ShortStr};
@@ -68,19 +69,27 @@ impl Primary {
             }
         }
         let (mut seen, mut is_duplicate) = batch.passed();
-        let Publish { exchange, routing_key, mandatory, properties, body, .. } = publish;
+        let Publish { exchange, routing_key, mandatory, immediate, properties, body } = publish;
         let persistent = Properties::from_raw(properties.clone()).is_persistent();
         let mut message =
             Message { exchange, routing_key, properties: stored.unwrap_or(properties), persistent, parts, body };
         if self.transactions.are_in_use() && self.sessions.channel(origin).transaction().is_some() {
             let (parts, reroute_with) =
                 (message.parts.clone(), (is_duplicate || !seen.is_empty()).then_some(more_keys));
-            let held =
-                HeldPublish { routed: RoutedMessage { message, targets, seen: Vec::new() }, mandatory, reroute_with };
+            let held = HeldPublish {
+                routed: RoutedMessage { message, targets, seen: Vec::new() },
+                mandatory,
+                immediate,
+                reroute_with,
+            };
             let result = self.transactions.hold_publish(self.sessions.channel(origin), held);
             return result.inspect_err(|_| self.state.write_discard(parts.as_ref(), out));
         }
         let is_unrouted = targets.is_empty();
+        if immediate {
+            targets.retain(|id| self.can_deliver_now(*id, 0));
+        }
+        let lacks_consumers = immediate && targets.is_empty() && !is_duplicate;
         is_duplicate |= match origin.connection.is_link() {
             true => self.router().remove_duplicates_of_link(&mut targets, &message.properties, &batch),
             false => self.router().remove_duplicates(&mut targets, &message.properties, &batch),
@@ -122,23 +131,24 @@ impl Primary {
             // To an AMQP 1.0 client, a return says that the message may be sent again.
             let has_arrived =
                 is_from_link && is_duplicate || origin.connection.is_translator() && (is_duplicate || is_reply);
-            let is_returned = mandatory && is_unrouted && !has_arrived;
+            let code = (mandatory && is_unrouted && !has_arrived).then_some(ReplyCode::NoRoute);
+            let code = code.or((lacks_consumers && !is_reply).then_some(ReplyCode::NoConsumers));
+            let is_returned = code.is_some();
             let reaches_client = is_returned || is_reply;
             let is_dropped = is_unrouted && !reaches_client && !is_duplicate;
             self.activity.unroutable_returned += u64::from(is_returned);
             self.activity.unroutable_dropped += u64::from(is_dropped);
-            if is_returned && (is_from_link || origin.connection.is_translator()) {
+            if is_returned && (immediate || is_from_link || origin.connection.is_translator()) {
                 seen.clear();
             }
             // Dropping a message can be repeated, but a return or a direct reply cannot.
-            let in_session = reaches_client
-                && self
-                    .arm_stamp(origin, || Vec::from_iter(is_returned.then_some(OutcomeKind::Returned { position: 0 })));
+            let in_session =
+                reaches_client && self.arm_stamp(origin, || Vec::from_iter(code.map(|code| return_outcome(0, code))));
             self.sessions
                 .link_mut(origin.connection)
                 .into_iter()
                 .for_each(|it| it.has_unstamped_publish |= !in_session);
-            self.drop_unrouted(message, is_returned && !in_session, out)
+            self.drop_unrouted(message, code.filter(|_| !in_session), out)
                 .into_iter()
                 .for_each(|it| origin.emit(it, out));
             let remembered = self.state.write_seen(seen, true, out).is_some();
@@ -161,17 +171,24 @@ impl Primary {
         Ok(())
     }
 
-    /// Drops a message that no queue takes. Returns its `basic.return` if it is mandatory.
-    pub(super) fn drop_unrouted(&mut self, message: Message, mandatory: bool, out: &mut Outputs) -> Option<EffectKind> {
+    /// Drops a message that no queue takes. Returns its `basic.return` if there is a code for that.
+    pub(super) fn drop_unrouted(
+        &mut self,
+        message: Message,
+        code: Option<ReplyCode>,
+        out: &mut Outputs,
+    ) -> Option<EffectKind> {
         self.state.write_discard(message.parts.as_ref(), out);
-        let code = ReplyCode::NoRoute;
-        mandatory.then(|| EffectKind::BasicReturn { code, text: code.name().to_owned(), message: Arc::new(message) })
+        code.map(|code| EffectKind::BasicReturn { code, text: code.name().to_owned(), message: Arc::new(message) })
+    }
+
+    /// Whether the queue's consumers have room for one more message than are ready or `promised` to them.
+    pub(super) fn can_deliver_now(&self, id: QueueId, promised: usize) -> bool {
+        let ahead = self.state.queue(id).filter(|queue| !queue.is_stream()).map_or(0, |queue| queue.ready() + promised);
+        self.consumers.client_credit(id, &self.sessions).is_some_and(|credit| credit > ahead)
     }
 
     pub(super) fn check_publish(&self, caller: Caller, publish: &Publish) -> Result<Checked, Failure> {
-        if publish.immediate {
-            return Err(error::not_implemented("immediate=true"));
-        }
         if !publish.exchange.is_empty() && exchange_named(&self.state, caller.vhost, &publish.exchange)?.spec.internal {
             return Err(error::internal_exchange(self.state.vhost(caller.vhost).name(), &publish.exchange));
         }
@@ -216,6 +233,12 @@ impl Primary {
             }
         }
         self.state.write_discard(parts.as_ref(), out);
+    }
+}
+
+pub(super) fn return_outcome(position: u32, code: ReplyCode) -> OutcomeKind {
+    OutcomeKind::Returned {
+        position: if code == ReplyCode::NoConsumers { position | NO_CONSUMERS_FLAG } else { position },
     }
 }
 

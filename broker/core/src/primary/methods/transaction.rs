@@ -22,6 +22,7 @@ use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
 use crate::primary::features::settlements::{Fate, Settlements};
+use crate::primary::methods::publish::return_outcome;
 use crate::primary::session::connection::{HeldPublish, Transaction};
 use crate::primary::session::deliveries::{Settlement, Unacked};
 use crate::primary::session::origin::{Caller, Origin};
@@ -35,11 +36,11 @@ const REJECTIONS_SINCE: u32 = 4;
 
 /// The outcome of a transaction's acknowledgements and rejections.
 #[derive(Default)]
-struct Outcome {
-    settled: Vec<Settled>,
-    letters: Vec<RoutedMessage>,
+pub(in crate::primary) struct Outcome {
+    pub(in crate::primary) settled: Vec<Settled>,
+    pub(in crate::primary) letters: Vec<RoutedMessage>,
     /// Messages that are dead-lettered after the transaction.
-    rejections: Vec<Rejection>,
+    pub(in crate::primary) rejections: Vec<Rejection>,
 }
 
 impl Primary {
@@ -59,7 +60,11 @@ impl Primary {
         self.check_offsets_storable(caller.origin)?;
         let (origin, channel) = (caller.origin, self.sessions.channel(caller.origin));
         // The channel closes, so nothing of the transaction takes effect.
-        channel.transaction().map_or(Ok(()), |transaction| refuse_full(transaction, &self.state))?;
+        if let Some(queue) = channel.transaction().and_then(|transaction| full_queue(transaction, &self.state)) {
+            return Err(precondition_failed(format!("tx.commit: {queue} is full")));
+        } else if channel.transaction().is_some_and(|transaction| transaction.branch.is_some()) {
+            return Err(precondition_failed("tx.commit: the transaction is an XA branch; prepare it instead"));
+        }
         let was_at_limit = channel.is_at_limit();
         let Transaction { mut published, settled, .. } = self.transactions.take(channel)?;
         let messages = published.iter().map(|held| &held.routed.message);
@@ -72,30 +77,43 @@ impl Primary {
         let batch = RoutingBatch::at(self.cx.time.wall_ms);
         published.iter().for_each(|held| self.router().reserve(&held.routed, &batch));
         self.offsets.write(&mut self.state, out);
-        let Outcome { mut settled, letters, rejections } = self.settle_held(origin, settled, was_at_limit, &batch);
+        self.release_deliveries(
+            origin,
+            was_at_limit,
+            settled.iter().map(|(_, unacked, settlement)| (*unacked, *settlement)),
+        );
+        let deliveries = settled.into_iter().map(|(_, it, settlement)| (it.queue, it.index, settlement));
+        let Outcome { mut settled, letters, rejections } = self.settle_together(deliveries, &batch);
+        self.dead_letters.assign_rejections(origin);
         while let Some((queue, change)) = self.offsets.pop_change() {
             self.state.write(Record::Stream(StreamRecord::staged(queue, change)), out);
             // The transaction then has a decision record, even if it does nothing else.
             settled.push(Settled { queue, dequeued: Vec::new(), requeued: Vec::new() });
         }
         self.warnings.report_dropped(&batch, &self.state, &self.cx);
+        let mut promised = BTreeMap::new();
         for held in &mut published {
-            if self.route_held(caller.vhost, held, &batch) {
+            if self.route_held(caller.vhost, held, &mut promised, &batch) {
                 gate = self.state.last_index();
             }
         }
-        let mut unrouted = published.iter().filter(|held| held.routed.targets.is_empty() && !held.mandatory);
+        let mut unrouted =
+            published.iter().filter(|held| held.routed.targets.is_empty() && held.return_code().is_none());
         let drops = unrouted.any(|held| self.direct_replies.recipient(&held.routed.message).is_none());
         let (mut routed, mut returns) = (Vec::new(), Vec::new());
         for (position, held) in (0..).zip(published) {
+            let code = held.return_code();
             match held.routed.targets.is_empty() {
-                true => returns
-                    .extend(self.drop_unrouted(held.routed.message, held.mandatory, out).map(|it| (position, it))),
+                true => returns.extend(code.map(|code| return_outcome(position, code)).zip(self.drop_unrouted(
+                    held.routed.message,
+                    code,
+                    out,
+                ))),
                 false => routed.push(held.routed),
             }
         }
         routed.extend(letters);
-        let returned = returns.iter().map(|(position, _)| OutcomeKind::Returned { position: *position });
+        let returned = returns.iter().map(|(outcome, _)| outcome.clone());
         let in_session =
             !is_empty && self.arm_stamp(origin, || returned.chain([OutcomeKind::Applied { count: 0 }]).collect());
         let mut gate = self.write_transaction(routed, settled, rejections, batch.orphans(), out).unwrap_or(gate);
@@ -141,8 +159,14 @@ impl Primary {
     }
 
     /// Removes the targets that have been deleted since the publish, or know the message. Returns whether it is a duplicate
-    /// anywhere.
-    fn route_held(&self, vhost: VhostId, held: &mut HeldPublish, batch: &RoutingBatch) -> bool {
+    /// anywhere. Its flags then say why it is returned. `promised` counts the immediate messages for each queue.
+    fn route_held(
+        &self,
+        vhost: VhostId,
+        held: &mut HeldPublish,
+        promised: &mut BTreeMap<QueueId, usize>,
+        batch: &RoutingBatch,
+    ) -> bool {
         let RoutedMessage { message, targets, seen } = &mut held.routed;
         let mut is_duplicate = false;
         if let Some(more_keys) = &held.reroute_with {
@@ -152,26 +176,43 @@ impl Primary {
         }
         targets.retain(|id| self.state.queue(*id).is_some());
         held.mandatory &= targets.is_empty();
+        if held.immediate {
+            targets.retain(|id| self.can_deliver_now(*id, promised.get(id).copied().unwrap_or(0)));
+            targets.iter().for_each(|id| *promised.entry(*id).or_default() += 1);
+            held.immediate = targets.is_empty() && !is_duplicate && self.direct_replies.recipient(message).is_none();
+        }
         is_duplicate |= self.router().remove_duplicates(targets, &message.properties, batch);
         message.persistent &= targets.iter().any(|id| self.state.is_durable(*id));
-        if targets.is_empty() {
+        if targets.is_empty() && !held.immediate {
             batch.orphan(std::mem::take(seen));
         }
         is_duplicate
     }
 
-    fn settle_held(
+    /// The deliveries no longer count against their consumers' and their channel's limits.
+    pub(in crate::primary) fn release_deliveries(
         &mut self,
         origin: Origin,
-        held: Vec<(u64, Unacked, Settlement)>,
         was_at_limit: bool,
+        deliveries: impl Iterator<Item = (Unacked, Settlement)>,
+    ) {
+        for (unacked, settlement) in deliveries {
+            self.consumers.note_settled(origin, unacked, was_at_limit, &mut self.sessions);
+            self.note_read(unacked, settlement);
+        }
+        if was_at_limit {
+            self.consumers.resume_channel(origin, false, &mut self.sessions);
+        }
+    }
+
+    pub(in crate::primary) fn settle_together(
+        &mut self,
+        deliveries: impl IntoIterator<Item = (QueueId, Index, Settlement)>,
         batch: &RoutingBatch,
     ) -> Outcome {
         let (mut outcome, mut settled) = (Outcome::default(), Settlements::default());
-        for (_, unacked @ Unacked { queue: id, index, .. }, settlement) in held {
-            self.consumers.note_settled(origin, unacked, was_at_limit, &mut self.sessions);
+        for (id, index, settlement) in deliveries {
             self.count_acknowledgement(id, settlement);
-            self.note_read(unacked, settlement);
             let Some(queue) = self.state.queue(id).filter(|queue| !queue.is_stream()) else { continue };
             let fate = Fate::of(queue, index, settlement);
             if fate != Fate::Requeued && self.state.counts().deduplicating > 0 {
@@ -195,16 +236,12 @@ impl Primary {
             settled.add(id, index, fate);
         }
         outcome.settled.extend(std::iter::from_fn(|| settled.pop_first()));
-        self.dead_letters.assign_rejections(origin);
-        if was_at_limit {
-            self.consumers.resume_channel(origin, false, &mut self.sessions);
-        }
         outcome
     }
 }
 
-/// Fails if a queue would reject some of the transaction's messages, which all arrive at once.
-fn refuse_full(transaction: &Transaction, state: &State) -> Result<(), Failure> {
+/// Names a queue that would reject some of the transaction's messages, which all arrive at once.
+pub(super) fn full_queue(transaction: &Transaction, state: &State) -> Option<String> {
     let mut incoming: BTreeMap<QueueId, (u64, u64)> = BTreeMap::new();
     for HeldPublish { routed, .. } in transaction.published.iter().take_while(|_| state.counts().limited > 0) {
         for target in &routed.targets {
@@ -215,8 +252,5 @@ fn refuse_full(transaction: &Transaction, state: &State) -> Result<(), Failure> 
     let full = incoming
         .into_iter()
         .find_map(|(id, (messages, bytes))| state.queue(id).filter(|it| it.refuses(messages, bytes)));
-    full.map_or(Ok(()), |full| {
-        let queue = error::queue(state.vhost(full.vhost).name(), &full.spec.name);
-        Err(precondition_failed(format!("tx.commit: {queue} is full")))
-    })
+    full.map(|full| error::queue(state.vhost(full.vhost).name(), &full.spec.name))
 }

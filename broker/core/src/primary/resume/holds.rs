@@ -2,10 +2,11 @@
 //! which messages it has: it delivers, expires and drops nothing, and is not deleted automatically.
 
 use understudy_protocol::Properties;
+use understudy_protocol::extension::Extension;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{QueueId, SessionId, ShortStr};
 
-use crate::command::Command;
+use crate::command::{Command, Restore, SessionCommand};
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::session::origin::Origin;
@@ -32,6 +33,10 @@ impl Primary {
                 .queue(*id)
                 .is_some_and(|queue| queue.is_held() && queue.refuses(messages as u64, bytes) && queue.delays_request())
         };
+        let has_limits = self.state.counts().limited > 0;
+        // The absent session's consumers may have room for an immediate message.
+        let has_held =
+            |targets: &[QueueId]| targets.iter().filter_map(|id| self.state.queue(*id)).any(Queue::delays_request);
         match command {
             _ if connection.link.as_ref().is_some_and(|link| link.sequence.is_none()) => false,
             Command::QueueDeclare { name, passive, .. } => {
@@ -41,19 +46,23 @@ impl Primary {
             | Command::BasicConsume { queue, .. }
             | Command::QueuePurge { queue, .. }
             | Command::QueueDelete { queue, .. } => is_held(queue),
-            _ if self.state.counts().limited == 0 => false,
-            Command::BasicPublish(publish) => {
+            Command::BasicPublish(publish) if has_limits || publish.immediate => {
                 let batch = RoutingBatch::at(self.cx.time.wall_ms);
                 let copies = cc_bcc::of(&Properties::from_raw(publish.properties.clone()), false);
                 let more_keys = copies.map(|(keys, _)| keys).unwrap_or_default();
                 let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &batch);
                 let targets = self.state.route(connection.vhost, &publish.exchange, &routed);
-                targets.iter().any(|id| may_refuse(id, 1, self.uploads.bytes(origin) + publish.body.len() as u64))
+                publish.immediate && has_held(&targets)
+                    || targets
+                        .iter()
+                        .any(|id| may_refuse(id, 1, self.uploads.bytes(origin) + publish.body.len() as u64))
             }
-            Command::TxCommit => {
+            _ if ends_transaction(command) => {
                 let held = channel.transaction().map_or(&[][..], |transaction| &transaction.published);
                 let bytes = held.iter().map(|held| held.routed.message.body_bytes()).sum();
-                held.iter().flat_map(|held| &held.routed.targets).any(|id| may_refuse(id, held.len(), bytes))
+                held.iter().any(|held| held.immediate && has_held(&held.routed.targets))
+                    || has_limits
+                        && held.iter().flat_map(|held| &held.routed.targets).any(|id| may_refuse(id, held.len(), bytes))
             }
             _ => false,
         }
@@ -88,4 +97,12 @@ impl Primary {
             }
         }
     }
+}
+
+fn ends_transaction(command: &Command) -> bool {
+    let Command::Session(SessionCommand::Restore(Restore::Consumer { arguments, .. })) = command else {
+        return matches!(command, Command::TxCommit);
+    };
+    let extension = crate::arguments::decode(arguments).as_ref().and_then(Extension::decode);
+    matches!(extension, Some(Extension::Xa(request)) if request.ends_transaction())
 }

@@ -18,9 +18,6 @@ use crate::primary::session::access::{Kind, Need};
 use crate::primary::session::deliveries::Unacked;
 use crate::primary::session::origin::{Caller, Origin};
 
-/// Takes the place of a delivery that has been settled or deleted, so that its tag can still be acknowledged.
-const VOID: Unacked = Unacked { queue: QueueId(Index(0)), index: Index(0), consumer: None };
-
 impl Primary {
     pub(super) fn restore(&mut self, caller: Caller, restore: Restore, out: &mut Outputs) -> Result<(), Failure> {
         let origin = caller.origin;
@@ -130,7 +127,7 @@ impl Primary {
         if !self.sessions.channel(origin).deliveries.may_claim(tag) {
             return Err(not_allowed("claims must ascend, up to the channel's last tag"));
         }
-        let mut unacked = VOID;
+        let mut unacked = Unacked::VOID;
         if let Some(offset) = offset_of_index(delivery.index) {
             unacked.index = delivery.index;
             // The consumer identifies the stream, whose ID changes in a move.

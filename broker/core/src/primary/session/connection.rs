@@ -1,8 +1,11 @@
 //! One connection and its channels.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
+use understudy_protocol::ReplyCode;
 use understudy_protocol::{ChannelId, DeliveryTag};
+use understudy_record::branch::Xid;
 use understudy_record::{Index, QueueId, ShortStr, VhostId};
 
 use crate::bounds::MAX_UNACKED_PER_CHANNEL;
@@ -15,6 +18,7 @@ use crate::primary::session::confirms::Confirms;
 use crate::primary::session::deliveries::{Deliveries, Settlement, Unacked};
 use crate::primary::session::links::Link;
 use crate::primary::session::origin::ConsumerId;
+use crate::primary::session::origin::Origin;
 use crate::primary::session::prefetch::Prefetch;
 use crate::primary::session::reply::{Answer, Get, Reply};
 use crate::primary::session::spread_request::SpreadRequests;
@@ -77,6 +81,16 @@ pub(crate) struct Transaction {
     pub(super) part_bytes: u64,
     /// Its messages, counted once for each target queue.
     pub(super) copies: usize,
+    pub(crate) branch: Option<OpenBranch>,
+}
+
+/// Makes a transaction part of a distributed one.
+#[derive(Clone, Debug)]
+pub(crate) struct OpenBranch {
+    pub(crate) xid: Xid,
+    pub(crate) has_timed_out: bool,
+    /// Its entry in the timeouts.
+    pub(super) timer: (Duration, Origin),
 }
 
 /// A publish that waits for its transaction's commit.
@@ -84,8 +98,16 @@ pub(crate) struct Transaction {
 pub(crate) struct HeldPublish {
     pub(crate) routed: RoutedMessage,
     pub(crate) mandatory: bool,
+    pub(crate) immediate: bool,
     /// It passes a deduplicating exchange, so the commit routes it again, with these `CC` and `BCC` keys.
     pub(crate) reroute_with: Option<Vec<ShortStr>>,
+}
+
+impl HeldPublish {
+    /// For a message that no queue takes.
+    pub(crate) fn return_code(&self) -> Option<ReplyCode> {
+        self.mandatory.then_some(ReplyCode::NoRoute).or(self.immediate.then_some(ReplyCode::NoConsumers))
+    }
 }
 
 impl Connection {

@@ -38,6 +38,11 @@ pub(crate) enum Settlement {
     Reject,
 }
 
+impl Unacked {
+    /// Takes the place of a delivery that has been settled or deleted, so that its tag can still be acknowledged.
+    pub(crate) const VOID: Self = Self { queue: QueueId(Index(0)), index: Index(0), consumer: None };
+}
+
 impl Settlement {
     pub(crate) fn of_nack(origin: Origin, requeue: bool) -> Self {
         if requeue { Self::returned_by(origin) } else { Self::Reject }

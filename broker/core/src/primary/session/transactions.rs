@@ -1,16 +1,19 @@
 //! Keeps the open transactions of all channels within their limits, and tracks those that are written but not committed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use understudy_protocol::DeliveryTag;
 use understudy_record::Index;
+use understudy_record::branch::Xid;
 
 use crate::bounds::{
     MAX_OPEN_TRANSACTIONS_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_COPIES, MAX_TRANSACTION_MESSAGES,
 };
 use crate::error::{self, Failure, precondition_failed};
-use crate::primary::session::connection::{Channel, HeldPublish, Transaction};
-use crate::primary::session::deliveries::Settlement;
+use crate::primary::session::connection::{Channel, HeldPublish, OpenBranch, Transaction};
+use crate::primary::session::deliveries::{Settlement, Unacked};
+use crate::primary::session::origin::Origin;
 use crate::primary::session::sessions::Sessions;
 use crate::routing::batch::RoutedMessage;
 use crate::state::parts::part_bytes;
@@ -26,6 +29,8 @@ pub(crate) struct Transactions {
     bytes: u64,
     /// The first record and the decision of each uncommitted transaction. The caller bounds the records in flight.
     uncommitted: VecDeque<(Index, Index)>,
+    /// The deadlines of the branches that are not prepared.
+    timeouts: BTreeSet<(Duration, Origin)>,
 }
 
 impl Transactions {
@@ -75,7 +80,7 @@ impl Transactions {
     pub(crate) fn take(&mut self, channel: &mut Channel) -> Result<Transaction, Failure> {
         let transaction = channel.transaction.as_deref_mut().map(std::mem::take);
         let transaction = transaction.ok_or_else(|| precondition_failed("channel is not transactional"))?;
-        self.bytes -= transaction.bytes;
+        self.forget(&transaction);
         Ok(transaction)
     }
 
@@ -83,8 +88,44 @@ impl Transactions {
     pub(crate) fn close(&mut self, channel: &mut Channel) -> Option<Box<Transaction>> {
         let transaction = channel.transaction.take()?;
         self.channels -= 1;
-        self.bytes -= transaction.bytes;
+        self.forget(&transaction);
         Some(transaction)
+    }
+
+    fn forget(&mut self, transaction: &Transaction) {
+        self.bytes -= transaction.bytes;
+        transaction.branch.iter().for_each(|branch| _ = self.timeouts.remove(&branch.timer));
+    }
+
+    pub(crate) fn start_branch(
+        &mut self,
+        channel: &mut Channel,
+        origin: Origin,
+        xid: Xid,
+        deadline: Duration,
+    ) -> Result<(), Failure> {
+        let transaction = channel.transaction.as_deref_mut().filter(|it| it.branch.is_none());
+        let transaction = transaction
+            .ok_or_else(|| precondition_failed("an XA branch needs a transactional channel without another branch"))?;
+        transaction.branch = Some(OpenBranch { xid, has_timed_out: false, timer: (deadline, origin) });
+        self.timeouts.insert((deadline, origin));
+        Ok(())
+    }
+
+    pub(crate) fn pop_overdue(&mut self, now: Duration) -> Option<Origin> {
+        self.timeouts.first().filter(|(deadline, _)| *deadline <= now)?;
+        self.timeouts.pop_first().map(|(_, origin)| origin)
+    }
+
+    /// Takes the publishes and deliveries of the channel's branch. Its delivery tags stay valid after a `tx.rollback`.
+    pub(crate) fn time_out(&mut self, channel: &mut Channel) -> (Vec<HeldPublish>, Vec<Unacked>) {
+        let Some(transaction) = channel.transaction.as_deref_mut() else { return Default::default() };
+        transaction.branch.iter_mut().for_each(|branch| branch.has_timed_out = true);
+        self.bytes -= std::mem::take(&mut transaction.bytes);
+        (transaction.part_bytes, transaction.copies) = (0, 0);
+        let deliveries =
+            transaction.settled.iter_mut().map(|(_, unacked, _)| std::mem::replace(unacked, Unacked::VOID));
+        (std::mem::take(&mut transaction.published), deliveries.collect())
     }
 
     pub(crate) fn note_written(&mut self, first: Index, decision: Index) {

@@ -3,6 +3,8 @@
 use std::fmt::Write;
 
 use understudy_core::EffectKind;
+use understudy_protocol::Return;
+use understudy_protocol::extension::Answer;
 use understudy_protocol::{FieldValue, Properties};
 use understudy_record::{
     Admin, Binding, DeliveryMark, Destination, Index, Message, Permission, PolicySpec, QueueId, Record, Replicate,
@@ -131,6 +133,7 @@ pub(crate) fn describe_record(record: &Record) -> String {
         Record::Session(change) => format!("{change:?}"),
         Record::MarksBegin { unmarked_up_to } => format!("marks begin above {unmarked_up_to}"),
         Record::Consumed { queue } => format!("consumed #{queue}"),
+        Record::Branch(record) => format!("branch {record:?}"),
         Record::Stream(record) => format!("stream {}: {:?}", record.queue, record.change),
         Record::Retain { queue, messages } => {
             let messages: Vec<_> =
@@ -167,6 +170,23 @@ pub(super) fn describe_effect(kind: &EffectKind) -> String {
             format!("get-ok {delivery_tag}: {}{flags}, {message_count} left", describe_message(message))
         }
         EffectKind::BasicReturn { code, text, message } => {
+            let [empty, exchange, routing_key] = [understudy_record::ShortStr::EMPTY; 3];
+            let carrier = Return {
+                code: code.number(),
+                text: empty,
+                exchange,
+                routing_key,
+                properties: Properties::EMPTY,
+                body: message.body.clone(),
+            };
+            if let Some(Answer::Xa(answer)) = Answer::decode(&carrier) {
+                return format!(
+                    "xa {:?} {}{}",
+                    answer.code,
+                    answer.text,
+                    String::from_iter(answer.recovered.iter().map(ToString::to_string))
+                );
+            }
             format!("return {} {text}: {}", code.number(), describe_message(message))
         }
         EffectKind::PublisherAck { delivery_tag, multiple } => {

@@ -1,0 +1,202 @@
+//! The replicated table of prepared branches, and of the heuristic decisions that are not forgotten yet.
+//!
+//! Every replica keeps a branch's messages in memory, so a commit reads nothing and cannot fail. The parts of a large message
+//! stay unclaimed until then. The deliveries that a branch settles stay in their queues, and the primary withholds them.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use understudy_record::branch::{BranchRecord, BranchSpec, Decision, Xid};
+use understudy_record::{BasePiece, Index, Message, PartRef, QueueId, VhostId};
+
+use crate::state::State;
+use crate::state::error::ApplyError;
+
+/// Approximate memory of a branch or a message beside its content, in bytes.
+const OVERHEAD_BYTES: usize = 256;
+
+#[derive(Debug, Default)]
+pub(crate) struct BranchTable {
+    /// No inner map is empty.
+    by_vhost: BTreeMap<VhostId, BTreeMap<Xid, Arc<Branch>>>,
+    size: BranchSize,
+    /// The number of messages and settlements for each queue. None is 0.
+    uses: BTreeMap<QueueId, usize>,
+    staged_messages: Vec<(Vec<QueueId>, Message)>,
+    staged_decision: Option<(VhostId, Xid, Option<Decision>)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Branch {
+    pub(crate) spec: BranchSpec,
+    /// With their target queues, which may have been deleted since.
+    pub(crate) messages: Vec<(Vec<QueueId>, Message)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BranchSize {
+    pub(crate) branches: usize,
+    pub(crate) memory_bytes: u64,
+    pub(crate) part_bytes: u64,
+}
+
+impl Branch {
+    pub(crate) fn size(&self) -> BranchSize {
+        let messages = self.messages.iter().map(|(targets, it)| {
+            let names = it.exchange.as_bytes().len() + it.routing_key.as_bytes().len();
+            OVERHEAD_BYTES + size_of_val(&targets[..]) + names + it.properties.len() + it.body.len()
+        });
+        let memory = OVERHEAD_BYTES + size_of_val(&self.spec.settlements[..]) + messages.sum::<usize>();
+        let part_bytes = self.parts().map(|part| u64::from(part.bytes)).sum();
+        BranchSize { branches: 1, memory_bytes: memory as u64, part_bytes }
+    }
+
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &PartRef> {
+        self.messages.iter().flat_map(|(_, message)| message.parts.as_deref().unwrap_or_default())
+    }
+
+    /// With repetitions.
+    pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> {
+        let targets = self.messages.iter().flat_map(|(targets, _)| targets).copied();
+        targets.chain(self.spec.settlements.iter().map(|(queue, ..)| *queue))
+    }
+
+    /// The records that add it.
+    pub(crate) fn records(self: Arc<Self>) -> impl Iterator<Item = BranchRecord> {
+        (0..=self.messages.len()).map(move |position| match self.messages.get(position).cloned() {
+            Some((targets, message)) => BranchRecord::Message { targets, message },
+            None => BranchRecord::Add(self.spec.clone()),
+        })
+    }
+}
+
+impl BranchTable {
+    pub(crate) fn get(&self, vhost: VhostId, xid: &Xid) -> Option<&Arc<Branch>> {
+        self.by_vhost.get(&vhost)?.get(xid)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Branch>> {
+        self.by_vhost.values().flat_map(BTreeMap::values)
+    }
+
+    /// In the order of their XIDs.
+    pub(crate) fn of_vhost(&self, vhost: VhostId, after: Option<&Xid>) -> impl Iterator<Item = &Arc<Branch>> {
+        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        self.by_vhost.get(&vhost).into_iter().flat_map(move |all| all.range::<Xid, _>(range)).map(|(_, it)| it)
+    }
+
+    pub(crate) fn size(&self) -> BranchSize {
+        self.size
+    }
+
+    pub(crate) fn uses(&self, queue: QueueId) -> bool {
+        self.uses.contains_key(&queue)
+    }
+
+    pub(crate) fn has_staged(&self) -> bool {
+        !self.staged_messages.is_empty() || self.staged_decision.is_some()
+    }
+
+    /// They show the table as it is now, however late they are read.
+    pub(super) fn pieces(&self) -> impl Iterator<Item = BasePiece> + use<> {
+        let records = Vec::from_iter(self.iter().cloned()).into_iter().flat_map(Branch::records);
+        records.map(|record| BasePiece::Branch(Box::new(record)))
+    }
+
+    pub(super) fn apply_staged_decision(&mut self) {
+        let Some((vhost, xid, heuristic)) = self.staged_decision.take() else { return };
+        if let Some(branch) = self.remove(vhost, &xid).filter(|_| heuristic.is_some()) {
+            let mut spec = BranchSpec::new(vhost, xid, branch.spec.user.clone(), branch.spec.prepared_ms);
+            spec.heuristic = heuristic;
+            self.insert(Branch { spec, messages: Vec::new() });
+        }
+    }
+
+    fn insert(&mut self, branch: Branch) {
+        let size = branch.size();
+        self.size.branches += 1;
+        self.size.memory_bytes += size.memory_bytes;
+        self.size.part_bytes += size.part_bytes;
+        branch.queues().for_each(|queue| *self.uses.entry(queue).or_default() += 1);
+        self.by_vhost.entry(branch.spec.vhost).or_default().insert(branch.spec.xid.clone(), Arc::new(branch));
+    }
+
+    fn remove(&mut self, vhost: VhostId, xid: &Xid) -> Option<Arc<Branch>> {
+        let of_vhost = self.by_vhost.get_mut(&vhost)?;
+        let branch = of_vhost.remove(xid)?;
+        if of_vhost.is_empty() {
+            self.by_vhost.remove(&vhost);
+        }
+        let size = branch.size();
+        self.size.branches -= 1;
+        self.size.memory_bytes -= size.memory_bytes;
+        self.size.part_bytes -= size.part_bytes;
+        for queue in branch.queues() {
+            match self.uses.get_mut(&queue) {
+                Some(count @ 2..) => *count -= 1,
+                _ => _ = self.uses.remove(&queue),
+            }
+        }
+        Some(branch)
+    }
+}
+
+impl State {
+    pub(crate) fn branches(&self) -> &BranchTable {
+        &self.branches
+    }
+
+    /// Applies the record or snapshot piece at `index`. On an error nothing has changed.
+    pub(super) fn change_branches(&mut self, index: Index, record: &BranchRecord) -> Result<(), ApplyError> {
+        match record {
+            BranchRecord::Message { targets, message } => {
+                if !targets.is_sorted_by(|one, next| one < next) {
+                    return Err(ApplyError::Targets { index });
+                }
+                message.parts.as_ref().map_or(Ok(()), |parts| self.parts.check(index, parts))?;
+                self.work.add(targets.len());
+                self.branches.staged_messages.push((targets.clone(), detached(message)));
+            }
+            BranchRecord::Add(spec) => {
+                self.vhost_mut(index, spec.vhost)?;
+                if self.branches.get(spec.vhost, &spec.xid).is_some() {
+                    return Err(ApplyError::AmidTransaction { index });
+                }
+                let messages = std::mem::take(&mut self.branches.staged_messages);
+                self.branches.insert(Branch { spec: spec.clone(), messages });
+            }
+            BranchRecord::Decide { vhost, xid, heuristic } => {
+                self.branches.staged_decision = Some((*vhost, xid.clone(), *heuristic));
+            }
+            _ => unreachable!("the core handles every change that the record crate decodes"),
+        }
+        Ok(())
+    }
+
+    /// Follows the discarding of all unclaimed parts. A commit that the log has only in part may have claimed some, too.
+    pub(super) fn begin_epoch_of_branches(&mut self) {
+        (self.branches.staged_messages, self.branches.staged_decision) = Default::default();
+        self.branches.iter().flat_map(|it| it.parts()).for_each(|part| self.parts.add(part.index, part.bytes));
+    }
+
+    pub(super) fn delete_branches_of(&mut self, vhost: VhostId) {
+        for branch in Vec::from_iter(self.branches.of_vhost(vhost, None).cloned()) {
+            self.branches.remove(vhost, &branch.spec.xid);
+            self.parts.set_aside(&Vec::from_iter(branch.parts().copied()));
+        }
+    }
+}
+
+/// A copy that keeps no read buffer in memory.
+fn detached(message: &Message) -> Message {
+    Message {
+        exchange: message.exchange.detached(),
+        routing_key: message.routing_key.detached(),
+        properties: Bytes::copy_from_slice(&message.properties),
+        persistent: message.persistent,
+        parts: message.parts.clone(),
+        body: Bytes::copy_from_slice(&message.body.to_contiguous()).into(),
+    }
+}
