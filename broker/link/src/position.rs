@@ -58,6 +58,9 @@ pub(crate) struct Position {
     /// The source has refused a start on this connection.
     is_ordinary: bool,
     is_stream: bool,
+    has_found_source: bool,
+    /// The configured start belongs to a stream that is gone, so it would skip messages of the new one.
+    was_deleted: bool,
     /// The offsets of the current connection's unacknowledged deliveries.
     pending: BTreeMap<DeliveryTag, i64>,
     /// The offset after the last delivery that had one.
@@ -86,7 +89,7 @@ impl Position {
         match self.next {
             _ if self.is_ordinary => arguments,
             Some(next) => arguments.with(OFFSET, next),
-            None if arguments.contains(OFFSET) => arguments,
+            None if arguments.contains(OFFSET) && !self.was_deleted => arguments,
             None => arguments.with(OFFSET, FIRST),
         }
     }
@@ -103,6 +106,7 @@ impl Position {
     pub(crate) fn check_declared(&mut self, spec: &LinkSpec, is_stream: bool) -> Result<(), &'static str> {
         let is_replaced: bool = self.asked == Some(Product::Understudy) && self.is_stream && !is_stream;
         self.is_stream |= is_stream;
+        self.has_found_source = true;
         if is_replaced { Err(REPLACED) } else { self.check(spec) }
     }
 
@@ -126,6 +130,7 @@ impl Position {
     pub(crate) fn forget_connection(&mut self, may_be_deleted: bool) {
         let first_pending: Option<i64> = std::mem::take(&mut self.pending).into_values().next();
         self.next = first_pending.or(self.next).filter(|_| !may_be_deleted);
+        self.was_deleted |= may_be_deleted && self.has_found_source;
         (self.asked, self.is_ordinary) = (None, false);
     }
 
@@ -190,6 +195,16 @@ mod tests {
         position.note_ack(&Ack { tag: DeliveryTag(1), multiple: true });
         assert_eq!(reconnect(&mut position, false), start(13_i64));
         assert_eq!(reconnect(&mut position, true), start(FIRST));
+    }
+
+    #[test]
+    fn a_stream_that_is_declared_again_is_read_from_its_first_message() {
+        let (mut position, spec) = (Position::default(), shovel(start("next"), None));
+        for (was_deleted, expected) in [(true, "next"), (false, "next"), (true, FIRST)] {
+            position.forget_connection(was_deleted);
+            assert_eq!(position.subscribe(&spec, Product::Understudy).get(OFFSET), Some(&expected.into()));
+            position.check_declared(&spec, true).unwrap();
+        }
     }
 
     #[test]
