@@ -1,12 +1,14 @@
-//! The application's handle to a channel: publishing, consuming and transactions. `declarations` has the rest.
+//! The application's handle to a channel: publishing, consuming and transactions. `declarations` and `xa` have the rest.
 
 mod declarations;
+mod xa;
 
 use std::sync::Arc;
 
 use understudy_protocol::{ChannelId, FRAME_OVERHEAD_BYTES, Method, Publish, basic};
 use understudy_record::ShortStr;
 
+pub use self::xa::{Branch, Vote};
 use crate::confirm::Confirm;
 use crate::connection::Connection;
 use crate::consumer::Consumer;
@@ -76,7 +78,7 @@ impl Channel {
         let mut publish = Some(publish);
         let _turn = self.shared().publishing_turn().await;
         let attempt = |state: &mut State| {
-            state.usable_channel(self.0.id)?;
+            state.usable_channel(self.0.id)?.0.check_takes_work()?;
             let Some(mut publish) = publish.take_if(|_| state.has_room_to_publish()) else { return Ok(None) };
             state.translate_publish(&mut publish);
             let (channel, out) = state.channel(self.0.id);

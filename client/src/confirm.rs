@@ -46,7 +46,7 @@ pub enum Confirmation {
     Ack,
     /// At least one queue refused the message, for example because it is full.
     Nack,
-    /// The message is mandatory and reached no queue.
+    /// The message is mandatory and reached no queue, or is immediate and no consumer could take it.
     Returned(Arc<Returned>),
     /// The channel is not in [confirm mode](Channel::confirm_select), so the broker does not answer.
     NotRequested,

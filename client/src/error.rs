@@ -1,6 +1,7 @@
 //! The library's one error type.
 
 use understudy_protocol::ReplyCode;
+use understudy_protocol::xa::XaCode;
 use understudy_record::ShortStr;
 use understudy_text::escape;
 
@@ -81,6 +82,15 @@ pub enum Error {
     /// Too many direct replies were waiting to be read. The consumer was cancelled, and later replies are lost.
     #[error("too many direct replies were waiting; poll the reply consumer while sending requests")]
     TooManyReplies,
+
+    /// An XA request was refused, or its branch was rolled back. The channel stays usable.
+    #[error("the XA request failed with {code:?} ({}): {}", code.number(), escape(text))]
+    Xa {
+        /// The result, as XA defines it.
+        code: XaCode,
+        /// The explanation.
+        text: String,
+    },
 }
 
 impl Error {

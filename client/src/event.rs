@@ -35,7 +35,7 @@ pub enum Event {
     },
     /// The broker accepts publishes again.
     Unblocked,
-    /// A mandatory message was returned, and no [`Confirm`](crate::Confirm) was waiting to report it.
+    /// A mandatory or immediate message was returned, and no [`Confirm`](crate::Confirm) was waiting to report it.
     Returned(Arc<Returned>),
     /// An automatic failover recreated a server-named queue. This connection's calls accept either name; other
     /// connections need the new one.

@@ -26,6 +26,7 @@
 //!
 //! - **Handles.** A [`Consumer`], [`Delivery`] or [`Confirm`] keeps its [`Channel`] open, and a channel keeps its
 //!   [`Connection`] open. Dropping the last handle closes the consumer, channel or connection.
+//! - **Distributed transactions.** See [`Branch`].
 //! - **Cancellation.** Every future may be dropped, for example by `tokio::time::timeout` or `select!`.
 //! - **Memory.** Publishing waits while the send buffer is full, and every consumer has a prefetch limit.
 //!
@@ -57,7 +58,7 @@ mod url;
 
 pub use builder::{ConnectionBuilder, Failover};
 pub use bytes::Bytes;
-pub use channel::{Channel, DIRECT_REPLY_TO};
+pub use channel::{Branch, Channel, DIRECT_REPLY_TO, Vote};
 pub use confirm::{Confirm, Confirmation};
 pub use connection::Connection;
 pub use consumer::Consumer;
@@ -69,5 +70,6 @@ pub use message::{Message, Returned};
 pub use options::{ConsumeOptions, ExchangeKind, ExchangeOptions, Queue, QueueDeleteOptions, QueueOptions};
 pub use router::{Router, SetAddresses};
 pub use transport::{Stream, Tls, TlsError};
+pub use understudy_protocol::xa::{XaCode, Xid};
 pub use understudy_protocol::{BasicProperties, FieldTable, FieldValue, ReplyCode};
 pub use understudy_record::ShortStr;

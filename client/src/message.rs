@@ -27,6 +27,7 @@ pub struct Message {
     body: Bytes,
     properties: BasicProperties,
     mandatory: bool,
+    immediate: bool,
     invalid: Option<Error>,
 }
 
@@ -43,7 +44,13 @@ macro_rules! text_properties {
 impl Message {
     /// A transient message without properties.
     pub fn new(body: impl Into<Bytes>) -> Self {
-        Self { body: body.into(), properties: BasicProperties::default(), mandatory: false, invalid: None }
+        Self {
+            body: body.into(),
+            properties: BasicProperties::default(),
+            mandatory: false,
+            immediate: false,
+            invalid: None,
+        }
     }
 
     /// Marks the message as persistent (`delivery-mode` 2).
@@ -55,6 +62,13 @@ impl Message {
     /// Asks the broker to return the message if it reaches no queue.
     pub fn mandatory(mut self) -> Self {
         self.mandatory = true;
+        self
+    }
+
+    /// Asks the broker to skip the queues in which no consumer has room for the message, and to return it if no queue
+    /// remains. The message stays queued if the consumer leaves before its delivery.
+    pub fn immediate(mut self) -> Self {
+        self.immediate = true;
         self
     }
 
@@ -104,7 +118,7 @@ impl Message {
             exchange: short("exchange name", exchange)?,
             routing_key: short("routing key", routing_key)?,
             mandatory: self.mandatory,
-            immediate: false,
+            immediate: self.immediate,
             properties: self.properties.encode(),
             body: self.body.into(),
         })
@@ -133,11 +147,12 @@ message_from! {
     &str => str::to_owned,
 }
 
-/// A [mandatory](Message::mandatory) message that reached no queue.
+/// A [mandatory](Message::mandatory) message that reached no queue, or an [immediate](Message::immediate) one that no
+/// consumer could take.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Returned {
-    /// The AMQP reply code: 312, `NO_ROUTE`.
+    /// The AMQP reply code: 312 (`NO_ROUTE`) or 313 (`NO_CONSUMERS`).
     pub code: u16,
     /// The broker's explanation.
     pub text: String,

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
+use understudy_protocol::extension;
+use understudy_protocol::xa::XaAnswer;
 use understudy_protocol::{ChannelId, DeliveryTag, GotMessage, Method, Publish, Return, confirm, tx};
 use understudy_record::ShortStr;
 use understudy_session::Request;
@@ -27,6 +29,7 @@ pub(crate) enum Reply {
     Done,
     Method(Method),
     Got(Ticket, GotMessage),
+    Xa(XaAnswer),
 }
 
 #[derive(Debug)]
@@ -188,8 +191,12 @@ impl ChannelState {
         self.calls.pop_front().is_some_and(|call| call.sender.send(call.verdict.map_or(Ok(reply), Err)).is_ok())
     }
 
-    /// Returns the message if no confirm will report it.
+    /// Returns the message if no confirm will report it. The method also carries the answers to XA requests.
     pub(super) fn handle_return(&mut self, returned: &Return) -> Option<Arc<Returned>> {
+        if let Some(extension::Answer::Xa(answer)) = extension::Answer::decode(returned) {
+            self.answer(Reply::Xa(answer));
+            return None;
+        }
         match &mut self.mode {
             Mode::Confirm(confirms) => confirms.handle_return(returned),
             _ => Some(Arc::new(Returned::new(returned))),

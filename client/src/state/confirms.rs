@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use understudy_protocol::{DeliveryTag, Publish, Return};
+use understudy_protocol::{DeliveryTag, Publish, ReplyCode, Return};
 
 use crate::confirm::Confirmation;
 use crate::error::{Error, Result};
@@ -14,7 +14,7 @@ use crate::message::Returned;
 pub(super) struct Confirms {
     last: DeliveryTag,
     waiting: BTreeMap<DeliveryTag, Waiting>,
-    /// The mandatory publishes that may still be returned.
+    /// The mandatory and immediate publishes that may still be returned.
     returnable: BTreeMap<DeliveryTag, Publish>,
 }
 
@@ -33,7 +33,7 @@ impl Confirms {
         let (sender, receiver) = oneshot::channel();
         self.last.0 += 1;
         self.waiting.insert(self.last, Waiting { sender, returned: None });
-        if publish.mandatory {
+        if publish.mandatory || publish.immediate {
             self.returnable.insert(self.last, publish.clone());
         }
         receiver
@@ -47,7 +47,9 @@ impl Confirms {
             (&publish.exchange, &publish.routing_key, &publish.properties, &publish.body)
                 == (&returned.exchange, &returned.routing_key, &returned.properties, &returned.body)
         };
-        let tag = self.returnable.iter().find(|(_, publish)| is_equal(publish)).map(|(tag, _)| *tag);
+        let lacked_consumers = returned.code == ReplyCode::NoConsumers.number();
+        let has_flag = |publish: &Publish| if lacked_consumers { publish.immediate } else { publish.mandatory };
+        let tag = self.returnable.iter().find(|(_, it)| has_flag(it) && is_equal(it)).map(|(tag, _)| *tag);
         let message = Arc::new(Returned::new(returned));
         let Some((tag, waiting)) = tag.and_then(|tag| Some((tag, self.waiting.get_mut(&tag)?))) else {
             return Some(message);

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use understudy_protocol::extension::Extension;
+use understudy_protocol::xa::{XaCode, XaRequest, Xid};
 use understudy_protocol::{DeliveryTag, GotMessage, Method, basic, tx};
 
 use super::channel::{Answer, ChannelState, Mode, Reply};
@@ -51,6 +53,14 @@ pub(super) struct Transaction {
     settled: Vec<(DeliveryTag, Source)>,
     /// Requeued by the library, because the application will never see them.
     abandoned: Vec<DeliveryTag>,
+    /// Set while the application holds a [`Branch`](crate::Branch) for this transaction.
+    branch: Option<BranchPhase>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BranchPhase {
+    Active,
+    Ended,
 }
 
 impl Ticket {
@@ -93,13 +103,14 @@ impl Transaction {
 
     /// The session is lost, and with it the work so far.
     pub(super) fn interrupt(&mut self) {
-        *self = Self { is_open: self.is_open, is_interrupted: self.is_open, ..Self::default() };
+        *self = Self { is_open: self.is_open, is_interrupted: self.is_open, branch: self.branch, ..Self::default() };
     }
 }
 
 impl ChannelState {
     /// Settles a delivery and, if `multiple`, the earlier unsettled ones from the same source.
     pub(crate) fn settle(&mut self, ticket: Ticket, how: Settlement, multiple: bool, out: &mut Outbox) -> Result<()> {
+        self.check_takes_work()?;
         if ticket.generation != self.unsettled.generation {
             return self.settle_stale(how);
         }
@@ -131,11 +142,7 @@ impl ChannelState {
         if !transaction.is_interrupted {
             return Ok(self.call(tx::Commit {}, out));
         }
-        // The work from before the failover is gone. Discard the later work, and let its deliveries come again too.
-        let answer = self.call_with_verdict(tx::Rollback {}.into(), Some(Error::RolledBack), out);
-        let settled = transaction.settled.into_iter().map(|(tag, _)| tag);
-        self.requeue(settled.chain(transaction.abandoned).collect(), out);
-        Ok(answer)
+        Ok(self.discard_interrupted(transaction, Error::RolledBack, out))
     }
 
     pub(crate) fn rollback(&mut self, out: &mut Outbox) -> Result<Answer> {
@@ -144,6 +151,52 @@ impl ChannelState {
         self.unsettled.tags.extend(transaction.settled);
         self.requeue(transaction.abandoned, out);
         Ok(answer)
+    }
+
+    pub(crate) fn start_branch(&mut self, xid: Xid, timeout_s: u32, out: &mut Outbox) -> Result<()> {
+        match &self.mode {
+            Mode::Transactional(transaction) if transaction.branch.is_some() => return Err(branch_in_progress()),
+            Mode::Transactional(transaction) if transaction.is_open => {
+                return Err(Error::invalid(
+                    "the channel has work outside a branch; call tx_commit or tx_rollback first",
+                ));
+            }
+            Mode::Transactional(_) => {}
+            _ => drop(self.select_transactions(out)?),
+        }
+        let branch = Some(BranchPhase::Active);
+        self.mode = Mode::Transactional(Transaction { is_open: true, branch, ..Transaction::default() });
+        out.push_method(self.id, Extension::Xa(XaRequest::Start { xid, timeout_s }));
+        Ok(())
+    }
+
+    pub(crate) fn end_branch(&mut self) {
+        if let Mode::Transactional(Transaction { branch: Some(phase), .. }) = &mut self.mode {
+            *phase = BranchPhase::Ended;
+        }
+    }
+
+    /// Sends the request that ends the branch's transaction.
+    pub(crate) fn finish_branch(&mut self, request: XaRequest, out: &mut Outbox) -> Result<Answer> {
+        if let Mode::Transactional(transaction) = &mut self.mode {
+            transaction.branch = None;
+        }
+        let transaction = self.take_transaction()?;
+        if !transaction.is_interrupted {
+            return Ok(self.call(Extension::Xa(request), out));
+        }
+        let text = "a failover interrupted the branch; repeat the transaction".to_owned();
+        Ok(self.discard_interrupted(transaction, Error::Xa { code: XaCode::RolledBack, text }, out))
+    }
+
+    /// Refuses publishes and settlements after the end of a branch.
+    pub(crate) fn check_takes_work(&self) -> Result<()> {
+        match self.mode {
+            Mode::Transactional(Transaction { branch: Some(BranchPhase::Ended), .. }) => {
+                Err(Error::invalid("the channel's XA branch has ended; prepare it or roll it back first"))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn handle_got(&mut self, message: GotMessage, out: &mut Outbox) {
@@ -157,10 +210,14 @@ impl ChannelState {
         out.push_method(self.id, Settlement::Ack.method(tag));
     }
 
-    /// Requeues deliveries that the application does not hold. In an open transaction, this takes effect at its end.
+    /// Requeues deliveries that the application does not hold. In a local transaction, this takes effect at its end.
     pub(super) fn requeue(&mut self, tags: Vec<DeliveryTag>, out: &mut Outbox) {
         if tags.is_empty() || self.check_open().is_err() {
             return;
+        }
+        if matches!(self.mode, Mode::Transactional(Transaction { branch: Some(_), .. })) {
+            // As a part of the branch, they would be withheld until its decision.
+            return out.push_method(self.id, Extension::Release { tags });
         }
         tags.iter().for_each(|tag| out.push_method(self.id, Settlement::Requeue.method(*tag)));
         match &mut self.mode {
@@ -168,6 +225,14 @@ impl ChannelState {
             Mode::Transactional(_) => drop(self.call(tx::Commit {}, out)),
             _ => {}
         }
+    }
+
+    /// The work from before the failover is gone. Discards the later work, and lets its deliveries come again too.
+    fn discard_interrupted(&mut self, transaction: Transaction, verdict: Error, out: &mut Outbox) -> Answer {
+        let answer = self.call_with_verdict(tx::Rollback {}.into(), Some(verdict), out);
+        let settled = transaction.settled.into_iter().map(|(tag, _)| tag);
+        self.requeue(settled.chain(transaction.abandoned).collect(), out);
+        answer
     }
 
     /// The broker requeued the message when its session ended.
@@ -184,8 +249,13 @@ impl ChannelState {
 
     fn take_transaction(&mut self) -> Result<Transaction> {
         match &mut self.mode {
+            Mode::Transactional(transaction) if transaction.branch.is_some() => Err(branch_in_progress()),
             Mode::Transactional(transaction) => Ok(std::mem::take(transaction)),
             _ => Err(Error::invalid("the channel is not transactional; call tx_select first")),
         }
     }
+}
+
+fn branch_in_progress() -> Error {
+    Error::invalid("the channel has an XA branch; prepare, commit or roll back that branch first")
 }
