@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use understudy_record::ShortStr;
 use understudy_record::branch::Xid;
+use understudy_record::{QueueId, ShortStr};
 
 use crate::branch_command::{BranchDescription, BranchFigures};
 use crate::core::Core;
 use crate::state::branches::Branch;
 
-/// The messages and settlements of a branch whose queues are named.
-const LISTED_USES: usize = 16;
+const LISTED_QUEUES: usize = 16;
 
 impl Core {
     /// By virtual host and XID. There are at most [`crate::MAX_BRANCHES`].
@@ -21,6 +20,11 @@ impl Core {
     pub fn branch(&self, vhost: &ShortStr, xid: &Xid) -> Option<BranchDescription> {
         let branch = self.state().branches().get(self.state().vhosts().named(vhost)?.id, xid)?;
         Some(self.describe_branch(branch))
+    }
+
+    /// The number of prepared branches that publish to the queue or settle in it.
+    pub fn branches_using(&self, queue: QueueId) -> usize {
+        self.state().branches().uses(queue)
     }
 
     /// Visits every branch.
@@ -39,7 +43,8 @@ impl Core {
 
     fn describe_branch(&self, branch: &Branch) -> BranchDescription {
         let (state, spec, size) = (self.state(), &branch.spec, branch.size());
-        let queues = branch.queues().take(LISTED_USES).filter_map(|id| state.queue(id)).filter(|it| !it.is_internal());
+        let queues =
+            branch.queues().take(LISTED_QUEUES).filter_map(|id| state.queue(id)).filter(|it| !it.is_internal());
         BranchDescription {
             vhost: state.vhost(spec.vhost).name().clone(),
             xid: spec.xid.clone(),

@@ -3,7 +3,7 @@
 //! Every replica keeps a branch's messages in memory, so a commit reads nothing and cannot fail. The parts of a large message
 //! stay unclaimed until then. The deliveries that a branch settles stay in their queues, and the primary withholds them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use understudy_record::{BasePiece, Index, Message, PartRef, QueueId, VhostId};
 
 use crate::state::State;
 use crate::state::error::ApplyError;
+use crate::state::parts::part_bytes;
 
 /// Approximate memory of a branch or a message beside its content, in bytes.
 const OVERHEAD_BYTES: usize = 256;
@@ -22,7 +23,7 @@ pub(crate) struct BranchTable {
     /// No inner map is empty.
     by_vhost: BTreeMap<VhostId, BTreeMap<Xid, Arc<Branch>>>,
     size: BranchSize,
-    /// The number of messages and settlements for each queue. None is 0.
+    /// The number of branches for each queue. None is 0.
     uses: BTreeMap<QueueId, usize>,
     staged_messages: Vec<(Vec<QueueId>, Message)>,
     staged_decision: Option<(VhostId, Xid, Option<Decision>)>,
@@ -33,6 +34,8 @@ pub(crate) struct Branch {
     pub(crate) spec: BranchSpec,
     /// With their target queues, which may have been deleted since.
     pub(crate) messages: Vec<(Vec<QueueId>, Message)>,
+    size: BranchSize,
+    queues: Vec<QueueId>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,24 +46,34 @@ pub(crate) struct BranchSize {
 }
 
 impl Branch {
-    pub(crate) fn size(&self) -> BranchSize {
-        let messages = self.messages.iter().map(|(targets, it)| {
+    pub(crate) fn new(spec: BranchSpec, messages: Vec<(Vec<QueueId>, Message)>) -> Self {
+        let sizes = messages.iter().map(|(targets, it)| {
             let names = it.exchange.as_bytes().len() + it.routing_key.as_bytes().len();
             OVERHEAD_BYTES + size_of_val(&targets[..]) + names + it.properties.len() + it.body.len()
         });
-        let memory = OVERHEAD_BYTES + size_of_val(&self.spec.settlements[..]) + messages.sum::<usize>();
-        let part_bytes = self.parts().map(|part| u64::from(part.bytes)).sum();
-        BranchSize { branches: 1, memory_bytes: memory as u64, part_bytes }
+        let memory_bytes = (OVERHEAD_BYTES + size_of_val(&spec.settlements[..]) + sizes.sum::<usize>()) as u64;
+        let part_bytes = messages.iter().filter_map(|(_, it)| it.parts.as_deref()).map(part_bytes).sum();
+        let targets = messages.iter().flat_map(|(targets, _)| targets).copied();
+        let queues = BTreeSet::from_iter(targets.chain(spec.settlements.iter().map(|(queue, ..)| *queue)));
+        Self {
+            spec,
+            messages,
+            size: BranchSize { branches: 1, memory_bytes, part_bytes },
+            queues: queues.into_iter().collect(),
+        }
+    }
+
+    pub(crate) fn size(&self) -> BranchSize {
+        self.size
     }
 
     pub(crate) fn parts(&self) -> impl Iterator<Item = &PartRef> {
         self.messages.iter().flat_map(|(_, message)| message.parts.as_deref().unwrap_or_default())
     }
 
-    /// With repetitions.
+    /// Those that it publishes to or settles in, each once.
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> {
-        let targets = self.messages.iter().flat_map(|(targets, _)| targets).copied();
-        targets.chain(self.spec.settlements.iter().map(|(queue, ..)| *queue))
+        self.queues.iter().copied()
     }
 
     /// The records that add it.
@@ -91,8 +104,8 @@ impl BranchTable {
         self.size
     }
 
-    pub(crate) fn uses(&self, queue: QueueId) -> bool {
-        self.uses.contains_key(&queue)
+    pub(crate) fn uses(&self, queue: QueueId) -> usize {
+        self.uses.get(&queue).copied().unwrap_or(0)
     }
 
     pub(crate) fn has_staged(&self) -> bool {
@@ -110,7 +123,7 @@ impl BranchTable {
         if let Some(branch) = self.remove(vhost, &xid).filter(|_| heuristic.is_some()) {
             let mut spec = BranchSpec::new(vhost, xid, branch.spec.user.clone(), branch.spec.prepared_ms);
             spec.heuristic = heuristic;
-            self.insert(Branch { spec, messages: Vec::new() });
+            self.insert(Branch::new(spec, Vec::new()));
         }
     }
 
@@ -165,7 +178,7 @@ impl State {
                     return Err(ApplyError::AmidTransaction { index });
                 }
                 let messages = std::mem::take(&mut self.branches.staged_messages);
-                self.branches.insert(Branch { spec: spec.clone(), messages });
+                self.branches.insert(Branch::new(spec.clone(), messages));
             }
             BranchRecord::Decide { vhost, xid, heuristic } => {
                 self.branches.staged_decision = Some((*vhost, xid.clone(), *heuristic));

@@ -215,7 +215,7 @@ impl Primary {
             let (queue, vhost) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
             if if_empty
                 && (queue.available() > 0
-                    || self.state.branches().uses(id)
+                    || self.state.branches().uses(id) > 0
                     || self.dead_letters.has_any(queue, &self.cx))
             {
                 return Err(error::not_empty(vhost, &name));

@@ -227,5 +227,5 @@ fn branch_of(mut spec: BranchSpec, transaction: &Transaction) -> Branch {
         spec.settlements.push((unacked.queue, unacked.index, kind));
     }
     let messages = transaction.published.iter().map(|held| (held.routed.targets.clone(), held.routed.message.clone()));
-    Branch { spec, messages: messages.collect() }
+    Branch::new(spec, messages.collect())
 }
