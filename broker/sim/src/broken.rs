@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use understudy_group::GroupVariant;
 use understudy_record::variant::{ExtraVariant, Variant, break_rule};
-use understudy_sim::{Failure, Outcome, Scenario, run_scenario, run_with_streams};
+use understudy_sim::{Extra, Failure, Outcome, Scenario, run_scenario, run_with};
 
 /// A deliberate bug of any kind.
 #[derive(Clone, Copy)]
@@ -41,16 +41,16 @@ impl Bug {
     }
 
     fn run(self, seed: u64) -> Outcome {
-        match self.stream_scenario() {
-            Some(scenario) => run_with_streams(scenario, seed, false),
+        match self.extra_run() {
+            Some((scenario, extra)) => run_with(scenario, Some(extra), seed, false),
             None => run_scenario(self.scenario(), seed, false),
         }
     }
 
-    /// The scenario that must catch a bug of streams.
-    fn stream_scenario(self) -> Option<Scenario> {
+    /// The run that must catch a bug of streams or XA.
+    fn extra_run(self) -> Option<(Scenario, Extra)> {
         match self {
-            Self::Extra(ExtraVariant::MoveWithoutNextOffset) => Some(Scenario::Group),
+            Self::Extra(ExtraVariant::MoveWithoutNextOffset) => Some((Scenario::Group, Extra::Streams)),
             Self::Extra(
                 ExtraVariant::SnapshotWithoutNextOffset
                 | ExtraVariant::SplitPacking
@@ -60,7 +60,15 @@ impl Bug {
                 | ExtraVariant::ReaderRestarts
                 | ExtraVariant::ReaderResolvesAgain
                 | ExtraVariant::StoreDeliveredOffset,
-            ) => Some(Scenario::Elections),
+            ) => Some((Scenario::Elections, Extra::Streams)),
+            Self::Extra(ExtraVariant::MoveWithoutBranches) => Some((Scenario::Group, Extra::Xa)),
+            Self::Extra(
+                ExtraVariant::SnapshotWithoutBranches
+                | ExtraVariant::PrepareOkAtOnce
+                | ExtraVariant::DeliverPrepared
+                | ExtraVariant::SplitDecision
+                | ExtraVariant::PrepareLostDeliveries,
+            ) => Some((Scenario::Elections, Extra::Xa)),
             _ => None,
         }
     }
@@ -85,8 +93,8 @@ pub(crate) fn variant(name: &str) -> Option<Bug> {
 }
 
 /// Breaks each rule, and runs the seeds until one fails.
-pub(crate) fn run_all(from: u64, to: u64, only_streams: bool) -> ExitCode {
-    let bugs = || Bug::all().filter(|bug| !only_streams || bug.stream_scenario().is_some());
+pub(crate) fn run_all(from: u64, to: u64, only: Option<Extra>) -> ExitCode {
+    let bugs = || Bug::all().filter(|bug| only.is_none() || bug.extra_run().map(|(_, extra)| extra) == only);
     let mut caught = 0;
     for bug in bugs() {
         let variant = bug.name();

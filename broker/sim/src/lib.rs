@@ -8,21 +8,23 @@
 //! publish, consume, return, purge and delete, also in transactions, with large messages, on several channels and with bounded
 //! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues), `witness` (logs)
 //! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions, moves,
-//! transient messages, a remote standby, links, a shared store and a group of several clusters. [`run_with_streams`] adds
-//! streams to a scenario.
+//! transient messages, a remote standby, links, a shared store and a group of several clusters. [`run_with`] adds
+//! streams or XA branches to a scenario.
 //!
 //! Not simulated: sockets, TLS, Kubernetes' objects other than the Lease, threads of one process running at the same moment.
-//! Only the clients in `sessions`, `links`, `group` and `stream_queues` use the AMQP codec.
+//! Only the clients in `sessions`, `links`, `group` and `extra` use the AMQP codec.
 
 mod absence;
 mod api;
 mod bodies;
 mod bounds;
+mod branches;
 mod client;
 mod disk;
 mod donors;
 mod elections;
 mod elector;
+mod extra;
 mod faults;
 mod graceful_stop;
 mod group;
@@ -56,7 +58,8 @@ mod witness;
 mod workload;
 mod world;
 
+pub use extra::Extra;
 pub use plan::Plan;
 pub use report::{ClientCounts, Counts, Situations};
-pub use run::{Failure, Outcome, run_scenario, run_seed, run_with_streams};
+pub use run::{Failure, Outcome, run_scenario, run_seed, run_with};
 pub use scenario::Scenario;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clap::Parser;
 use understudy_allocator as _;
-use understudy_sim::{Counts, Failure, Scenario, run_scenario, run_with_streams};
+use understudy_sim::{Counts, Extra, Failure, Scenario, run_with};
 
 /// Seeds between progress lines: about ten seconds on two cores.
 const PROGRESS_EVERY: u64 = 250;
@@ -27,6 +27,9 @@ struct Arguments {
     /// Runs only with streams, in `--scenario` or in each scenario that supports them. By default one seed in five has such a run.
     #[arg(long)]
     streams: bool,
+    /// The same for XA branches.
+    #[arg(long, conflicts_with = "streams")]
+    xa: bool,
     /// Prints what happened, line by line, of a seed that fails.
     #[arg(long)]
     story: bool,
@@ -53,26 +56,31 @@ struct Arguments {
 }
 
 impl Arguments {
-    /// The scenarios that `seed` runs, each with whether it has streams.
-    fn runs(&self, seed: u64) -> Vec<(Scenario, bool)> {
-        match self.scenario {
-            Some(scenario) => vec![(scenario, self.streams)],
-            None if self.streams => Scenario::WITH_STREAMS.iter().map(|it| (*it, true)).collect(),
-            None => {
-                let plain = Scenario::of(seed).iter().map(|it| (*it, false));
-                plain.chain(Scenario::with_streams(seed).map(|it| (it, true))).collect()
+    fn extra(&self) -> Option<Extra> {
+        self.streams.then_some(Extra::Streams).or(self.xa.then_some(Extra::Xa))
+    }
+
+    /// The scenarios that `seed` runs, each with its extra workload.
+    fn runs(&self, seed: u64) -> Vec<(Scenario, Option<Extra>)> {
+        match (self.scenario, self.extra()) {
+            (Some(scenario), extra) => vec![(scenario, extra)],
+            (None, extra @ Some(_)) => Scenario::WITH_EXTRAS.iter().map(|it| (*it, extra)).collect(),
+            (None, None) => {
+                let plain = Scenario::of(seed).iter().map(|it| (*it, None));
+                plain.chain(Scenario::with_extra(seed).map(|(it, extra)| (it, Some(extra)))).collect()
             }
         }
     }
 
     /// The situations that never occurred, although a long run must produce them.
     fn missing(&self, counts: &Counts) -> Vec<&'static str> {
-        match (self.scenario, self.streams) {
-            (Some(scenario), false) => counts.missing(&[scenario]),
-            (Some(scenario), true) => counts.missing_with_streams(&[scenario]),
-            (None, true) => counts.missing_with_streams(Scenario::WITH_STREAMS),
-            (None, false) => {
-                [counts.missing(Scenario::of(0)), counts.missing_with_streams(Scenario::WITH_STREAMS)].concat()
+        match (self.scenario, self.extra()) {
+            (Some(scenario), None) => counts.missing(&[scenario]),
+            (Some(scenario), Some(extra)) => counts.missing_with(extra, &[scenario]),
+            (None, Some(extra)) => counts.missing_with(extra, Scenario::WITH_EXTRAS),
+            (None, None) => {
+                let extras = Extra::ALL.iter().flat_map(|extra| counts.missing_with(*extra, Scenario::WITH_EXTRAS));
+                counts.missing(Scenario::of(0)).into_iter().chain(extras).collect()
             }
         }
     }
@@ -87,8 +95,10 @@ fn main() -> ExitCode {
         eprintln!("{:?} is not a range of seeds: FROM..TO, or one number", arguments.seeds);
         return ExitCode::from(2);
     };
-    if let Some(scenario) = arguments.scenario.filter(|it| arguments.streams && !Scenario::WITH_STREAMS.contains(it)) {
-        eprintln!("the {scenario} scenario does not support --streams");
+    if let Some((scenario, extra)) = arguments.scenario.zip(arguments.extra())
+        && !Scenario::WITH_EXTRAS.contains(&scenario)
+    {
+        eprintln!("the {scenario} scenario does not support {}", extra.flag());
         return ExitCode::from(2);
     }
     if arguments.logs {
@@ -100,7 +110,7 @@ fn main() -> ExitCode {
     }
     #[cfg(feature = "variants")]
     if arguments.broken {
-        return broken::run_all(from, to, arguments.streams);
+        return broken::run_all(from, to, arguments.extra());
     }
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let next = AtomicU64::new(from);
@@ -116,11 +126,10 @@ fn main() -> ExitCode {
                     if seed >= to {
                         break;
                     }
-                    for (scenario, streams) in arguments.runs(seed) {
-                        let run = if streams { run_with_streams } else { run_scenario };
-                        let outcome = run(scenario, seed, arguments.story);
+                    for (scenario, extra) in arguments.runs(seed) {
+                        let outcome = run_with(scenario, extra, seed, arguments.story);
                         let mut failure = outcome.failure;
-                        let differs = || run(scenario, seed, false).trace != outcome.trace;
+                        let differs = || run_with(scenario, extra, seed, false).trace != outcome.trace;
                         if failure.is_none() && arguments.twice && differs() {
                             let reason = "a second run went another way".to_owned();
                             failure = Some(Failure { seed, reason, story: Vec::new() });
@@ -130,10 +139,10 @@ fn main() -> ExitCode {
                         if let Some(failure) = failure {
                             if arguments.all {
                                 let reason = failure.reason.lines().next().unwrap_or_default();
-                                eprintln!("sim: seed {seed} failed {reason}; continuing");
+                                eprintln!("sim: seed {seed} of {scenario} failed {reason}; continuing");
                             }
                             let flags = format!("--scenario={scenario}");
-                            sum.1.push((if streams { format!("'{flags} --streams'") } else { flags }, failure));
+                            sum.1.push((extra.map(|it| format!("'{flags} {}'", it.flag())).unwrap_or(flags), failure));
                             stop.store(!arguments.all, Ordering::Relaxed);
                         }
                     }

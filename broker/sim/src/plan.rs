@@ -9,6 +9,7 @@ use rand::seq::IndexedRandom;
 use understudy_node::Settings;
 use understudy_record::ReplicaName;
 
+use crate::extra::Extra;
 use crate::scenario::Scenario;
 use crate::sessions::SessionPlan;
 use crate::transient::TransientPlan;
@@ -125,7 +126,7 @@ pub struct Plan {
     pub(crate) upgrade: Option<Upgrade>,
     pub(crate) sessions: Option<SessionPlan>,
     pub(crate) transient: Option<TransientPlan>,
-    pub(crate) streams: bool,
+    pub(crate) extra: Option<Extra>,
 }
 
 pub(crate) const LEASE_DURATION: Duration = Duration::from_millis(2000);
@@ -148,10 +149,10 @@ impl Plan {
         }
     }
 
-    /// Adds the workload in `stream_queues`. The standard clients only keep their own checks going.
-    pub(crate) fn with_streams(self) -> Self {
+    /// Adds a workload. The standard clients only keep their own checks going.
+    pub(crate) fn with(self, extra: Extra) -> Self {
         Self {
-            streams: true,
+            extra: Some(extra),
             pause: self.pause.max(Duration::from_millis(300)),
             stormy: Duration::from_secs(7),
             publishers: 1,
@@ -358,7 +359,7 @@ impl Plan {
             upgrade: None,
             sessions: None,
             transient: None,
-            streams: false,
+            extra: None,
         }
     }
 

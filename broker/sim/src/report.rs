@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::AddAssign;
 
+use crate::extra::Extra;
 use crate::scenario::Scenario;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,9 +56,13 @@ impl Counts {
         missing.chain(clients.into_iter().flatten()).collect()
     }
 
-    /// The same for runs of `scenarios` with streams.
-    pub fn missing_with_streams(&self, scenarios: &[Scenario]) -> Vec<&'static str> {
-        let required = STREAM_SITUATIONS.iter().filter(|(_, scenario, _)| scenarios.contains(scenario));
+    /// The same for runs of `scenarios` with an extra workload.
+    pub fn missing_with(&self, extra: Extra, scenarios: &[Scenario]) -> Vec<&'static str> {
+        let all: &[_] = match extra {
+            Extra::Streams => &STREAM_SITUATIONS,
+            Extra::Xa => &XA_SITUATIONS,
+        };
+        let required = all.iter().filter(|(_, scenario, _)| scenarios.contains(scenario));
         required.filter(|(it, ..)| self.situations.0[*it as usize] == 0).map(|(.., name)| *name).collect()
     }
 }
@@ -149,6 +154,19 @@ pub(crate) enum Situation {
     ReaderResumed,
     ReaderMoved,
     EmptyStreamMoved,
+    BranchPrepared,
+    BranchDecided,
+    OnePhaseCommit,
+    HeuristicDecision,
+    BranchTimedOut,
+    BranchRecovered,
+    BranchResumed,
+    BranchInherited,
+    LargeBranchDelivery,
+    ExpiryBesideBranch,
+    PurgeBesideBranch,
+    BranchMoved,
+    PrepareRefusedInMove,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
@@ -244,13 +262,30 @@ const STREAM_SITUATIONS: [(Situation, Scenario, &str); 9] = [
     (Situation::EmptyStreamMoved, Scenario::Group, "emptied streams moved"),
 ];
 
+/// The same for runs with XA.
+const XA_SITUATIONS: [(Situation, Scenario, &str); 13] = [
+    (Situation::BranchPrepared, Scenario::Standard, "branches prepared"),
+    (Situation::BranchDecided, Scenario::Standard, "branches decided"),
+    (Situation::OnePhaseCommit, Scenario::Standard, "one-phase commits"),
+    (Situation::HeuristicDecision, Scenario::Standard, "heuristic decisions"),
+    (Situation::BranchTimedOut, Scenario::Standard, "branches timed out"),
+    (Situation::BranchRecovered, Scenario::Standard, "branches recovered"),
+    (Situation::BranchResumed, Scenario::Standard, "open branches resumed"),
+    (Situation::BranchInherited, Scenario::Standard, "primaries that inherited branches"),
+    (Situation::LargeBranchDelivery, Scenario::Standard, "large deliveries from branches"),
+    (Situation::ExpiryBesideBranch, Scenario::Standard, "messages expired beside a withheld one"),
+    (Situation::PurgeBesideBranch, Scenario::Standard, "messages purged beside a withheld one"),
+    (Situation::BranchMoved, Scenario::Group, "open branches resumed in another set"),
+    (Situation::PrepareRefusedInMove, Scenario::Group, "prepares refused during a move"),
+];
+
 /// How often the situations of the additional scenarios occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Situations([u64; SITUATIONS.len() + STREAM_SITUATIONS.len()]);
+pub struct Situations([u64; SITUATIONS.len() + STREAM_SITUATIONS.len() + XA_SITUATIONS.len()]);
 
 impl Default for Situations {
     fn default() -> Self {
-        Self([0; SITUATIONS.len() + STREAM_SITUATIONS.len()])
+        Self([0; SITUATIONS.len() + STREAM_SITUATIONS.len() + XA_SITUATIONS.len()])
     }
 }
 
@@ -381,7 +416,7 @@ impl fmt::Display for Counts {
              and {leases_recreated} made anew; {published} messages published, {confirmed} confirmed, {delivered} \
              delivered ({redelivered} again), {settled} settled for good, {died} rejected and {expired} expired and dead-lettered, {sent_again} sent again by key; {given_up} left to a person"
         )?;
-        let situations = SITUATIONS.into_iter().chain(STREAM_SITUATIONS);
+        let situations = SITUATIONS.into_iter().chain(STREAM_SITUATIONS).chain(XA_SITUATIONS);
         let situations: Vec<_> =
             situations.map(|(it, _, name)| format!("{} {name}", self.situations.0[it as usize])).collect();
         write!(f, "; {}; {}", self.clients, situations.join(", "))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use understudy_node::{ClientRoute, NodeStatus, RoleStatus};
 use understudy_record::Member;
 
+use crate::extra::Extra;
 use crate::group;
 use crate::report::{Counts, Situation};
 use crate::scenario::Scenario;
@@ -45,18 +46,14 @@ pub fn run_seed(seed: u64, tells: bool) -> Outcome {
 
 /// Runs one scenario of one seed. `tells`: with the story.
 pub fn run_scenario(scenario: Scenario, seed: u64, tells: bool) -> Outcome {
-    run_worlds(scenario, false, seed, tells)
+    run_with(scenario, None, seed, tells)
 }
 
-/// The same with streams, for one of [`Scenario::WITH_STREAMS`].
-pub fn run_with_streams(scenario: Scenario, seed: u64, tells: bool) -> Outcome {
-    run_worlds(scenario, true, seed, tells)
-}
-
-fn run_worlds(scenario: Scenario, streams: bool, seed: u64, tells: bool) -> Outcome {
+/// The same with an optional workload, which needs one of [`Scenario::WITH_EXTRAS`].
+pub fn run_with(scenario: Scenario, extra: Option<Extra>, seed: u64, tells: bool) -> Outcome {
     let is_group = scenario == Scenario::Group;
     let mut worlds =
-        if is_group { group::sets(streams, seed, tells) } else { vec![World::new(scenario, streams, seed, tells)] };
+        if is_group { group::sets(extra, seed, tells) } else { vec![World::new(scenario, extra, seed, tells)] };
     let outcome =
         catch_unwind(AssertUnwindSafe(|| if is_group { group::run(&mut worlds) } else { run(&mut worlds[0]) }));
     let reason = match outcome {
@@ -121,7 +118,7 @@ pub(crate) fn finish(world: &mut World) -> Result<(), String> {
     world.stop_clients();
     end_moves(world)?;
     end_links(world)?;
-    end_streams(world)?;
+    end_extra(world)?;
     let closed_at = world.schedule.now + CLOSES_WITHIN;
     run_until(world, SETTLES_WITHIN, "backups do not get what the primary has", |world| {
         world.schedule.now > closed_at && are_level(world)
@@ -129,7 +126,7 @@ pub(crate) fn finish(world: &mut World) -> Result<(), String> {
     compare_states(world)?;
     end_standby(world)?;
     world.check_unreplicated_dropped()?;
-    world.stream_workload.iter_mut().for_each(|workload| workload.delete());
+    world.extra.iter_mut().for_each(|workload| workload.delete());
     world.start_drainers();
     world.drain_session_queues();
     run_until(world, DRAINS_WITHIN, "what is left cannot be drained", is_drained)?;
@@ -178,14 +175,14 @@ fn end_links(world: &mut World) -> Result<(), String> {
     world.check_links()
 }
 
-/// Every reader must reach the end of its stream. The workload then runs its final checks.
-fn end_streams(world: &mut World) -> Result<(), String> {
-    let Some(workload) = &mut world.stream_workload else { return Ok(()) };
+/// The extra workload must come to rest, and then runs its final checks.
+fn end_extra(world: &mut World) -> Result<(), String> {
+    let Some(workload) = &mut world.extra else { return Ok(()) };
     workload.finish();
     let deadline = world.schedule.now + SETTLES_WITHIN;
-    while let Some(workload) = world.stream_workload.as_ref().filter(|workload| !workload.is_checked()) {
+    while let Some(workload) = world.extra.as_ref().filter(|workload| !workload.is_checked()) {
         if world.schedule.now >= deadline {
-            return Err(format!("the streams do not come to rest: {}", workload.awaited().unwrap_or_default()));
+            return Err(format!("the workload does not come to rest: {}", workload.awaited().unwrap_or_default()));
         }
         world.step()?;
     }
@@ -312,10 +309,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_replays_with_streams() {
-        let [first, second] = [(); 2].map(|()| run_with_streams(Scenario::Standby, 7, false));
-        assert!(first.failure.is_none(), "{:?}", first.failure);
-        assert_eq!(first.trace, second.trace);
+    fn a_seed_replays_with_each_extra_workload() {
+        for &extra in Extra::ALL {
+            let [first, second] = [(); 2].map(|()| run_with(Scenario::Standby, Some(extra), 7, false));
+            assert!(first.failure.is_none(), "{extra:?}: {:?}", first.failure);
+            assert_eq!(first.trace, second.trace, "{extra:?}");
+        }
     }
 
     #[test]

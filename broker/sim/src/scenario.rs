@@ -6,12 +6,14 @@ use clap::ValueEnum;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+use crate::extra::Extra;
+
 /// One seed in so many also runs each of the additional scenarios.
 const ADDITIONAL_EVERY: u64 = 8;
 
-/// Each scenario that supports streams runs with them for one seed in so many. It is odd, because some scenarios choose their
+/// Each extra workload runs in each of its scenarios for one seed in so many. It is odd, because some scenarios choose their
 /// setting by the seed's low bits.
-const STREAMS_EVERY: u64 = 25;
+const EXTRAS_EVERY: u64 = 25;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
@@ -38,12 +40,13 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// The scenarios that [`run_with_streams`](crate::run_with_streams) supports.
-    pub const WITH_STREAMS: &[Self] = &[Self::Standard, Self::Elections, Self::Upgrade, Self::Standby, Self::Group];
+    /// The scenarios that support an [`Extra`] workload.
+    pub const WITH_EXTRAS: &[Self] = &[Self::Standard, Self::Elections, Self::Upgrade, Self::Standby, Self::Group];
 
-    /// The scenario that `seed` also runs with streams by default.
-    pub fn with_streams(seed: u64) -> Option<Self> {
-        Self::WITH_STREAMS.get((seed % STREAMS_EVERY) as usize).copied()
+    /// The run with an extra workload that `seed` has by default.
+    pub fn with_extra(seed: u64) -> Option<(Self, Extra)> {
+        let mut all = Extra::ALL.iter().flat_map(|extra| Self::WITH_EXTRAS.iter().map(move |it| (*it, *extra)));
+        all.nth((seed % EXTRAS_EVERY) as usize)
     }
 
     /// The scenarios that `seed` runs by default.

@@ -42,6 +42,12 @@ impl<T> Schedule<T> {
         self.slots[slot].take()
     }
 
+    /// The next event, if it is due now and `wanted`.
+    pub(crate) fn next_due_if(&mut self, wanted: impl Fn(&T) -> bool) -> Option<T> {
+        let Reverse((nanos, _, slot)) = *self.order.peek()?;
+        if Duration::from_nanos(nanos) == self.now && wanted(self.slots[slot].as_ref()?) { self.next() } else { None }
+    }
+
     /// Events handed out so far, or waiting.
     pub(crate) fn made(&self) -> u64 {
         self.made

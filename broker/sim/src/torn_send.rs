@@ -17,7 +17,7 @@ impl World {
     /// The primary has made the record `decision` in this turn.
     pub(crate) fn plan_torn_send(&mut self, place: Place, decision: Index) {
         let plan = &self.plan;
-        let has_transactions = plan.workload.transactions || plan.workload.delays || plan.streams;
+        let has_transactions = plan.workload.transactions || plan.workload.delays || plan.extra.is_some();
         let is_eligible = has_transactions && !plan.faults.is_empty() && !plan.is_scripted() && !self.is_calm;
         if is_eligible && self.rng.random_bool(PROBABILITY) && self.may_end(place.machine) {
             self.last_to_send = Some(Index(decision.0.saturating_sub(self.rng.random_range(0..=MOST_LOST))));

@@ -57,11 +57,11 @@ impl World {
             return Ok(());
         }
         let starts_work = process.node.has_work() && !std::mem::replace(&mut process.works, true);
-        if let Some(reference) = &mut self.stream_reference {
+        if self.reference.is_some() {
             // The checks must learn of a commit no later than the clients.
             process.node.publish_status();
             if matches!(process.shared.status.borrow().role, RoleStatus::Primary { .. }) {
-                reference.note_turn(process.node.core());
+                self.stream_watch.iter_mut().for_each(|watch| watch.note_turn(process.node.core()));
             }
         }
         let status = process.shared.status.borrow();
@@ -126,7 +126,7 @@ impl World {
     /// A primary has made these records.
     fn check_records(&mut self, place: Place, epoch: Epoch, frames: &[Frame]) -> Result<(), String> {
         self.check_session_batch(place, epoch, frames);
-        self.note_stream_records(place, frames);
+        self.note_for_reference(place, frames);
         let mut decision = None;
         for frame in frames {
             let record = frame.decode_record().map_err(|error| format!("record {}: {error}", frame.position))?;
@@ -146,7 +146,10 @@ impl World {
             if let Record::Retain { messages, .. } = &record {
                 self.counts.clients.letters_retained += messages.len() as u64;
             }
-            if matches!(record, Record::Transaction { .. } | Record::TransactionWithRejections { .. }) {
+            if matches!(
+                record,
+                Record::Transaction { .. } | Record::TransactionWithRejections { .. } | Record::Branch(_)
+            ) {
                 decision = Some(frame.position.index);
             }
         }

@@ -257,7 +257,7 @@ impl World {
 
 /// Runs another cluster for a while and copies a volume that holds records.
 fn foreign_volume(seed: u64) -> Result<Option<SimStorage>, String> {
-    let mut other = World::new(Scenario::Standard, false, seed, false);
+    let mut other = World::new(Scenario::Standard, None, seed, false);
     other.plan.volume = None;
     while other.schedule.now < FOREIGN_FOR {
         other.step().map_err(|why| format!("in the other cluster: {why}"))?;

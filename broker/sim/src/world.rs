@@ -20,6 +20,7 @@ use crate::bounds::Bounds;
 use crate::client::{Client, ClientStep};
 use crate::donors::DonorFetch;
 use crate::elector::Operator;
+use crate::extra::{Extra, ExtraWorkload, Reference};
 use crate::faults::FaultStep;
 use crate::hung::Hung;
 use crate::ledger::Ledger;
@@ -33,7 +34,7 @@ use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::sessions::{self, LinkId, Sessions};
 use crate::standby::Standby;
-use crate::stream_queues::{Reference, StreamWorkload};
+use crate::stream_queues::StreamWatch;
 use crate::transactions::Transactions;
 use crate::transient::Transients;
 use crate::upgrade::Upgrade;
@@ -52,6 +53,8 @@ pub(crate) enum ForProcess {
     Work,
     Look,
     Client(ClientEvent),
+    /// The commands of several connections, for one turn.
+    Commands(Vec<ClientEvent>),
     /// For the broker's end of a client's link.
     Link(LinkId, sessions::Input),
     Event(Box<Event>),
@@ -93,7 +96,7 @@ pub(crate) enum Happening {
     Standby,
     Donor(Box<DonorFetch>),
     Links,
-    StreamWorkload,
+    Extra,
     Successor,
     /// The other sets of a group have their turn.
     Group,
@@ -125,8 +128,9 @@ pub(crate) struct World {
     pub(crate) mover: Mover,
     pub(crate) standby: Option<Box<Standby>>,
     pub(crate) links: Option<Box<Links>>,
-    pub(crate) stream_workload: Option<Box<StreamWorkload>>,
-    pub(crate) stream_reference: Option<Reference>,
+    pub(crate) extra: Option<Box<dyn ExtraWorkload>>,
+    pub(crate) reference: Option<Reference>,
+    pub(crate) stream_watch: Option<StreamWatch>,
     pub(crate) ledger: Ledger,
     pub(crate) transactions: Transactions,
     pub(crate) transients: Transients,
@@ -148,10 +152,10 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(scenario: Scenario, streams: bool, seed: u64, tells: bool) -> Self {
+    pub(crate) fn new(scenario: Scenario, extra: Option<Extra>, seed: u64, tells: bool) -> Self {
         let mut rng = scenario.generator(seed);
         let plan = Plan::of(scenario, &mut rng);
-        let plan = if streams { plan.with_streams() } else { plan };
+        let plan = if let Some(extra) = extra { plan.with(extra) } else { plan };
         let is_group = scenario == Scenario::Group;
         let vhost = if is_group { crate::group::VHOST } else { DEFAULT_VHOST };
         let build = plan.upgrade.map_or(VersionRange::OWN, |upgrade| upgrade.from);
@@ -168,9 +172,9 @@ impl World {
             mover: Mover::default(),
             standby: (scenario == Scenario::Standby).then(|| Box::new(Standby::new(seed))),
             links: (scenario == Scenario::Links).then(|| Box::new(Links::new())),
-            stream_workload: (streams && !is_group)
-                .then(|| Box::new(StreamWorkload::new(vhost, scenario.generator(!seed)))),
-            stream_reference: streams.then(|| Reference::new(vhost)),
+            extra: extra.filter(|_| !is_group).map(|it| it.start(vhost, scenario.generator(!seed))),
+            reference: extra.map(|_| Reference::new()),
+            stream_watch: (extra == Some(Extra::Streams)).then(|| StreamWatch::new(vhost)),
             ledger: Ledger::default(),
             transactions: Transactions::default(),
             transients: Transients::default(),
@@ -208,8 +212,8 @@ impl World {
         if self.standby.is_some() {
             self.schedule.after(Duration::from_millis(100), Happening::Standby);
         }
-        if self.stream_workload.is_some() {
-            self.schedule.after(Duration::from_millis(200), Happening::StreamWorkload);
+        if self.extra.is_some() {
+            self.schedule.after(Duration::from_millis(200), Happening::Extra);
         }
         if self.links.is_some() {
             self.schedule.after(Duration::from_millis(200), Happening::Links);
@@ -245,6 +249,11 @@ impl World {
         let Some(happening) = self.schedule.next() else { return Err("nothing will ever happen again".into()) };
         self.note(&happening);
         match happening {
+            Happening::To(place, ForProcess::Client(first @ ClientEvent::Commands { .. }))
+                if self.plan.extra.is_some() =>
+            {
+                self.deliver_commands(place, first)
+            }
             Happening::To(place, what) => self.deliver(place, what),
             Happening::Client(client, step) => self.client_step(client, step),
             Happening::Session(step) => self.session_step(step),
@@ -255,7 +264,7 @@ impl World {
                 Ok(())
             }
             Happening::Links => self.links_step(),
-            Happening::StreamWorkload => self.stream_workload_step(),
+            Happening::Extra => self.extra_step(),
             Happening::Successor => self.successor_step(),
             Happening::Group => Ok(()),
             Happening::Start(machine, start) => self.start(machine, start),
@@ -293,6 +302,19 @@ impl World {
                 Ok(())
             }
         }
+    }
+
+    /// The commands that reach a process at the same time share a turn.
+    fn deliver_commands(&mut self, place: Place, first: ClientEvent) -> Result<(), String> {
+        let joins = |next: &Happening| match next {
+            Happening::To(to, ForProcess::Client(ClientEvent::Commands { .. })) => *to == place,
+            _ => false,
+        };
+        let mut events = vec![first];
+        while let Some(Happening::To(_, ForProcess::Client(event))) = self.schedule.next_due_if(joins) {
+            events.push(event);
+        }
+        self.deliver(place, ForProcess::Commands(events))
     }
 
     pub(crate) fn delay(&mut self) -> Duration {

@@ -31,9 +31,9 @@ use self::session_client::SessionClient;
 use self::session_ledger::SessionLedger;
 use self::tasks::{Cluster, Tasks};
 use self::transfers::Transfers;
+use crate::extra::{Extra, ExtraWorkload};
 use crate::run::{finish, no_member_is_left};
 use crate::scenario::Scenario;
-use crate::stream_queues::StreamWorkload;
 use crate::world::{Happening, World};
 
 pub(crate) const VHOST: &str = "tenant";
@@ -49,14 +49,14 @@ const QUIET_MOVES: Duration = Duration::from_secs(1);
 const RESTS_WITHIN: Duration = Duration::from_secs(90);
 
 /// The sets of one seed. The first keeps the counts of the whole group.
-pub(crate) fn sets(streams: bool, seed: u64, tells: bool) -> Vec<World> {
-    (0..2 + seed / 8 % 2).map(|set| World::new(Scenario::Group, streams, seed ^ set << 40, tells)).collect()
+pub(crate) fn sets(extra: Option<Extra>, seed: u64, tells: bool) -> Vec<World> {
+    (0..2 + seed / 8 % 2).map(|set| World::new(Scenario::Group, extra, seed ^ set << 40, tells)).collect()
 }
 
 pub(crate) fn run(sets: &mut [World]) -> Result<(), String> {
     let World { seed, counts, story, plan, .. } = &mut sets[0];
-    let streams = plan.streams.then(|| StreamWorkload::new(VHOST, Scenario::Standard.generator(!*seed)));
-    (0..if plan.streams { 0 } else { HISTORIES }).try_for_each(|history| {
+    let extra = plan.extra.map(|it| it.start(VHOST, Scenario::Standard.generator(!*seed)));
+    (0..if extra.is_some() { 0 } else { HISTORIES }).try_for_each(|history| {
         recovery::run(seed.wrapping_mul(HISTORIES).wrapping_add(history), &mut counts.situations, story)
     })?;
     let mut group = Group {
@@ -68,7 +68,7 @@ pub(crate) fn run(sets: &mut [World]) -> Result<(), String> {
         ledger: Ledger::default(),
         session_clients: [false, false, true, true].map(SessionClient::new),
         session_ledger: SessionLedger::default(),
-        streams,
+        extra,
     };
     let ends_at = sets.iter().map(|set| set.plan.stormy).max().unwrap_or_default() + QUIET_MOVES;
     while sets[0].schedule.now < ends_at {
@@ -81,9 +81,7 @@ pub(crate) fn run(sets: &mut [World]) -> Result<(), String> {
                 sets[0].counts.given_up += 1;
                 return Ok(());
             }
-            if let Some(awaited) =
-                group.streams.as_ref().filter(|it| !it.is_checked()).and_then(StreamWorkload::awaited)
-            {
+            if let Some(awaited) = group.extra.as_ref().filter(|it| !it.is_checked()).and_then(|it| it.awaited()) {
                 return Err(awaited);
             }
             let holdings: Vec<_> =
@@ -105,7 +103,7 @@ struct Group {
     ledger: Ledger,
     session_clients: [SessionClient; 4],
     session_ledger: SessionLedger,
-    streams: Option<StreamWorkload>,
+    extra: Option<Box<dyn ExtraWorkload>>,
 }
 
 impl Group {
@@ -126,12 +124,12 @@ impl Group {
             self.clients
                 .iter_mut()
                 .try_for_each(|client| client.step(sets, &mut self.ledger, &mut self.rng, is_busy))?;
-            if let Some(streams) = &mut self.streams {
+            if let Some(extra) = &mut self.extra {
                 if !is_busy {
-                    streams.finish();
-                    streams.delete();
+                    extra.finish();
+                    extra.delete();
                 }
-                streams.step(sets)?;
+                extra.step(sets)?;
             }
             for client in &mut self.session_clients {
                 client.step(sets, &mut self.session_ledger, &mut self.rng, is_busy)?;
@@ -153,7 +151,7 @@ impl Group {
                 && primary_core(set).is_some_and(|core| !core.is_suspended())
         };
         sets.iter().enumerate().all(is_reviewed)
-            && self.streams.as_ref().is_none_or(StreamWorkload::is_checked)
+            && self.extra.as_ref().is_none_or(|it| it.is_checked())
             && owners == 1
             && others == sets.len() - 1
             && self.clients.iter().all(Client::is_idle)

@@ -24,6 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::Rng;
 use understudy_election::Lease;
+use understudy_protocol::extension::Answer;
 use understudy_record::{Epoch, Frame, Record};
 use understudy_session::{Request, SessionEvent};
 
@@ -109,7 +110,7 @@ impl World {
     }
 
     pub(crate) fn check_session_record(&mut self, frame: &Frame, record: &Record) -> Result<(), String> {
-        if self.plan.sessions.is_some() || self.plan.streams {
+        if self.plan.sessions.is_some() || self.plan.extra.is_some() {
             self.tell(|_| format!("record {}: {}", frame.position, brief_record(record)));
         }
         if self.plan.sessions.is_some() {
@@ -163,7 +164,7 @@ impl World {
 
     /// Now and then, lets the core of an idle primary check its own counters, holds and deadlines. It panics if they are wrong.
     pub(crate) fn check_core(&mut self, place: Place) {
-        if (self.plan.sessions.is_some() || self.plan.streams)
+        if (self.plan.sessions.is_some() || self.plan.extra.is_some())
             && self.rng.random_bool(0.05)
             && self.primary() == Some(place.machine)
             && let Some(process) = self.process_at(place).filter(|process| !process.node.has_work())
@@ -206,7 +207,10 @@ pub(crate) fn brief(event: &SessionEvent) -> String {
         SessionEvent::Delivery(channel, it) => ("delivery", channel, it.delivery_tag, it.redelivered, &it.body),
         SessionEvent::GotMessage(channel, it) => ("get-ok", channel, it.delivery_tag, it.redelivered, &it.body),
         SessionEvent::Return(channel, it) => {
-            return format!("on channel {channel} the return of {:?}", Label::of(&it.body));
+            return match Answer::decode(it) {
+                Some(answer) => format!("on channel {channel} {answer:?}"),
+                None => format!("on channel {channel} the return of {:?}", Label::of(&it.body)),
+            };
         }
         other => return format!("{other:?}"),
     };

@@ -57,7 +57,7 @@ impl Server {
         let whole_body_bytes = WHOLE_BODY_BYTES.into();
         let mut config =
             ServerConfig { whole_body_bytes, part_bytes: (WHOLE_BODY_BYTES / 2).into(), ..Default::default() };
-        if id.0 & ConnectionId::FIRST_TRANSLATOR.0 != 0 {
+        if id.0 & (ConnectionId::FIRST_TRANSLATOR.0 | ConnectionId::FIRST_MOVABLE.0) != 0 {
             config.server_properties =
                 FieldTable::new().with("capabilities", FieldTable::new().with(EXTENSIONS_CAPABILITY, true));
         } else if id >= ConnectionId::FIRST_PULL {

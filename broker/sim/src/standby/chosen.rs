@@ -7,8 +7,8 @@ use understudy_record::{Frame, QueueId, Record, ShortStr};
 
 /// Each separates the two work queues and the streams, which share messages, and the queues that dead-letter from their targets.
 const PATTERNS: [&str; 2] = [
-    "^(work-0|pile|dead|inbox|due|ring|once-in-queue|stream-by-.*)$",
-    "^(?!(work-0|dead|inbox|ring|once-in-queue|stream-by-.*)$)",
+    "^(work-0|pile|dead|inbox|due|ring|once-in-queue|stream-by-.*|xa-plain)$",
+    "^(?!(work-0|dead|inbox|ring|once-in-queue|stream-by-.*|xa-plain)$)",
 ];
 
 /// Half of the runs have a filter.
@@ -24,6 +24,7 @@ pub(super) fn may_be_rewritten(frame: &Frame) -> bool {
         Ok(Record::Publish { .. }
             | Record::Staged { .. }
             | Record::Discard { .. }
+            | Record::Branch(_)
             | Record::Withheld
             | Record::TransactionWithRejections { .. })
     )

@@ -17,8 +17,8 @@ use crate::plan::BACKUP_TIMEOUT;
 use crate::report::Situation;
 use crate::world::World;
 
-/// The messages of each queue, and their total size.
-type Contents = (Vec<(understudy_record::QueueId, u64, u64)>, u64);
+/// The messages of each queue, their total size, and the XA branches.
+type Contents = (Vec<(understudy_record::QueueId, u64, u64)>, u64, Vec<understudy_core::BranchDescription>);
 
 fn open(disk: &SimStorage) -> Result<(Journal, Recovered), String> {
     let mut rebuild = Rebuild::new(0, false);
@@ -41,7 +41,7 @@ fn contents(recovered: &mut Recovered) -> Result<Contents, String> {
             .apply(frame.position.index, &record)
             .map_err(|error| format!("record {}: {error}", frame.position))?;
     }
-    Ok((recovered.core.queues(), recovered.core.replicated_messages()))
+    Ok((recovered.core.queues(), recovered.core.replicated_messages(), recovered.core.branches().collect()))
 }
 
 impl World {

@@ -25,6 +25,7 @@ use understudy_record::{Frame, FrameKind, Index, StoreId};
 
 use self::link::Link;
 use self::seal::Seal;
+use crate::branches::Queue;
 use crate::machine::{Machine, Process};
 use crate::node_io::Act;
 use crate::report::Situation;
@@ -65,6 +66,10 @@ impl Standby {
             confirmable: Index(0),
             received: Vec::new(),
         }
+    }
+
+    pub(crate) fn process(&self) -> Option<&Process> {
+        self.machine.process.as_ref()
     }
 
     pub(crate) fn note_confirmable(&mut self, index: Index) {
@@ -130,7 +135,12 @@ impl World {
         let (own, primary) = processes.ok_or("the standby or the primary is not running at the end")?;
         let (own, primary) = (own.node.core(), primary.node.core());
         if let Some(filter) = &standby.filter {
-            let permanent = [self.plan.workload.queues(), Stream::ALL.map(Stream::name).to_vec()].concat();
+            let permanent = [
+                self.plan.workload.queues(),
+                Stream::ALL.map(Stream::name).to_vec(),
+                Queue::ALL.map(Queue::name).to_vec(),
+            ]
+            .concat();
             chosen::check_state(filter, &permanent, own, primary)?;
             self.counts.situations.note(Situation::StandbyFiltered);
         } else if own.replicated_text() != primary.replicated_text() {

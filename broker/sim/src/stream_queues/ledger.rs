@@ -9,7 +9,8 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::Stream;
-use super::reference::{Origin, StreamState};
+use super::watch::StreamState;
+use crate::extra::Origin;
 use crate::ledger::MessageId;
 use crate::machine::WALL_CLOCKS_DIFFER;
 use crate::report::{Situation, Situations};

@@ -1,29 +1,27 @@
 //! The stream workload, which is added to a scenario. It has nothing to do with the replication streams in `streams`.
 //!
 //! Every message enters all three [`Stream`]s at once, so an offset names the same message in each. The stream without retention
-//! therefore shows what the others must have held. `publisher` and `reader` are the applications, and `client` connects them.
-//! `reference` checks the state after every committed record, and `ledger` checks what the applications have seen.
+//! therefore shows what the others must have held. `publisher` and `reader` are the applications.
+//! `watch` checks the state after every committed record, and `ledger` checks what the applications have seen.
 
-mod client;
+mod application;
 mod ledger;
 mod publisher;
 mod reader;
-mod reference;
+mod watch;
 
 use std::ops::Range;
 use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::StdRng;
-use understudy_protocol::{FieldTable, Method, exchange, queue};
 use understudy_record::ShortStr;
-use understudy_session::Request;
 
-use self::client::{Client, Role};
+use self::application::{Role, StreamApplication};
 use self::ledger::Ledger;
-pub(crate) use self::reference::Reference;
-use crate::report::{Situation, Situations};
-use crate::world::{Happening, World};
+pub(crate) use self::watch::StreamWatch;
+use crate::extra::{self, Client, ExtraWorkload, Phase};
+use crate::world::World;
 
 const EXCHANGE: &str = "streams";
 const MAX_BYTES: u32 = 3000;
@@ -51,74 +49,47 @@ impl Stream {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
-    Working,
-    /// The publishers wait for their answers.
-    Finishing,
-    /// All readers catch up, and new ones read each stream from its start.
-    Reading,
-    Checked,
-    Deleting,
-}
+type Context = extra::Context<StreamApplication>;
 
 pub(crate) struct StreamWorkload {
-    clients: Vec<Client>,
+    clients: Vec<Client<StreamApplication>>,
     context: Context,
 }
 
-/// What the applications share.
-struct Context {
-    vhost: &'static str,
-    rng: StdRng,
-    now: Duration,
-    phase: Phase,
+struct Settings {
     pause: Range<Duration>,
     chunk_bytes: [i32; 3],
     large_share: f64,
-    connections: u64,
-    ledger: Ledger,
-    /// Of the application that is taking its step.
-    requests: Vec<Request>,
-    situations: Vec<Situation>,
+    /// In this step, all publishers with confirms send several messages, which the primary gets in one turn.
+    is_burst: bool,
 }
 
 impl StreamWorkload {
     pub(crate) fn new(vhost: &'static str, mut rng: StdRng) -> Self {
-        let mut roles = vec![Role::Publisher { transactional: false }, Role::Publisher { transactional: true }];
+        let mut roles = [false, false, true].map(|transactional| Role::Publisher { transactional }).to_vec();
         roles.extend(Stream::ALL.map(Role::Reader));
         roles.extend([Stream::Unlimited, Stream::BySize].map(Role::NamedReader));
         let clients = roles.into_iter().map(|role| Client::new(role, rng.random_bool(0.8))).collect();
         let pause = Duration::from_millis(rng.random_range(1500..4000));
-        let context = Context {
-            vhost,
-            now: Duration::ZERO,
-            phase: Phase::Working,
+        let settings = Settings {
             pause: pause..pause + PAUSE,
             chunk_bytes: Stream::ALL.map(|_| rng.random_range(300..1500)),
             large_share: if rng.random_bool(0.5) { 0.08 } else { 0.0 },
-            connections: 0,
-            ledger: Ledger::new(&mut rng),
-            requests: Vec::new(),
-            situations: Vec::new(),
-            rng,
+            is_burst: false,
         };
-        Self { clients, context }
+        Self { clients, context: Context::new(vhost, settings, Ledger::new(&mut rng), rng) }
     }
+}
 
-    /// `sets` are the clusters that can own the virtual host.
-    pub(crate) fn step(&mut self, sets: &mut [World]) -> Result<(), String> {
+impl ExtraWorkload for StreamWorkload {
+    fn step(&mut self, sets: &mut [World]) -> Result<(), String> {
         let Self { clients, context } = self;
-        context.now = sets[0].schedule.now;
         // A deleter that reconnects declares the streams again.
         if context.phase != Phase::Deleting {
             sets.iter_mut().try_for_each(|set| set.check_streams(&mut context.ledger))?;
         }
-        for client in clients.iter_mut() {
-            client.step(sets, context).map_err(|why| format!("{client}: {why}"))?;
-        }
-        let situations: &mut Situations = &mut sets[0].counts.situations;
-        context.situations.drain(..).for_each(|situation| situations.note(situation));
+        context.settings.is_burst = context.rng.random_bool(0.02);
+        context.step(clients, sets)?;
         if !matches!(self.context.phase, Phase::Finishing | Phase::Reading) || self.awaited().is_some() {
             return Ok(());
         }
@@ -128,73 +99,26 @@ impl StreamWorkload {
             return Ok(());
         }
         self.context.phase = Phase::Checked;
-        self.context.ledger.check_at_rest(situations)
+        self.context.ledger.check_at_rest(&mut sets[0].counts.situations)
     }
 
-    /// Stops publishing. The final checks run as soon as nothing is [awaited](Self::awaited).
-    pub(crate) fn finish(&mut self) {
+    fn finish(&mut self) {
         self.context.phase = self.context.phase.max(Phase::Finishing);
     }
 
-    pub(crate) fn is_checked(&self) -> bool {
+    fn is_checked(&self) -> bool {
         self.context.phase >= Phase::Checked
     }
 
     /// Deletes the streams once they are checked, while they still have readers.
-    pub(crate) fn delete(&mut self) {
+    fn delete(&mut self) {
         if self.context.phase == Phase::Checked {
             self.context.phase = Phase::Deleting;
             self.clients.push(Client::new(Role::Deleter, false));
         }
     }
 
-    /// What keeps the current phase from ending.
-    pub(crate) fn awaited(&self) -> Option<String> {
-        let of_client = |client: &Client| Some(format!("{client} awaits {}", client.awaited(&self.context)?));
-        self.context.ledger.awaited_retention().or_else(|| self.clients.iter().find_map(of_client))
-    }
-}
-
-impl Context {
-    fn send(&mut self, method: impl Into<Method>) {
-        self.requests.push(Request::Method(method.into()));
-    }
-
-    fn declare_streams(&mut self) {
-        let kind = ShortStr::from_static("fanout");
-        self.send(exchange::Declare {
-            exchange: ShortStr::from_static(EXCHANGE),
-            kind,
-            durable: true,
-            ..Default::default()
-        });
-        for stream in Stream::ALL {
-            let arguments = FieldTable::new()
-                .with("x-queue-type", "stream")
-                .with("x-stream-max-segment-size-bytes", self.chunk_bytes[stream as usize]);
-            let arguments = match stream {
-                Stream::Unlimited => arguments,
-                Stream::BySize => arguments.with("x-max-length-bytes", i64::from(MAX_BYTES)),
-                Stream::ByAge => arguments.with("x-max-age", format!("{}s", MAX_AGE.as_secs()).as_str()),
-            };
-            self.send(queue::Declare { queue: stream.queue(), durable: true, arguments, ..Default::default() });
-            self.send(queue::Bind {
-                queue: stream.queue(),
-                exchange: ShortStr::from_static(EXCHANGE),
-                ..Default::default()
-            });
-        }
-    }
-}
-
-impl World {
-    /// For a single cluster. A group steps its workload itself.
-    pub(crate) fn stream_workload_step(&mut self) -> Result<(), String> {
-        let Some(mut workload) = self.stream_workload.take() else { return Ok(()) };
-        let pause = self.span(1..12);
-        self.schedule.after(pause, Happening::StreamWorkload);
-        let outcome = workload.step(std::slice::from_mut(self));
-        self.stream_workload = Some(workload);
-        outcome
+    fn awaited(&self) -> Option<String> {
+        self.context.ledger.awaited_retention().or_else(|| self.context.awaited_by(&self.clients))
     }
 }

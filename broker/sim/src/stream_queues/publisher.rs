@@ -28,8 +28,7 @@ pub(super) struct Publisher {
 impl Publisher {
     pub(super) fn new(is_transactional: bool, cx: &mut Context) -> Self {
         cx.send(if is_transactional { Method::from(tx::Select {}) } else { confirm::Select::default().into() });
-        cx.connections += 1;
-        Self { number: cx.connections, is_transactional, is_ready: false, sent: 0, unanswered: BTreeMap::new() }
+        Self { number: cx.new_number(), is_transactional, is_ready: false, sent: 0, unanswered: BTreeMap::new() }
     }
 
     pub(super) fn awaited(&self) -> Option<String> {
@@ -37,10 +36,11 @@ impl Publisher {
     }
 
     pub(super) fn act(&mut self, cx: &mut Context) {
-        if !self.is_ready || cx.phase != Phase::Working || cx.pause.contains(&cx.now) {
+        if !self.is_ready || cx.phase != Phase::Working || cx.settings.pause.contains(&cx.now) {
             return;
         }
-        let (limit, share) = if self.is_transactional { (1, 0.05) } else { (MAX_UNCONFIRMED, 0.25) };
+        let share = if cx.settings.is_burst { 0.8 } else { 0.08 };
+        let (limit, share) = if self.is_transactional { (1, 0.05) } else { (MAX_UNCONFIRMED, share) };
         while self.unanswered.len() < limit && cx.rng.random_bool(share) {
             let batch = cx.ledger.new_batch(if self.is_transactional { cx.rng.random_range(1..5) } else { 1 });
             batch.clone().for_each(|id| self.publish(id, cx));
@@ -75,7 +75,7 @@ impl Publisher {
     }
 
     fn publish(&self, id: MessageId, cx: &mut Context) {
-        let filler = if cx.rng.random_bool(cx.large_share) { 400..1500 } else { 0..80 };
+        let filler = if cx.rng.random_bool(cx.settings.large_share) { 400..1500 } else { 0..80 };
         let headers = filter_value(id).map(|value| FieldTable::new().with("x-stream-filter-value", value));
         let shared = Publish {
             exchange: ShortStr::from_static(EXCHANGE),

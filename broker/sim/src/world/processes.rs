@@ -133,6 +133,9 @@ impl World {
                 self.turn(place, |_| {})
             }
             ForProcess::Client(event) => self.turn(place, |process| process.node.handle_client(event)),
+            ForProcess::Commands(events) => {
+                self.turn(place, |process| events.into_iter().for_each(|event| process.node.handle_client(event)))
+            }
             ForProcess::Link(link, input) => self.serve_link(link, input),
             ForProcess::Event(event) => self.turn(place, |process| process.node.handle(*event)),
             ForProcess::Seen(seen) => self.turn(place, |process| {

@@ -28,7 +28,7 @@ impl World {
             Happening::Session(_) => 7 << 48,
             Happening::Mover => 8 << 48,
             Happening::Standby | Happening::Donor(_) => 9 << 48,
-            Happening::Links | Happening::StreamWorkload | Happening::Successor | Happening::Group => 10 << 48,
+            Happening::Links | Happening::Extra | Happening::Successor | Happening::Group => 10 << 48,
             Happening::Thaw(machine) => (6 << 48) | *machine as u64,
             Happening::Start(machine, _) => (2 << 48) | *machine as u64,
             Happening::Fault
@@ -56,7 +56,7 @@ impl World {
                 | Happening::Mover
                 | Happening::Standby
                 | Happening::Links
-                | Happening::StreamWorkload
+                | Happening::Extra
                 | Happening::Successor
                 | Happening::Group
                 | Happening::To(_, ForProcess::Client(_) | ForProcess::Link(..) | ForProcess::Checkpoint) => return,

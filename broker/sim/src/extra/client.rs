@@ -5,14 +5,12 @@ use std::fmt;
 use std::time::Duration;
 
 use rand::Rng;
-use understudy_core::{ConnectionId, RESUME_GRACE, STREAMS_SINCE};
-use understudy_protocol::{ChannelId, ClientConfig, ReplyCode, queue};
+use understudy_core::{ConnectionId, RESUME_GRACE};
+use understudy_protocol::{ChannelId, ClientConfig, ReplyCode};
 use understudy_record::Epoch;
 use understudy_session::{Request, Session, SessionConfig, SessionEvent};
 
-use super::publisher::Publisher;
-use super::reader::Reader;
-use super::{Context, Phase, Stream};
+use super::{Context, Phase};
 use crate::group::primary_core;
 use crate::links::pipe::{Pipe, config};
 use crate::report::Situation;
@@ -20,36 +18,61 @@ use crate::sessions::{Endpoint, Polled, brief, brief_request};
 use crate::world::World;
 
 const CHANNEL: ChannelId = ChannelId(1);
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Above the numbers of the other applications' connections.
 const FIRST_CONNECTION: u64 = 1 << 41;
 
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Role {
-    Publisher {
-        transactional: bool,
-    },
-    Reader(Stream),
-    /// The broker stores its offset.
-    NamedReader(Stream),
-    Deleter,
+/// The user of one channel.
+pub(crate) trait Application: Sized {
+    type Role: Copy + fmt::Debug;
+    type Settings;
+    type Ledger;
+
+    const NAME: &'static str;
+    /// It connects only from this version on.
+    const CLUSTER_VERSION: u32;
+    const SESSION_TIMEOUT: Duration;
+
+    /// Precedes the first start on each connection or session.
+    fn declare(cx: &mut Context<Self>);
+
+    /// The channel has opened.
+    fn start(role: Self::Role, cx: &mut Context<Self>) -> Self;
+
+    fn act(&mut self, cx: &mut Context<Self>);
+
+    fn handle(&mut self, event: SessionEvent, source: Source, cx: &mut Context<Self>) -> Result<(), String>;
+
+    fn awaited(&self, cx: &Context<Self>) -> Option<String>;
+
+    /// What the report counts for a resume.
+    fn resumed(&self, has_moved: bool) -> Option<Situation>;
+
+    /// Whether it abandons its session now.
+    fn crashes(&self, _: &mut Context<Self>) -> bool {
+        false
+    }
+
+    fn connects_after_checks(_: Self::Role) -> bool {
+        false
+    }
 }
 
-enum Application {
-    /// It waits for its first channel.
-    Opening,
-    Publisher(Publisher),
-    Reader(Reader),
-    Deleter,
+/// Where an event comes from.
+#[derive(Clone, Copy)]
+pub(crate) struct Source {
+    pub(crate) is_session: bool,
+    /// The broker has not been deposed.
+    pub(crate) is_primary: bool,
 }
 
-pub(super) struct Client {
-    role: Role,
+pub(crate) struct Client<A: Application> {
+    role: A::Role,
     has_session: bool,
     endpoint: Endpoint,
-    /// `None` until the first link is open.
-    application: Option<Application>,
+    has_connected: bool,
+    /// `None` until the first channel is open.
+    application: Option<A>,
     link: Option<Link>,
     away_until: Duration,
     /// The set on which the session was last attached, and when.
@@ -66,12 +89,13 @@ struct Link {
     is_open: bool,
 }
 
-impl Client {
-    pub(super) fn new(role: Role, has_session: bool) -> Self {
+impl<A: Application> Client<A> {
+    pub(crate) fn new(role: A::Role, has_session: bool) -> Self {
         Self {
             role,
             has_session,
             endpoint: Endpoint::new(None),
+            has_connected: false,
             application: None,
             link: None,
             away_until: Duration::ZERO,
@@ -81,16 +105,11 @@ impl Client {
         }
     }
 
-    pub(super) fn awaited(&self, cx: &Context) -> Option<String> {
-        match &self.application {
-            None | Some(Application::Opening) => Some("a channel".to_owned()),
-            Some(Application::Publisher(publisher)) => publisher.awaited(),
-            Some(Application::Reader(reader)) if cx.phase == Phase::Reading => reader.awaited(&cx.ledger),
-            Some(_) => None,
-        }
+    pub(super) fn awaited(&self, cx: &Context<A>) -> Option<String> {
+        self.application.as_ref().map_or_else(|| Some("a channel".to_owned()), |it| it.awaited(cx))
     }
 
-    pub(super) fn step(&mut self, sets: &mut [World], cx: &mut Context) -> Result<(), String> {
+    pub(super) fn step(&mut self, sets: &mut [World], cx: &mut Context<A>) -> Result<(), String> {
         self.transfer(sets, cx)?;
         self.has_seen_loss |= !continuity(sets).eq(self.continuous_since.iter().copied())
             || sets.iter().filter_map(primary_core).any(|core| core.is_suspended());
@@ -106,10 +125,8 @@ impl Client {
         if self.endpoint.is_attached() {
             self.attached = self.link.as_ref().map(|link| (link.set, cx.now));
         }
-        match self.application.as_mut().filter(|_| self.endpoint.takes_requests()) {
-            Some(Application::Publisher(publisher)) => publisher.act(cx),
-            Some(Application::Reader(reader)) => reader.act(cx),
-            Some(Application::Opening | Application::Deleter) | None => {}
+        if let Some(application) = self.application.as_mut().filter(|_| self.endpoint.takes_requests()) {
+            application.act(cx);
         }
         for request in cx.requests.drain(..) {
             sets[0].tell(|_| format!("{self} sends {}", brief_request(&request)));
@@ -120,10 +137,18 @@ impl Client {
             self.away_until = cx.now + Duration::from_millis(cx.rng.random_range(0..longest_ms));
             self.drop_link(sets, cx)?;
         }
+        if cx.phase == Phase::Working
+            && self.endpoint.is_attached()
+            && self.application.as_ref().is_some_and(|it| it.crashes(cx))
+        {
+            sets[0].tell(|_| format!("{self} crashes"));
+            self.endpoint = Endpoint::new(None);
+            self.drop_link(sets, cx)?;
+        }
         Ok(())
     }
 
-    fn transfer(&mut self, sets: &mut [World], cx: &mut Context) -> Result<(), String> {
+    fn transfer(&mut self, sets: &mut [World], cx: &mut Context<A>) -> Result<(), String> {
         let Some(Link { set, pipe, .. }) = &mut self.link else {
             self.connect(sets, cx);
             return Ok(());
@@ -137,53 +162,35 @@ impl Client {
         }
     }
 
-    fn connect(&mut self, sets: &[World], cx: &mut Context) {
+    fn connect(&mut self, sets: &[World], cx: &mut Context<A>) {
         let set = cx.rng.random_range(0..sets.len());
-        let has_streams = primary_core(&sets[set]).is_some_and(|core| core.cluster_version() >= STREAMS_SINCE);
-        let is_finished = cx.phase >= Phase::Checked && !matches!(self.role, Role::Deleter);
-        if !has_streams || is_finished || cx.now < self.away_until {
+        let is_supported = primary_core(&sets[set]).is_some_and(|core| core.cluster_version() >= A::CLUSTER_VERSION);
+        let is_finished = cx.phase >= Phase::Checked && !A::connects_after_checks(self.role);
+        if !is_supported || is_finished || cx.now < self.away_until {
             return;
         }
-        if self.application.is_none() {
-            let config = SessionConfig { secret: cx.rng.random(), timeout: TIMEOUT, max_buffered_bytes: 16 << 10 };
+        if !self.has_connected {
+            let config =
+                SessionConfig { secret: cx.rng.random(), timeout: A::SESSION_TIMEOUT, max_buffered_bytes: 16 << 10 };
             *self = Self {
                 endpoint: Endpoint::new(self.has_session.then(|| Session::new(config))),
                 continuous_since: continuity(sets).collect(),
                 ..Self::new(self.role, self.has_session)
             };
         }
-        cx.connections += 1;
-        let number = ConnectionId::FIRST_MOVABLE.0 + FIRST_CONNECTION + cx.connections;
+        let number = ConnectionId::FIRST_MOVABLE.0 + FIRST_CONNECTION + cx.new_number();
         self.link = Pipe::open(&sets[set], number).map(|pipe| Link { set, pipe, is_open: false });
         self.endpoint.connect(cx.now, ClientConfig { virtual_host: cx.vhost.to_owned(), ..config() });
     }
 
-    fn handle_connected(&mut self, cx: &mut Context) {
+    fn handle_connected(&mut self, cx: &mut Context<A>) {
         self.link.iter_mut().for_each(|link| link.is_open = true);
-        if self.application.is_none() {
-            self.application = Some(Application::Opening);
+        if !std::mem::replace(&mut self.has_connected, true) {
             cx.requests.push(Request::OpenChannel);
         }
     }
 
-    fn start_application(&mut self, cx: &mut Context) {
-        if matches!(self.application, Some(Application::Opening)) {
-            cx.declare_streams();
-        }
-        self.application = Some(match self.role {
-            Role::Publisher { transactional } => Application::Publisher(Publisher::new(transactional, cx)),
-            Role::Reader(stream) => Application::Reader(Reader::new(stream, false, cx)),
-            Role::NamedReader(stream) => Application::Reader(Reader::new(stream, true, cx)),
-            Role::Deleter => {
-                Stream::ALL
-                    .into_iter()
-                    .for_each(|it| cx.send(queue::Delete { queue: it.queue(), ..Default::default() }));
-                Application::Deleter
-            }
-        });
-    }
-
-    fn handle(&mut self, event: SessionEvent, sets: &mut [World], cx: &mut Context) -> Result<(), String> {
+    fn handle(&mut self, event: SessionEvent, sets: &mut [World], cx: &mut Context<A>) -> Result<(), String> {
         let set = self.link.as_ref().filter(|link| link.is_open).map(|link| link.set);
         match (event, &mut self.application) {
             (SessionEvent::LinkLost(_), _) => self.drop_link(sets, cx),
@@ -197,8 +204,11 @@ impl Client {
                 self.endpoint = Endpoint::new(None);
                 self.drop_link(sets, cx)
             }
-            (SessionEvent::ChannelOpened(_), _) => {
-                self.start_application(cx);
+            (SessionEvent::ChannelOpened(_), application) => {
+                if application.is_none() {
+                    A::declare(cx);
+                }
+                *application = Some(A::start(self.role, cx));
                 Ok(())
             }
             // The primary has not yet reached the end of the client's previous connection.
@@ -208,23 +218,23 @@ impl Client {
                 self.drop_link(sets, cx)
             }
             (SessionEvent::ChannelFailed(_, fault), _) => Err(format!("its channel failed: {fault:?}")),
-            (SessionEvent::Attached { .. }, Some(Application::Reader(_))) => {
-                cx.situations.extend(self.attached.map(|(before, _)| match Some(before) == set {
-                    true => Situation::ReaderResumed,
-                    false => Situation::ReaderMoved,
-                }));
+            (SessionEvent::Attached { .. }, Some(application)) => {
+                cx.situations.extend(self.attached.and_then(|(before, _)| application.resumed(Some(before) != set)));
                 Ok(())
             }
-            (event, Some(Application::Reader(reader))) => reader.handle(event, self.has_session, cx),
-            (SessionEvent::Method(_, method), Some(Application::Publisher(publisher))) => publisher.handle(&method, cx),
+            (event, Some(application)) => {
+                let is_primary =
+                    self.link.as_ref().is_some_and(|it| sets[it.set].primary() == Some(it.pipe.place().machine));
+                application.handle(event, Source { is_session: self.has_session, is_primary }, cx)
+            }
             _ => Ok(()),
         }
     }
 
-    fn drop_link(&mut self, sets: &mut [World], cx: &mut Context) -> Result<(), String> {
+    fn drop_link(&mut self, sets: &mut [World], cx: &mut Context<A>) -> Result<(), String> {
         self.endpoint.disconnect();
         if !self.endpoint.is_session() {
-            self.application = None;
+            (self.has_connected, self.application) = (false, None);
             cx.requests.clear();
         }
         let Some(link) = self.link.take() else { return Ok(()) };
@@ -233,9 +243,9 @@ impl Client {
     }
 }
 
-impl fmt::Display for Client {
+impl<A: Application> fmt::Display for Client<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "stream {} {:?}", if self.has_session { "session" } else { "client" }, self.role)
+        write!(f, "{} {} {:?}", A::NAME, if self.has_session { "session" } else { "client" }, self.role)
     }
 }
 

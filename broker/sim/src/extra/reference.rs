@@ -1,0 +1,74 @@
+//! A core that applies the committed records one by one, and never a snapshot. It shows the state wherever the log could be
+//! cut, and the replicas must agree with it however they got their state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use understudy_core::Core;
+use understudy_record::version::ClusterVersion;
+use understudy_record::{Frame, Position, QueueId, Record, ShortStr, VhostRole};
+
+use crate::network::Place;
+use crate::witness::Witness;
+use crate::world::World;
+
+pub(crate) struct Reference {
+    core: Core,
+    /// The records of all primaries that it has not applied.
+    waiting: BTreeMap<Position, (Frame, Origin)>,
+}
+
+/// When a record was made.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Origin {
+    time: Duration,
+    wall_ms: u64,
+}
+
+impl Origin {
+    pub(crate) fn time(self) -> Duration {
+        self.time
+    }
+
+    /// By its primary's clock.
+    pub(crate) fn wall_ms(self) -> u64 {
+        self.wall_ms
+    }
+}
+
+impl Reference {
+    pub(crate) fn new() -> Self {
+        let mut core = Core::new(0);
+        core.set_cluster_version(ClusterVersion::NEWEST.0);
+        Self { core, waiting: BTreeMap::new() }
+    }
+
+    pub(crate) fn core(&self) -> &Core {
+        &self.core
+    }
+
+    /// Applies the next record, if it is committed.
+    pub(crate) fn advance(&mut self, witness: &Witness) -> Result<Option<(Position, Record, Origin)>, String> {
+        let Some(position) = witness.committed_at(self.core.last_index().next()) else { return Ok(None) };
+        let (frame, origin) = self.waiting.remove(&position).ok_or("no primary has made a committed record")?;
+        let record = frame.decode_record().map_err(|error| error.to_string())?;
+        self.core.apply(position.index, &record).map_err(|error| format!("record {position}: {error}"))?;
+        Ok(Some((position, record, origin)))
+    }
+}
+
+/// `None` also if the core has only a copy of the virtual host.
+pub(crate) fn served_queue(core: &Core, vhost: &ShortStr, queue: &ShortStr) -> Option<QueueId> {
+    let serves = core.placement(vhost).is_none_or(|it| matches!(it.role, VhostRole::Owned | VhostRole::Sending { .. }));
+    core.find_queue(vhost, queue).filter(|_| serves)
+}
+
+impl World {
+    /// The primary at `place` has made these records.
+    pub(crate) fn note_for_reference(&mut self, place: Place, frames: &[Frame]) {
+        let (machine, time) = (&self.machines[place.machine], self.schedule.now);
+        let Some(reference) = &mut self.reference else { return };
+        let origin = Origin { time, wall_ms: machine.wall_ms(time) };
+        reference.waiting.extend(frames.iter().map(|frame| (frame.position, (frame.clone(), origin))));
+    }
+}
