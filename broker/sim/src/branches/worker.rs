@@ -218,7 +218,7 @@ impl Worker {
         // Only a group's virtual host moves, and a resume loses the text.
         let may_move = *request == XaRequest::Prepare
             && cx.vhost() != ShortStr::from_static(DEFAULT_VHOST)
-            && (answer.text.is_empty() || answer.text.contains("about to move"));
+            && (answer.text.contains("about to move") || answer.text.contains("explanation was lost"));
         match answer.code {
             XaCode::Ok if *request == XaRequest::Prepare => {
                 let commits = cx.phase != Phase::Working || cx.rng.random_bool(0.8);
