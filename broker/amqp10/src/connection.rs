@@ -70,6 +70,11 @@ impl Connection {
                         .into_iter()
                         .for_each(|session| session.handle_drained(&consumer_tag, drain));
                 }
+                Some(Answer::Xa(answer)) => {
+                    if let Some(session) = self.owner(channel, cx) {
+                        session.handle_xa_answer(answer, cx);
+                    }
+                }
                 Some(answer) => cx.jobs.handle_answer(channel, answer, &mut cx.broker),
                 None => {}
             },

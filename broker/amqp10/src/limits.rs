@@ -20,7 +20,7 @@ pub(crate) const MAX_METADATA_BYTES: usize = 48 << 10;
 /// The converted properties. They must fit into one AMQP 0-9-1 frame, together with a later dead-letter history.
 pub(crate) const MAX_PROPERTIES_BYTES: usize = 112 << 10;
 
-/// A request to `/management` or to a transaction coordinator. Even converted, it fits into one AMQP 0-9-1 frame.
+/// A request to `/management`, to `/$xa` or to a transaction coordinator. Even converted, it fits into one AMQP 0-9-1 frame.
 pub(crate) const MAX_REQUEST_BYTES: u64 = 32 << 10;
 
 /// A source's stream filters, as consumer arguments. They must fit into one AMQP 0-9-1 frame, together with a selector.
@@ -28,6 +28,9 @@ pub(crate) const MAX_STREAM_FILTER_BYTES: usize = 32 << 10;
 
 /// Open transactions per session. JMS needs two, because it declares the next one with the discharge.
 pub(crate) const MAX_TRANSACTIONS: usize = 16;
+
+/// Unanswered XA requests per session. They run one at a time, so more would gain nothing.
+pub(crate) const MAX_XA_REQUESTS: usize = 16;
 
 /// Management responses that wait for credit, per session.
 pub(crate) const MAX_RESPONSES: usize = 256;

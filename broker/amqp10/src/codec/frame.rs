@@ -131,6 +131,10 @@ impl FrameWriter {
         &mut self.output
     }
 
+    pub(crate) fn max_frame_bytes(&self) -> usize {
+        self.max_frame_bytes
+    }
+
     /// Applies the client's `max-frame-size`.
     pub(crate) fn limit_frames(&mut self, bytes: u32) {
         self.max_frame_bytes = bytes.clamp(MIN_FRAME_BYTES, MAX_FRAME_BYTES) as usize;

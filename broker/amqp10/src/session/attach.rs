@@ -15,7 +15,7 @@ use super::outlet::Outlet;
 use super::publisher::Publisher;
 use super::settlements::{Holder, Verdict};
 use super::sources::{Joining, Reading};
-use super::{Context, Link, Session, Sink, Then};
+use super::{Context, Link, Session, Sink, Then, xa};
 use crate::address::{self, Address, Hint};
 use crate::error::{Error, error, over_limit, unsupported};
 use crate::job::{Report, Step, is_stream};
@@ -37,6 +37,7 @@ pub(crate) enum Node {
     Requests,
     Responses,
     Coordinator,
+    Xa,
 }
 
 impl Session {
@@ -175,7 +176,7 @@ impl Session {
                 outlet.release_unsent(&mut self.window, &mut self.settlements);
                 self.settlements.requeue(Holder::Link(handle));
             }
-            Link::In(_, Sink::Management) | Link::Failed => {}
+            Link::In(_, Sink::Management | Sink::Xa) | Link::Failed => {}
         }
         if let Some(queue) = self.temporary.remove(&handle) {
             self.start_job([Step::call(queue::Delete { queue, ..Default::default() })], Then::Nothing, cx);
@@ -204,6 +205,10 @@ impl Session {
             Node::DynamicTarget(_) => queue.map(|name| Address::Queue { name, creates: None }),
             Node::Requests => return Ok(Link::In(inlet(MAX_REQUEST_BYTES), Sink::Management)),
             Node::Coordinator => return Ok(Link::In(inlet(MAX_REQUEST_BYTES), Sink::Coordinator)),
+            Node::Xa => {
+                self.uses_xa = true;
+                return Ok(Link::In(inlet(MAX_REQUEST_BYTES), Sink::Xa));
+            }
             Node::Responses => {
                 self.responses = Some(handle);
                 return Ok(Link::Out(Outlet::new(attach, None)));
@@ -244,6 +249,7 @@ fn plan_target(target: &Target) -> Result<Plan, Error> {
         _ if target.dynamic => (Node::DynamicTarget(hint), vec![Step::declare_temporary(hint)]),
         None | Some("") => (Node::Target(None), Vec::new()),
         Some(management::ADDRESS) => (Node::Requests, Vec::new()),
+        Some(xa::ADDRESS) => (Node::Xa, Vec::new()),
         Some(text) => {
             let address = Address::parse(text, hint)?;
             let check = Step::require_target(&address);

@@ -1,5 +1,5 @@
-//! One AMQP 1.0 session. `attach`, `sources`, `publishing`, `delivering` and `coordinator` handle its frames. The other modules are
-//! its components.
+//! One AMQP 1.0 session. `attach`, `sources`, `publishing`, `delivering`, `coordinator` and `xa` handle its frames. The other
+//! modules are its components.
 
 mod attach;
 mod coordinator;
@@ -13,6 +13,7 @@ mod settlements;
 mod sources;
 mod transaction;
 mod window;
+mod xa;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,6 +102,8 @@ pub(crate) struct Session {
     responses: Option<u32>,
     settlements: Settlements,
     transactions: Transactions,
+    /// It has had a link to [`xa::ADDRESS`], and therefore commits no local transaction.
+    uses_xa: bool,
     held: Held,
 }
 
@@ -124,6 +127,7 @@ enum Sink {
     Publisher(Publisher),
     Management,
     Coordinator,
+    Xa,
 }
 
 impl Context {
@@ -165,6 +169,7 @@ impl Session {
             responses: None,
             settlements: Settlements::default(),
             transactions: Transactions::default(),
+            uses_xa: false,
             held: Held::default(),
         }
     }

@@ -131,6 +131,12 @@ impl Session {
         self.window.settle(Role::Receiver, delivery, state, &mut cx.frames);
     }
 
+    pub(super) fn accept_within(&self, transaction: &[u8], delivery: Option<u32>, cx: &mut Context) {
+        let state =
+            TransactionalState { txn_id: transaction.to_vec().into(), outcome: Some(Verdict::Accept.outcome()) };
+        self.answer(delivery, &DeliveryState::TransactionalState(state), cx);
+    }
+
     pub(super) fn reject(&self, delivery: Option<u32>, error: Error, cx: &mut Context) {
         self.answer(delivery, &rejected(error), cx);
     }
@@ -146,6 +152,9 @@ impl Session {
         let publisher = match self.links.get_mut(&handle) {
             Some(Link::In(_, Sink::Publisher(publisher))) => publisher,
             Some(Link::In(_, Sink::Coordinator)) => return self.coordinate(handle, incoming.id, sections.value, cx),
+            Some(Link::In(_, Sink::Xa)) => {
+                return self.handle_xa_request(incoming, sections.value.as_text().unwrap_or_default(), cx);
+            }
             _ => return self.manage(incoming.id, &sections, cx),
         };
         let address = publisher.address().cloned().map_or_else(|| own_address(&sections), Ok)?;
@@ -175,8 +184,7 @@ impl Session {
         let Some(Link::In(_, Sink::Publisher(publisher))) = self.links.get_mut(&handle) else { return Err(detached()) };
         if let Some(id) = &incoming.transaction {
             self.transactions.find(id)?.add_message(address, publish);
-            let state = TransactionalState { txn_id: id.clone().into(), outcome: Some(Verdict::Accept.outcome()) };
-            self.answer(incoming.id, &DeliveryState::TransactionalState(state), cx);
+            self.accept_within(id, incoming.id, cx);
         } else {
             publisher.publish(incoming.id, publish, &mut cx.broker);
         }

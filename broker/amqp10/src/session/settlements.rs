@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use fe2o3_amqp_types::messaging::{Accepted, DeliveryState, Modified, Outcome, Rejected, Released};
 use understudy_protocol::extension::Extension;
-use understudy_protocol::{ChannelId, Delivery, DeliveryTag, Event, Publish, basic, tx};
+use understudy_protocol::xa::{XaRequest, Xid};
+use understudy_protocol::{ChannelId, Delivery, DeliveryTag, Event, Method, Publish, basic, tx};
 
 use super::sources::STORED_OFFSET_MARK;
 use crate::broker::Broker;
@@ -54,11 +55,25 @@ pub(super) enum Verdict {
     Release,
 }
 
-/// What to tell the client when a commit has ended.
+/// How a transaction is committed.
+#[derive(Default, PartialEq, Eq)]
+pub(super) enum Ending {
+    #[default]
+    Local,
+    Branch {
+        xid: Xid,
+        timeout_s: u32,
+        request: XaRequest,
+    },
+}
+
+/// What to tell the client when a commit or an XA request has ended.
 pub(super) struct Commit {
-    /// The delivery that has discharged the transaction.
+    /// The delivery that has discharged the transaction or carried the request.
     pub(super) discharge: Option<u32>,
     pub(super) receipts: Vec<(u32, Verdict)>,
+    /// Set for a request about prepared branches, which ends no transaction.
+    pub(super) request: Option<XaRequest>,
 }
 
 impl Unsettled {
@@ -177,7 +192,7 @@ impl Settlements {
             return;
         };
         if self.is_transactional || !self.receipts.is_empty() {
-            self.commit(channel, Vec::new(), None, broker);
+            self.commit(channel, Vec::new(), Ending::Local, None, broker);
         } else {
             self.send_verdicts(channel, broker);
         }
@@ -188,16 +203,34 @@ impl Settlements {
         &mut self,
         channel: ChannelId,
         messages: Vec<Publish>,
+        ending: Ending,
         discharge: Option<u32>,
         broker: &mut Broker,
     ) {
         if !std::mem::replace(&mut self.is_transactional, true) {
             broker.send(channel, tx::Select {});
         }
+        let last: Method = match ending {
+            Ending::Local => tx::Commit {}.into(),
+            Ending::Branch { xid, timeout_s, request } => {
+                broker.send(channel, Extension::Xa(XaRequest::Start { xid, timeout_s }));
+                Extension::Xa(request).into()
+            }
+        };
         messages.into_iter().for_each(|message| broker.push(Event::Publish(channel, message)));
         self.send_verdicts(channel, broker);
-        broker.send(channel, tx::Commit {});
-        self.commits.push_back(Commit { discharge, receipts: std::mem::take(&mut self.receipts) });
+        broker.send(channel, last);
+        self.commits.push_back(Commit { discharge, receipts: std::mem::take(&mut self.receipts), request: None });
+    }
+
+    /// Unlike a job, the request does not delay the connection's other sessions.
+    pub(super) fn ask(&mut self, channel: ChannelId, request: XaRequest, delivery: Option<u32>, broker: &mut Broker) {
+        broker.send(channel, Extension::Xa(request.clone()));
+        self.commits.push_back(Commit { discharge: delivery, receipts: Vec::new(), request: Some(request) });
+    }
+
+    pub(super) fn unanswered(&self) -> usize {
+        self.commits.len()
     }
 
     pub(super) fn pop_commit(&mut self) -> Option<Commit> {

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use fe2o3_amqp_types::transaction::TransactionError;
 use understudy_protocol::{ChannelId, Publish};
 
-use super::settlements::{Settlements, Unsettled, Verdict};
-use crate::address::Address;
+use super::settlements::{Ending, Settlements, Unsettled, Verdict};
+use crate::address::{Address, topic_exchange};
 use crate::broker::Broker;
-use crate::error::{Error, error, over_limit};
+use crate::error::{Error, error, invalid, over_limit};
 use crate::limits::MAX_TRANSACTIONS;
 
 #[derive(Default)]
@@ -23,6 +23,7 @@ pub(super) struct Transaction {
     /// By delivery ID. The flag says whether the client has settled the delivery.
     verdicts: BTreeMap<u32, (Unsettled, Verdict, bool)>,
     bytes: usize,
+    ending: Ending,
     /// Why it can only be rolled back.
     failure: Option<Error>,
 }
@@ -62,8 +63,23 @@ impl Transactions {
 }
 
 impl Transaction {
-    pub(super) fn targets(&self) -> impl Iterator<Item = &Address> {
-        self.targets.iter()
+    /// The targets whose deletion would fail the shared channel. The broker refuses a branch with a missing queue without that.
+    pub(super) fn targets_to_check(&self) -> impl Iterator<Item = &Address> {
+        self.targets
+            .iter()
+            .filter(|it| self.is_local() || matches!(it, Address::Exchange { name, .. } if *name != topic_exchange()))
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        self.ending == Ending::Local
+    }
+
+    pub(super) fn end_as(&mut self, ending: Ending) -> Result<(), Error> {
+        if !self.is_local() {
+            return Err(invalid("the transaction has an XID already"));
+        }
+        self.ending = ending;
+        Ok(())
     }
 
     pub(super) fn failure(&self) -> Option<Error> {
@@ -104,7 +120,7 @@ impl Transaction {
         self.verdicts
             .into_values()
             .for_each(|(delivery, verdict, is_settled)| settlements.apply(delivery, verdict, is_settled));
-        settlements.commit(channel, self.messages, discharge, broker);
+        settlements.commit(channel, self.messages, self.ending, discharge, broker);
     }
 
     /// Its deliveries count as failed.

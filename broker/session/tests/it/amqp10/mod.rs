@@ -3,6 +3,7 @@
 mod jms;
 pub(crate) mod peer;
 mod streams;
+mod xa;
 
 use expect_test::{Expect, expect};
 use fe2o3_amqp_types::definitions::{Role, SenderSettleMode};

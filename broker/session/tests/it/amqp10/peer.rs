@@ -6,7 +6,9 @@ use bytes::{Buf, BytesMut};
 use fe2o3_amqp_types::definitions::{Error, Handle, Role};
 use fe2o3_amqp_types::messaging::annotations::OwnedKey;
 use fe2o3_amqp_types::messaging::message::__private::{Deserializable, Serializable};
-use fe2o3_amqp_types::messaging::{Body, DeliveryState, Message, Properties, Source, Target, TargetArchetype};
+use fe2o3_amqp_types::messaging::{
+    Body, DeliveryState, Message, Properties, Rejected, Source, Target, TargetArchetype,
+};
 use fe2o3_amqp_types::performatives::{Attach, Detach, Disposition, Flow, Performative, Transfer};
 use fe2o3_amqp_types::primitives::Value;
 use understudy_amqp10::Translator;
@@ -87,6 +89,11 @@ impl Peer {
             }
             Performative::Disposition(it) => {
                 let outcome = match it.state.unwrap() {
+                    DeliveryState::Rejected(Rejected { error: Some(Error { description: Some(text), .. }) })
+                        if text.starts_with("recovered") =>
+                    {
+                        text
+                    }
                     DeliveryState::Rejected(it) => format!("rejected{}", condition(it.error)),
                     other => format!("{other:?}").split('(').next().unwrap().to_lowercase(),
                 };
