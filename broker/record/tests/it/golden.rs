@@ -856,13 +856,31 @@ fn branches() {
     let [exchange, routing_key, user] = ["x", "k", "u"].map(ShortStr::from_static);
     let (properties, body) = (Bytes::from_static(&[0, 0]), Bytes::from_static(b"body").into());
     let message = Message { exchange, routing_key, properties, persistent: true, parts: None, body };
-    check_record(&Record::Branch(Box::new(BranchRecord::Message { targets: vec![queue(5)], message })), &expect![""]);
+    check_record(
+        &Record::Branch(Box::new(BranchRecord::Message { targets: vec![queue(5)], message })),
+        &expect![[r#"
+        79010100000005000000000000000004
+        000000626f6479010178016b02000000
+        0000
+    "#]],
+    );
     let mut spec = BranchSpec::new(vhost, xid.clone(), user, 9);
     spec.settlements.push((queue(5), Index(6), SettlementKind::Reject));
-    check_piece(&BasePiece::Branch(Box::new(BranchRecord::Add(spec))), &expect![""]);
+    check_piece(
+        &BasePiece::Branch(Box::new(BranchRecord::Add(spec))),
+        &expect![[r#"
+        3d020400000000000000feffffff020a
+        ff000001750900000000000000010000
+        00050000000000000006000000000000
+        0002
+    "#]],
+    );
     check_record(
         &Record::Branch(Box::new(BranchRecord::Decide { vhost, xid, heuristic: Some(Decision::Commit) })),
-        &expect![""],
+        &expect![[r#"
+            79030400000000000000feffffff020a
+            ff0001
+        "#]],
     );
 }
 
