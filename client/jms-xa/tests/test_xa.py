@@ -1,0 +1,45 @@
+"""Runs the Java tests directly and through the gateway, and the example."""
+
+import subprocess
+import unittest
+from pathlib import Path
+
+import brokers
+
+SUBJECTS = {"XaResourceTests", "XaReconnectTests", "XaPoolTests"}
+cluster = brokers.Understudy(lambda _, replicas: replicas[0], gateway=True)
+
+
+def setUpModule():
+    unittest.enterModuleContext(cluster)
+    cluster.await_in_sync()
+    cluster.set_policy("one", "^one-", '{"max-length": 1, "overflow": "reject-publish"}', 0, "queues", False)
+
+
+class Xa(unittest.TestCase):
+    def java(self, *arguments):
+        # Narayana writes its log to the working directory.
+        command = ["java", "-XX:TieredStopAtLevel=1", *arguments]
+        done = subprocess.run(command, cwd=cluster.directory.name, capture_output=True, text=True, timeout=120)
+        self.assertEqual((done.returncode, cluster.complaints()), (0, []), done.stderr)
+        return done.stdout.splitlines(), done.stderr
+
+    def check(self, address):
+        results, traces = self.java("JmsTests", f"amqp://{address}", *SUBJECTS)
+        self.assertEqual({line.split(".")[0] for line in results}, SUBJECTS)
+        self.assertFalse([line for line in results if not line.endswith("\tpassed")], traces)
+
+    def test_example(self):
+        example = Path(__file__).resolve().parents[1] / "examples/TwoPhaseCommit.java"
+        lines, _ = self.java(example, f"amqp://{cluster.gateway_address}", "guest", "guest")
+        self.assertEqual(lines, ["in doubt: 1", "before the commit: null", "after the commit: hello"])
+
+    def test_on_the_primary(self):
+        self.check(next(each["amqp"] for each in cluster.brokers if each["name"] == cluster.primary))
+
+    def test_through_the_gateway(self):
+        self.check(cluster.gateway_address)
+
+
+if __name__ == "__main__":
+    unittest.main()
