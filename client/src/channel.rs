@@ -168,7 +168,8 @@ impl Channel {
     ///
     /// # Errors
     /// [`Error::RolledBack`] if an automatic failover interrupted the transaction. [`Error::OutcomeUnknown`] if the
-    /// session ended after the commit was requested.
+    /// session ended after the commit was requested. The outcome is also unknown after an [`Error::ChannelFailed`] that
+    /// the transaction has not caused, such as a consumer timeout.
     pub async fn tx_commit(&self) -> Result<()> {
         self.request(ChannelState::commit).await.map(drop)
     }

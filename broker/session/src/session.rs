@@ -98,7 +98,7 @@ enum Closing {
 struct Unconfirmed {
     sequence: u64,
     channel: ChannelId,
-    /// `None` for a `tx.commit` whose answer was lost with its link.
+    /// `None` for a `tx.commit` or an XA request whose answer was lost with its link.
     publish: Option<DeliveryTag>,
 }
 

@@ -2,6 +2,7 @@
 
 mod application;
 mod automatic;
+mod branches;
 mod calls;
 mod handles;
 mod tokens;
@@ -18,12 +19,12 @@ use understudy_client::{
 use crate::harness::{LOOK_AGAIN, PATIENCE};
 
 /// Runs the test on this thread and the library on another, so the test may use the harness's blocking waits.
-fn run(test: impl Future<Output = ()>) {
+pub(crate) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async { tokio::time::timeout(2 * PATIENCE, test).await.expect("the test did not finish") });
 }
 
-fn builder(addresses: &[SocketAddr]) -> ConnectionBuilder {
+pub(crate) fn builder(addresses: &[SocketAddr]) -> ConnectionBuilder {
     Connection::builder().hosts(addresses.iter().map(SocketAddr::to_string)).connect_timeout(PATIENCE)
 }
 
@@ -66,7 +67,7 @@ impl Observed {
     }
 }
 
-async fn declare(channel: &Channel, queue: &str) {
+pub(crate) async fn declare(channel: &Channel, queue: &str) {
     channel.queue_declare(queue, QueueOptions::durable()).await.unwrap();
 }
 
@@ -79,7 +80,7 @@ async fn consume(channel: &Channel, queue: &str) -> Consumer {
 }
 
 /// Declares a queue with the messages `0..count`, which are confirmed on return.
-async fn fill(connection: &Connection, queue: &str, count: u32) {
+pub(crate) async fn fill(connection: &Connection, queue: &str, count: u32) {
     let channel = connection.channel().await.unwrap();
     declare(&channel, queue).await;
     channel.confirm_select().await.unwrap();
@@ -119,7 +120,7 @@ async fn await_counts(channel: &Channel, queue: &str, expected: (u32, u32)) {
 }
 
 /// Removes and returns the ready messages.
-async fn drain(connection: &Connection, queue: &str) -> Vec<String> {
+pub(crate) async fn drain(connection: &Connection, queue: &str) -> Vec<String> {
     let (channel, mut bodies) = (connection.channel().await.unwrap(), Vec::new());
     while let Some(delivery) = channel.get(queue).await.unwrap() {
         bodies.push(text(&delivery).to_owned());

@@ -143,7 +143,7 @@ impl Branch {
     /// Commits without a prepare, for a transaction that has no other resource.
     ///
     /// # Errors
-    /// [`Error::Xa`] if the branch was rolled back. After [`Error::OutcomeUnknown`], or if the call is cancelled, it is
+    /// [`Error::Xa`] if the branch was rolled back. After any other error, or if the call is cancelled, it is
     /// either committed or rolled back.
     pub async fn commit_one_phase(self) -> Result<()> {
         self.finish(XaRequest::CommitOnePhase).await.map(drop)

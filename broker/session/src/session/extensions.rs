@@ -71,7 +71,7 @@ impl Session {
     /// Ends the session if it uses extensions that its broker lacks. An older primary would ignore the consumers' credit.
     pub(super) fn check_extensions(&mut self) {
         if self.uses_extensions && self.link.as_ref().is_some_and(|link| !are_supported(link.server_properties())) {
-            let text = "the primary does not support AMQP 1.0: upgrade all brokers";
+            let text = "the primary does not support AMQP 1.0 or XA: upgrade all brokers";
             self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, text));
         }
     }
@@ -104,8 +104,13 @@ impl Session {
         let Some(code) = XaCode::from_number(count.cast_signed()) else {
             return self.fail_on_violation("an unknown XA result");
         };
+        let cause = match code {
+            XaCode::Ok | XaCode::ReadOnly => "",
+            XaCode::TimedOut => "the branch was not prepared within its timeout",
+            _ => "the explanation was lost with the connection; see the log of the primary at that time",
+        };
         let (body, [text, exchange, routing_key]) =
-            (Answer::Xa(XaAnswer::new(code, "")).encode().into(), [ShortStr::EMPTY; 3]);
+            (Answer::Xa(XaAnswer::new(code, cause)).encode().into(), [ShortStr::EMPTY; 3]);
         self.handle_answer(
             id,
             Return { code: Answer::CODE.number(), text, exchange, routing_key, properties: Properties::EMPTY, body },

@@ -354,3 +354,22 @@ fn the_close_of_one_session_flags_only_its_own_messages() {
     pair.say(1, 1, []);
     assert_eq!([1, 2].map(|tag| pair.say(0, 1, [ack(tag, false)])), ["2 is b again", "3 is c"]);
 }
+
+#[test]
+fn an_immediate_message_is_delivered_or_returned_once() {
+    let immediate = |(queue, body)| Request::Publish(Publish { immediate: true, ..message(queue, body) });
+    let conversation = |pair: &mut Pair| {
+        pair.say(0, 1, [declare("q"), prefetch(1), consume("q", false), call(confirm::Select::default())]);
+        let confirmed = pair.say(0, 1, [("q", "a"), ("q", "b"), ("none", "c")].map(immediate));
+        pair.say(0, 1, [ack(1, false)]);
+        pair.say(0, 2, [OpenChannel, call(tx::Select {})]);
+        pair.say(0, 2, [("none", "d"), ("q", "e"), ("q", "f")].map(immediate));
+        vec![confirmed, pair.say(0, 2, [call(tx::Commit {})])]
+    };
+    let expected = expect![[r#"
+        1 is a; ack 1; ack 2; ack 3; no consumer for b; returned c
+        2 is e; no consumer for f; returned d; tx.commit-ok
+        queues: q 0/1
+    "#]];
+    check(1, conversation, &expected);
+}

@@ -9,3 +9,4 @@ mod no_ack;
 mod pair;
 mod requests;
 mod single_active;
+mod xa;

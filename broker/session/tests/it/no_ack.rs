@@ -1,7 +1,6 @@
 //! A no-ack delivery that has arrived never comes again, however its channel or session ends.
 
 use understudy_core::AdminCommand;
-use understudy_protocol::Publish;
 use understudy_record::Index;
 use understudy_session::Request::{self, OpenChannel};
 

@@ -8,7 +8,7 @@ use understudy_core::{
     AdminCommand, CloseOutcome, Command, ConnectionId, ConnectionInfo, Core, Outputs, SESSIONS_SINCE, Time,
 };
 use understudy_node::wire;
-use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
+use understudy_protocol::extension::{Answer, EXTENSIONS_CAPABILITY};
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, End, Event, FieldTable, Method, MethodId, Output, ServerConfig,
     ServerConnection,
@@ -130,12 +130,13 @@ impl Pair {
 
     /// A new primary with another store takes over the log. It may have lost committed records before `trusted_from`.
     pub(crate) fn fail_over(&mut self, trusted_from: Index) {
+        let version = self.core.cluster_version().max(SESSIONS_SINCE);
         (self.core, self.replica, self.out) = (Core::new(self.log.len() as u64), Core::new(0), Outputs::default());
         for (index, record) in (1..).map(Index).zip(&self.log) {
             let record = record.for_followers().unwrap_or_else(|| record.clone());
             [&mut self.core, &mut self.replica].into_iter().for_each(|core| core.apply(index, &record).unwrap());
         }
-        self.core.set_cluster_version(SESSIONS_SINCE);
+        self.core.set_cluster_version(version);
         self.core.set_time(self.time());
         self.core.trust_delivery_marks_from(trusted_from);
         let store = StoreId(if self.has_cloned_stores { 0 } else { self.log.len() as u128 });
@@ -398,7 +399,13 @@ impl Client {
                     format!("{} is {}{}", it.delivery_tag.0, text(&it.body), again(it.redelivered))
                 }
                 SessionEvent::GotMessage(_, it) => format!("got {}{}", text(&it.body), again(it.redelivered)),
-                SessionEvent::Return(_, it) => format!("returned {}", text(&it.body)),
+                SessionEvent::Return(_, it) => match Answer::decode(&it) {
+                    Some(Answer::Xa(answer)) => {
+                        answer.recovered.iter().fold(format!("{:?}", answer.code), |line, xid| format!("{line} {xid}"))
+                    }
+                    _ if it.code == 313 => format!("no consumer for {}", text(&it.body)),
+                    _ => format!("returned {}", text(&it.body)),
+                },
                 SessionEvent::ChannelFailed(_, fault) => format!("channel error {}", fault.code.number()),
                 SessionEvent::ChannelClosed(_) => "channel closed".to_owned(),
                 SessionEvent::Failed(fault) if fault.cause == MethodId::NONE => {

@@ -208,3 +208,20 @@ fn amqps_verifies_the_broker() {
         assert!(error.to_string().contains("certificate"), "{error}");
     });
 }
+
+#[test]
+fn an_immediate_message_needs_a_consumer() {
+    let broker = Single::start();
+    run(async {
+        let channel = builder(&[broker.amqp()]).connect().await.unwrap().channel().await.unwrap();
+        declare(&channel, "work").await;
+        channel.confirm_select().await.unwrap();
+        let stored = channel.publish("", "work", Message::new("same").mandatory()).await.unwrap();
+        let returned = channel.publish("", "work", Message::new("same").immediate()).await.unwrap();
+        assert!(stored.await.unwrap().is_ack());
+        assert!(matches!(returned.await.unwrap(), Confirmation::Returned(it) if it.code == 313));
+        let mut consumer = consume(&channel, "work").await;
+        assert!(channel.publish("", "work", Message::new("now").immediate()).await.unwrap().await.unwrap().is_ack());
+        assert_eq!([text(&next(&mut consumer).await), text(&next(&mut consumer).await)], ["same", "now"]);
+    });
+}
