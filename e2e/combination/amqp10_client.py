@@ -20,11 +20,11 @@ def set_capabilities(terminus: Any, *names: str) -> None:
 class Connection:
     """It fails on any outcome but acceptance, and on any detach that it has not asked for or allowed."""
 
-    def __init__(self, port: int, timeout: float) -> None:
+    def __init__(self, port: int, timeout: float, container: str = "combination") -> None:
         self._socket = socket.create_connection(("127.0.0.1", port), timeout)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
         self._engine, self._transport, self._events = proton.Connection(), proton.Transport(), proton.Collector()
-        self._engine.container = "combination"
+        self._engine.container = container
         self._engine.collect(self._events)
         self._transport.sasl().allowed_mechs("ANONYMOUS")
         self._transport.bind(self._engine)
@@ -33,6 +33,7 @@ class Connection:
         self._awaited: dict[Any, str] = {}
         self._handlers: dict[Any, Callable[[Any, Any], None]] = {}
         self._detachable: set[Any] = set()
+        self._to_be_rejected: Any = None
 
     def begin(self) -> Any:
         session = self._engine.session()
@@ -66,6 +67,12 @@ class Connection:
             delivery.update(TRANSACTIONAL)
         self._awaited[delivery] = f"the outcome of {message.id or message.body}"
         return delivery
+
+    def await_rejection(self, link: Any, message: Any) -> Any:
+        """Sends a request whose answer is the error of a rejection."""
+        self._to_be_rejected = self.send(link, message)
+        self.await_answers()
+        return self._to_be_rejected.remote.condition
 
     def flush(self) -> None:
         while (size := self._transport.pending()) > 0:
@@ -133,6 +140,7 @@ class Connection:
         awaited, state = self._awaited.pop(delivery), delivery.remote_state
         if state == TRANSACTIONAL:
             state = delivery.remote.data[1].descriptor
-        if state not in (ACCEPTED.descriptor, DECLARED):
+        allowed = [proton.Delivery.REJECTED] if delivery == self._to_be_rejected else [ACCEPTED.descriptor, DECLARED]
+        if state not in allowed:
             raise Failure(f"{awaited} is {state}: {delivery.remote.condition}")
         delivery.settle()

@@ -68,7 +68,7 @@ class Scene:
         if moment == "before":
             self.send()
         self.cluster.write("POST", MOVE_PATH, {"to": target})
-        if moment == "pause":
+        if moment == "pause" and not self.workload.delays_move:
             wait_for(obstacle, self.cluster.timeout, 0.001)
         else:
             time.sleep(self.random.uniform(0, MAX_MOVE_DELAY_SECONDS))

@@ -11,6 +11,7 @@ import queue_features  # noqa: F401
 import setting_features  # noqa: F401
 import spread_features
 import stream_features  # noqa: F401
+import xa_features  # noqa: F401
 from events import ENDING_DIRECT_CONNECTIONS, EVENTS, INTERRUPTIONS, MOVES
 from workload import CORE, FEATURES
 

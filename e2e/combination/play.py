@@ -80,6 +80,7 @@ class Run:
             self._play_step(number)
         self._begin(f"the contents after step {act.steps[-1]}" + (f" and a {name}" if name else ""))
         workload.begin_step()
+        workload.expects_move = act.interruption in MOVES
         if name:
             self._prepare_event(name)
             self._causes.add(Cause.INTERRUPTION)
@@ -93,6 +94,7 @@ class Run:
         generator = plan.generator(number)
         self.position = f"step {number}" + (f" with the event {name}" if name else "")
         workload.begin_step()
+        workload.expects_move = plan.events.get(number) in MOVES
         workload.replenish(generator)
 
         def send() -> None:

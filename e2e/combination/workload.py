@@ -146,6 +146,10 @@ class Workload:
         self.depths: dict[str, int] = {}
         # New connections bypass the gateway.
         self.is_direct = False
+        # The plan has a move in this step, or at this end of an act.
+        self.expects_move = False
+        # That move cannot reach its pause until the step has decided an XA branch.
+        self.delays_move = False
         self._features = {name: it for name, it in FEATURES.items() if name == CORE or name in features}
         self._names = self._connections = 0
         self._set_up(seed)
