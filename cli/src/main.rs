@@ -52,6 +52,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Binding(options) => runtime.block_on(management::list(Kind::Bindings, options)),
         Command::Connection(options) => runtime.block_on(management::list(Kind::Connections, options)),
         Command::Consumer(options) => runtime.block_on(management::list(Kind::Consumers, options)),
+        Command::Transaction(options) => runtime.block_on(management::transactions::run(options)),
         Command::Vhost(options) => runtime.block_on(admin::vhost(options)),
         Command::Group(options) => runtime.block_on(management::group::run(options)),
         Command::User(options) => runtime.block_on(admin::user(options)),

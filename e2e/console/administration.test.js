@@ -77,3 +77,27 @@ browserTest("a policy is created, edited and deleted", async (ui) => {
   await ui.page.getByText("There are no policies.").waitFor();
   assert.deepEqual(await effective(), {});
 });
+
+// The tests' AMQP client has no XA, so the API's answers are simulated.
+browserTest("an XA branch is rolled back and forgotten, each after a warning", async (ui) => {
+  const branch = { vhost: "/", xid: "1:0a:", user: "<b>ann</b>", queues: ["paid"], publishes: 1, settlements: 0 };
+  /** @type {string[]} */
+  const posts = [];
+  await ui.page.route(/api\/understudy\/transactions/, (route) => {
+    if (route.request().method() === "POST") {
+      posts.push(route.request().url().split("transactions/")[1]);
+      return route.fulfill({ status: 204 });
+    }
+    const state = ["in-doubt", "heuristic-rollback"][posts.length];
+    const items = state ? [{ ...branch, state }] : [];
+    return route.fulfill({ json: { items, page: 1, page_count: 1, filtered_count: items.length } });
+  });
+  await ui.logIn("#/transactions");
+  await ui.row("<b>ann</b>").getByRole("button", { name: "Roll back" }).click();
+  await ui.dialog.getByText("permanently discards").waitFor();
+  await ui.submit("Roll back");
+  await ui.row("rolled back by hand").waitFor();
+  await ui.perform("Forget 1:0a:", "Forget");
+  await ui.page.getByText("There are no branches.").waitFor();
+  assert.deepEqual(posts, ["%2F/1%3A0a%3A/rollback", "%2F/1%3A0a%3A/forget"]);
+});

@@ -20,7 +20,7 @@ browserTest("a login survives a reload and ends with the logout", async (ui) => 
 
 browserTest("tags decide which pages and actions appear, and a deleted user is logged out", async (ui) => {
   const pages = () => ui.page.getByRole("navigation", { name: "Main" }).getByRole("link").allTextContents();
-  const common = ["Overview", "Queues", "Exchanges", "Connections", "Sessions"];
+  const common = ["Overview", "Queues", "Exchanges", "Connections", "Sessions", "Transactions"];
   await cluster.api("PUT", "users/viewer", { password: "pässwörd:€", tags: "management" });
   await ui.logIn("#/users", "viewer", "pässwörd:€");
   await ui.heading("Page not available").waitFor();

@@ -525,3 +525,44 @@ tests:
     alert_rule_test:
       - { eval_time: 4m, alertname: UnderstudyManyFailovers, exp_alerts: [] }
       - { eval_time: 14m, alertname: UnderstudyManyFailovers, exp_alerts: [] }
+  - name: XA branches grow old, stay decided by hand, and approach each limit in turn
+    interval: 1m
+    input_series:
+      - { series: 'understudy_xa_oldest_branch_age_seconds{broker_namespace="a", broker_cluster="b"}', values: "0+60x70" }
+      - { series: 'understudy_xa_branches_in_doubt{broker_namespace="a", broker_cluster="b"}', values: "1x9 75x9 1x50" }
+      - { series: 'understudy_xa_branches_heuristic{broker_namespace="a", broker_cluster="b"}', values: "10x70" }
+      - { series: 'understudy_xa_branches_limit{broker_namespace="a", broker_cluster="b"}', values: "100x70" }
+      - { series: 'understudy_xa_memory_bytes{broker_namespace="a", broker_cluster="b"}', values: "80x29 81x9 0x30" }
+      - { series: 'understudy_xa_memory_limit_bytes{broker_namespace="a", broker_cluster="b"}', values: "100x70" }
+      - { series: 'understudy_xa_large_message_bytes{broker_namespace="a", broker_cluster="b"}', values: "80x49 81x9 0x10" }
+      - { series: 'understudy_xa_large_message_limit_bytes{broker_namespace="a", broker_cluster="b"}', values: "100x70" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: UnderstudyBranchInDoubt, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: UnderstudyBranchInDoubt
+        exp_alerts:
+          - exp_labels: { broker_namespace: a, broker_cluster: b, severity: warning }
+            exp_annotations:
+              summary: An XA branch of a/b has been in doubt for more than 5 minutes
+              description: Its messages reach no consumer. Run `understudy transaction list`, and check its transaction manager.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#branch-in-doubt
+      - { eval_time: 59m, alertname: UnderstudyHeuristicDecision, exp_alerts: [] }
+      - eval_time: 61m
+        alertname: UnderstudyHeuristicDecision
+        exp_alerts:
+          - exp_labels: { broker_namespace: a, broker_cluster: b, severity: warning }
+            exp_annotations:
+              summary: a/b has XA branches that were decided by hand and not forgotten
+              description: Check that the other resources have the same outcome, then run `understudy transaction forget`.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#heuristic-decision
+      - { eval_time: 9m, alertname: UnderstudyBranchesNearLimit, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: UnderstudyBranchesNearLimit
+        exp_alerts: &near-limit
+          - exp_labels: { broker_namespace: a, broker_cluster: b, severity: warning }
+            exp_annotations:
+              summary: The XA branches of a/b use more than 80 % of a limit
+              description: At the limit, new branches of all users are rolled back. Run `understudy transaction list`.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#branches-near-limit
+      - { eval_time: 35m, alertname: UnderstudyBranchesNearLimit, exp_alerts: *near-limit }
+      - { eval_time: 55m, alertname: UnderstudyBranchesNearLimit, exp_alerts: *near-limit }

@@ -249,6 +249,37 @@ spec:
             summary: "A reader of stream {{ $labels.queue }} (vhost {{ $labels.vhost }}) of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has missed messages"
             description: Retention removed messages before a reader had read them. Run `understudy queue show`, then speed up the reader or retain more.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#stream-reader-overtaken
+    - name: understudy-transactions
+      rules:
+        - alert: UnderstudyBranchInDoubt
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_xa_oldest_branch_age_seconds) > 300
+          for: 1m
+          labels: { severity: warning }
+          annotations:
+            summary: "An XA branch of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has been in doubt for more than 5 minutes"
+            description: Its messages reach no consumer. Run `understudy transaction list`, and check its transaction manager.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#branch-in-doubt
+        - alert: UnderstudyHeuristicDecision
+          expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_xa_branches_heuristic) > 0
+          for: 1h
+          labels: { severity: warning }
+          annotations:
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has XA branches that were decided by hand and not forgotten"
+            description: Check that the other resources have the same outcome, then run `understudy transaction forget`.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#heuristic-decision
+        - alert: UnderstudyBranchesNearLimit
+          expr: |
+            max by (broker_namespace, broker_cluster, namespace, cluster) (
+              (understudy_xa_branches_in_doubt + understudy_xa_branches_heuristic) / understudy_xa_branches_limit > 0.8
+              or understudy_xa_memory_bytes / understudy_xa_memory_limit_bytes > 0.8
+              or understudy_xa_large_message_bytes / understudy_xa_large_message_limit_bytes > 0.8
+            )
+          for: 2m
+          labels: { severity: warning }
+          annotations:
+            summary: "The XA branches of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} use more than 80 % of a limit"
+            description: At the limit, new branches of all users are rolled back. Run `understudy transaction list`.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#branches-near-limit
     - name: understudy-certificates
       rules:
         - alert: UnderstudyCertificateExpires

@@ -1,6 +1,7 @@
 //! A request as its handler sees it: the user, the decoded path and query, and the body.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -90,6 +91,11 @@ impl Call {
         &self.caller
     }
 
+    /// `None` for a gRPC caller.
+    pub(crate) fn client_address(&self) -> Option<SocketAddr> {
+        if let Caller::Client(client) = &self.caller { Some(client.address) } else { None }
+    }
+
     pub(crate) fn request(&self) -> &Request<Bytes> {
         &self.request
     }
@@ -114,8 +120,7 @@ impl Call {
 
     /// The same, with one outcome for each change.
     pub(crate) async fn try_changes(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>> {
-        let client = if let Caller::Client(client) = &self.caller { Some(client.address) } else { None };
-        self.api.host().administer_for(self.user.name(), client, changes).await
+        self.api.host().administer_for(self.user.name(), self.client_address(), changes).await
     }
 
     /// Runs parsing or sorting on another thread, when it is this user's turn.

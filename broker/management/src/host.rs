@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use understudy_core::{Account, DefinitionSelection};
+use understudy_core::{Account, AdminCommand, DefinitionSelection};
 use understudy_group::{GroupSpec, GroupStatus};
 use understudy_proto::{AdminChange, AdminOutcome, Definitions};
 use understudy_record::{Epoch, ReplicaName};
@@ -31,6 +31,16 @@ pub trait Host: Send + Sync {
         changes: Vec<AdminChange>,
     ) -> Result<Vec<AdminOutcome>, ApiError> {
         self.administer(changes).await
+    }
+
+    /// Applies an [`AdminCommand::resolve_branch`] in this cluster, waits for its commit, and logs it as this user's decision.
+    async fn resolve_branch(
+        &self,
+        _user: &str,
+        _client: Option<SocketAddr>,
+        _command: AdminCommand,
+    ) -> Result<(), ApiError> {
+        Err(ApiError::not_found())
     }
 
     /// Only the selected definitions, with their patterns as they were written.

@@ -1,7 +1,7 @@
 //! Estimates the memory that a request needs, from its route, its body and the number of objects that it may read.
 
 use http::Method;
-use understudy_core::{Core, ObjectCounts};
+use understudy_core::{BranchFigures, Core, ObjectCounts};
 
 use crate::call::MAX_OBJECT_BYTES;
 use crate::message::MAX_PAYLOAD_BYTES;
@@ -31,6 +31,7 @@ pub(crate) enum Growth {
     WithObjects(fn(&ObjectCounts) -> usize),
     /// A read that may describe every consumer.
     WithConsumers,
+    WithBranches,
 }
 
 impl Growth {
@@ -40,6 +41,10 @@ impl Growth {
             Self::Known(load) => load.bytes,
             Self::WithObjects(bytes) => bytes(&core.object_counts()),
             Self::WithConsumers => core.consumer_count() * TREE_BYTES,
+            Self::WithBranches => {
+                let BranchFigures { in_doubt, heuristic, .. } = core.branch_figures();
+                (in_doubt + heuristic) * TREE_BYTES
+            }
         }
     }
 
@@ -61,6 +66,7 @@ impl Growth {
             (_, ["vhosts"] | ["vhosts", _]) => |it| it.queues * ROW_BYTES + it.exchanges * TREE_BYTES,
             (_, ["queues"] | ["queues", _]) => |it| it.queues * ROW_BYTES,
             (_, ["queues", _, _] | ["channels", _] | ["consumers", ..]) => return Self::WithConsumers,
+            (_, ["understudy", "transactions", ..]) => return Self::WithBranches,
             (_, ["exchanges"] | ["exchanges", _]) => |it| it.exchanges * ROW_BYTES,
             (_, ["bindings", ..] | [_, _, _, "bindings", ..]) => |it| (it.queues + it.bindings) * ROW_BYTES,
             (_, ["connections" | "channels"] | ["connections", _, _] | ["vhosts", _, "connections" | "channels"])

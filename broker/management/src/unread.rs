@@ -36,6 +36,7 @@ pub(crate) fn warn(call: &Call, path: &str) {
         (&Method::DELETE, "queues/{vhost}/{name}") => (&["if-empty", "if_empty", "if-unused", "if_unused"], true),
         (&Method::DELETE, "exchanges/{vhost}/{name}") => (&["if-unused", "if_unused"], true),
         (&Method::DELETE, _) => (&[], false),
+        _ if path.starts_with("understudy/transactions/") => (&[], false),
         _ => (
             &["set"],
             !["/protection", "/drain", "/spread", "/recover", "/enable"].iter().any(|end| path.ends_with(end)),

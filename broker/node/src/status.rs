@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use understudy_core::Login;
+use understudy_core::{BranchFigures, Login};
 use understudy_election::Incarnation;
 use understudy_journal::Progress;
 use understudy_record::version::ClusterVersion;
@@ -236,6 +236,7 @@ pub struct Shared {
     waits: Mutex<Option<String>>,
     slow_backups: Mutex<Vec<ReplicaName>>,
     remote: Mutex<RemoteStatus>,
+    branches: Mutex<BranchFigures>,
 }
 
 impl Shared {
@@ -282,6 +283,7 @@ impl Shared {
             waits: Mutex::new(None),
             slow_backups: Mutex::default(),
             remote: Mutex::default(),
+            branches: Mutex::default(),
         }
     }
 
@@ -314,6 +316,17 @@ impl Shared {
 
     pub(crate) fn set_retained_letters(&self, count: u64) {
         self.retained_letters.store(count, Ordering::Relaxed);
+    }
+
+    /// The branches of distributed transactions. Empty unless this replica is the primary.
+    pub fn branches(&self) -> BranchFigures {
+        self.branches.lock().map(|figures| *figures).unwrap_or_default()
+    }
+
+    pub(crate) fn set_branches(&self, figures: BranchFigures) {
+        if let Ok(mut branches) = self.branches.lock() {
+            *branches = figures;
+        }
     }
 
     /// The primary's [`Continuity::since`](understudy_election::Continuity::since). Meaningless on a backup.

@@ -68,6 +68,9 @@ fn describe(command: &AdminCommand) -> Option<String> {
         ClearPolicy { vhost, operator, name } => format!("clear {} '{name}' in '{vhost}'", policy_kind(operator)),
         SetDefaultQueueType { vhost, .. } => format!("set the default queue type of '{vhost}'"),
         SetGlobalParameter { name, .. } => format!("change global parameter '{name}'"),
+        SetParameter { vhost, parameter } if command.resolves_branch() => {
+            format!("XA branch of '{}' in '{vhost}': {}", parameter.name, parameter.value)
+        }
         SetParameter { vhost, parameter } => {
             let verb = if parameter.value.is_empty() { "clear" } else { "set" };
             format!("{verb} {} '{}' in '{vhost}'", parameter.component, parameter.name)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tonic::Status;
 use understudy_core::{AdminCommand, Core, Definitions, PolicyChangeCost};
-use understudy_node::{ControlEvent, RoleStatus, Shared};
+use understudy_node::{AdminOutcomes, ControlEvent, RoleStatus, Shared};
 use understudy_proto as wire;
 use understudy_record::LogId;
 
@@ -91,8 +91,19 @@ impl LocalNode {
         let checked = changes.iter().map(|change| change.as_ref().map(convert::warning).map_err(String::clone));
         let checked = checked.collect();
         let commands: Vec<_> = changes.into_iter().flatten().collect();
-        let (audit, core) = (Audit::new(caller.user.clone(), caller.client, &commands), self.core.clone());
-        let commands = commands.into_iter().map(substitute).collect();
+        let audit: Audit = Audit::new(caller.user.clone(), caller.client, &commands);
+        let outcomes: AdminOutcomes = self.run_audited(audit, commands.into_iter().map(substitute).collect()).await?;
+        Ok(convert::outcomes(checked, outcomes).outcomes)
+    }
+
+    /// Applies and logs a decision on a branch, which [`Self::administer`] refuses. Returns the reason for a refusal.
+    pub(crate) async fn resolve_branch(&self, caller: Caller, command: AdminCommand) -> Result<Option<String>, Status> {
+        let audit: Audit = Audit::new(caller.user, caller.client, std::slice::from_ref(&command));
+        Ok(self.run_audited(audit, vec![command]).await?.pop().and_then(|outcome| Some(outcome.err()?.to_string())))
+    }
+
+    async fn run_audited(&self, audit: Audit, commands: Vec<AdminCommand>) -> Result<AdminOutcomes, Status> {
+        let core: CoreHandle = self.core.clone();
         // Spawn a task, so that the change is logged even if the caller disconnects.
         let task = tokio::spawn(async move {
             let outcomes = core.administer(commands).await;
@@ -101,8 +112,7 @@ impl LocalNode {
             }
             outcomes
         });
-        let outcomes = task.await.map_err(|error| Status::internal(error.to_string()))??;
-        Ok(convert::outcomes(checked, outcomes).outcomes)
+        Ok(task.await.map_err(|error| Status::internal(error.to_string()))??)
     }
 
     pub(crate) async fn policy_change_cost(

@@ -54,7 +54,11 @@ pub(super) fn read_catalog(sent: wire::GroupCatalog) -> Result<Catalog, String> 
 pub(super) fn read_configuration(sent: wire::SetConfiguration) -> Result<Configuration, String> {
     let commands =
         sent.changes.into_iter().map(command_from_wire).chain(sent.parameters.into_iter().map(read_parameter));
-    Ok(Configuration::new(commands.collect::<Result<Vec<_>, _>>()?, sent.open_guest))
+    let commands: Vec<AdminCommand> = commands.collect::<Result<_, _>>()?;
+    if commands.iter().any(AdminCommand::resolves_branch) {
+        return Err("a configuration cannot decide an XA branch".to_owned());
+    }
+    Ok(Configuration::new(commands, sent.open_guest))
 }
 
 /// `log` is the one that `definitions` come from.
@@ -126,4 +130,24 @@ fn changes(all: wire::Definitions) -> impl Iterator<Item = Change> {
         .chain(all.exchanges.into_iter().map(Change::DeclareExchange))
         .chain(all.queues.into_iter().map(Change::DeclareQueue))
         .chain(all.bindings.into_iter().map(Change::Bind))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_configuration_cannot_decide_a_branch() {
+        let [vhost, component, name, value] =
+            ["/", "understudy.resolve-branch", "anna", "commit 1:01:"].map(str::to_owned);
+        let change = wire::Parameter { vhost, component, name, value, resume: false };
+        let wire::Parameter { vhost, component, name, value, .. } = change.clone();
+        let parameters =
+            vec![wire::SetParameter { vhost, component, name, value, origin: LogId(7).to_string(), stopped: false }];
+        let changes = vec![wire::AdminChange { change: Some(Change::SetParameter(change)) }];
+        for (changes, parameters) in [(changes, Vec::new()), (Vec::new(), parameters)] {
+            let refusal = read_configuration(wire::SetConfiguration { changes, parameters, open_guest: false }).err();
+            assert_eq!(refusal.as_deref(), Some("a configuration cannot decide an XA branch"));
+        }
+    }
 }

@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use http::StatusCode;
 use rustix::process::{Resource, getrlimit};
 use tonic::{Code, Request, Status};
-use understudy_core::{Account, DefinitionSelection};
+use understudy_core::{Account, AdminCommand, DefinitionSelection};
 use understudy_group::GroupStatus;
 use understudy_management::{
     ApiError, Client, GroupChange, GroupOutcome, GroupResolution, Host, LinkId, LinkReport, Listener, NodeReport,
@@ -22,7 +22,7 @@ use understudy_proto::control_server::Control;
 use understudy_proto::management_client::ManagementClient;
 use understudy_record::{Epoch, ReplicaName};
 
-use crate::admin::{Caller, definitions_to_wire};
+use crate::admin::{Caller, LocalNode, definitions_to_wire};
 use crate::auth::Authenticator;
 use crate::config::Config;
 use crate::control::ControlService;
@@ -97,6 +97,18 @@ impl Host for Process {
         changes: Vec<wire::AdminChange>,
     ) -> Result<Vec<wire::AdminOutcome>, ApiError> {
         self.control.group.administer_for(&Caller { user: user.to_owned(), client }, changes).await.map_err(unavailable)
+    }
+
+    async fn resolve_branch(
+        &self,
+        user: &str,
+        client: Option<SocketAddr>,
+        command: AdminCommand,
+    ) -> Result<(), ApiError> {
+        let (node, caller): (LocalNode, Caller) =
+            (LocalNode::new(self.control.core.clone()), Caller { user: user.to_owned(), client });
+        let refusal: Option<String> = node.resolve_branch(caller, command).await.map_err(unavailable)?;
+        refusal.map_or(Ok(()), |reason| Err(ApiError::bad_request(reason)))
     }
 
     async fn select_definitions(&self, selection: DefinitionSelection) -> Result<wire::Definitions, ApiError> {

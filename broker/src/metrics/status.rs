@@ -1,9 +1,10 @@
 //! The metrics that are copied from the core thread's published status at each scrape, so that it does no work for them.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use understudy_core::{MAX_BRANCH_MEMORY_BYTES, MAX_BRANCH_PART_BYTES, MAX_BRANCHES};
 use understudy_node::{NodeStatus, RoleStatus, Shared, Usage};
 use understudy_replication::CatchUpProgress;
 
@@ -41,6 +42,19 @@ const GAUGES: &[Row] = &[
     ("sessions", "Resumable client sessions; 0 on backups", |it| it.shared.sessions()[0]),
     ("sessions_absent", "Sessions that have lost their connection and have not resumed; 0 on backups",
         |it| it.shared.sessions()[1]),
+    ("xa_branches_in_doubt", "Prepared XA branches that wait for a decision; 0 on backups",
+        |it| it.shared.branches().in_doubt as u64),
+    ("xa_branches_heuristic", "XA branches that were decided by hand and are not forgotten; 0 on backups",
+        |it| it.shared.branches().heuristic as u64),
+    ("xa_branches_limit", "Limit on in-doubt and heuristic XA branches together", |_| MAX_BRANCHES as u64),
+    ("xa_oldest_branch_age_seconds", "Age of the oldest in-doubt XA branch; 0 without one, and on backups",
+        |it| it.shared.branches().oldest_prepared_ms.map_or(0, seconds_since)),
+    ("xa_memory_bytes", "Bytes of memory that XA branches take on each replica; 0 on backups",
+        |it| it.shared.branches().memory_bytes),
+    ("xa_memory_limit_bytes", "Limit on the memory of XA branches in bytes", |_| MAX_BRANCH_MEMORY_BYTES),
+    ("xa_large_message_bytes", "Bytes of large messages that XA branches keep on disk; 0 on backups",
+        |it| it.shared.branches().part_bytes),
+    ("xa_large_message_limit_bytes", "Limit on the large messages of XA branches in bytes", |_| MAX_BRANCH_PART_BYTES),
     ("memory_alarm", "1 while this broker's memory alarm is raised, otherwise 0",
         |it| it.usage.alarms.memory.is_some().into()),
     ("memory_resident_bytes", "Resident memory of this broker in bytes", |it| it.usage.resident),
@@ -76,6 +90,10 @@ const COUNTERS: &[Row] = &[
     ("unreadable_reads_total", "Times that this replica, as primary, failed to read data for a backup from its own disk",
         |it| it.status.unreadable_reads),
 ];
+
+fn seconds_since(unix_ms: u64) -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(Duration::from_millis(unix_ms)).as_secs()
+}
 
 struct Reading<'a> {
     shared: &'a Shared,

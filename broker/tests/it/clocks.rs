@@ -14,7 +14,7 @@ const HOUR_SECONDS: i64 = 3600;
 const QUIET_LEASES: u32 = 4;
 
 /// The process's own library of C, but for the time of day. Made by the compiler driver that every Rust program is linked with.
-fn shifted_clock(root: &Path) -> String {
+pub(crate) fn shifted_clock(root: &Path) -> String {
     let library = root.join("shifted_clock.so");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/data/shifted_clock.c");
     let made = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status().unwrap();

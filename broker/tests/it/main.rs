@@ -10,6 +10,7 @@ mod arrows;
 mod backup_file;
 mod bad_clients;
 mod bad_surroundings;
+mod branches;
 mod catch_up;
 mod chaos;
 mod client_library;

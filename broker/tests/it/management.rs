@@ -24,7 +24,7 @@ fn listen(settings: &mut Settings) -> Api {
     Api::guest(address)
 }
 
-fn single() -> (Single, Api) {
+pub(crate) fn single() -> (Single, Api) {
     let mut api = None;
     let broker = Single::start_with(|settings| api = Some(listen(settings)));
     (broker, api.unwrap())

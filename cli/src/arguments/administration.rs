@@ -8,7 +8,7 @@ use super::group::MoveVhostOptions;
 use super::kubernetes::KubeOptions;
 
 /// Selects the cluster to administer.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct TargetOptions {
     /// Name of the BrokerCluster or BrokerGroup; required unless --dir or --brokers is set
     #[arg(long, short, value_name = "NAME", required_unless_present_any = ["dir", "brokers"], conflicts_with = "dir")]

@@ -11,6 +11,7 @@ mod links;
 mod local;
 mod queues;
 mod recovery;
+mod transactions;
 
 pub(crate) use administration::*;
 pub(crate) use group::*;
@@ -19,6 +20,7 @@ pub(crate) use links::*;
 pub(crate) use local::*;
 pub(crate) use queues::*;
 pub(crate) use recovery::*;
+pub(crate) use transactions::*;
 
 #[derive(Debug, Parser)]
 #[command(name = "understudy", bin_name = bin_name(), version, about = "Understudy: a hot-standby AMQP broker")]
@@ -67,6 +69,8 @@ pub(crate) enum Command {
     Connection(ListOnlyOptions),
     /// List consumers
     Consumer(ListOnlyOptions),
+    /// List the prepared branches of distributed (XA) transactions, and decide them by hand
+    Transaction(TransactionOptions),
     /// Manage virtual hosts
     Vhost(VhostOptions),
     /// Show the sets of a group, drain one, or make a former set standalone

@@ -15,8 +15,8 @@ import { Table } from "./table.js";
 const PAGE_SIZE = 50;
 const TYPING_PAUSE_MS = 200;
 
-/** @param {{value: string, noun: string}} props */
-function Filter({ value, noun }) {
+/** @param {{value: string, noun: string, by: string}} props */
+function Filter({ value, noun, by }) {
   const [text, setText] = useState(value);
   useEffect(() => setText(value), [value]);
   useEffect(() => {
@@ -26,8 +26,8 @@ function Filter({ value, noun }) {
   }, [text]);
   /** @param {{currentTarget: HTMLInputElement}} event */
   const onInput = (event) => setText(event.currentTarget.value);
-  return html`<input type="search" aria-label="Filter ${noun} by name" placeholder="Filter by name" spellcheck=${false}
-    value=${text} onInput=${onInput} />`;
+  return html`<input type="search" aria-label="Filter ${noun} by ${by}" placeholder="Filter by ${by}"
+    spellcheck=${false} value=${text} onInput=${onInput} />`;
 }
 
 /** @param {{data: Page<unknown>}} props */
@@ -47,13 +47,23 @@ function Pager({ data: { items, page, page_count, filtered_count } }) {
  * The children are further controls for the toolbar.
  * @template T
  * @param {{target: string, noun: string, columns: import("./table.js").Column<T>[], rowKey: (row: T) => unknown,
- *   named?: boolean, children?: Content}} props `named` is false if the rows have no name to filter and sort by.
+ *   named?: boolean, nameLabel?: string, sort?: string, children?: Content}} props `named` is false if the rows have
+ *   no name to filter and sort by. `sort` is the field of the initial order.
  */
-export function PagedList({ target, noun, columns, rowKey, named = true, children }) {
+export function PagedList({
+  target,
+  noun,
+  columns,
+  rowKey,
+  named = true,
+  nameLabel = "name",
+  sort = "name",
+  children,
+}) {
   const { params } = useStore(route);
   const filter = params.get("filter") ?? "";
   const page = params.get("page") ?? "1";
-  const order = { field: params.get("sort") ?? (named ? "name" : ""), descending: params.has("descending") };
+  const order = { field: params.get("sort") ?? (named ? sort : ""), descending: params.has("descending") };
   const query = new URLSearchParams({ page, page_size: String(PAGE_SIZE) });
   if (filter) query.set("name", filter);
   if (order.field) query.set("sort", order.field);
@@ -73,7 +83,7 @@ export function PagedList({ target, noun, columns, rowKey, named = true, childre
     onSort=${onSort} empty=${filter ? `No ${noun} match the filter.` : `There are no ${noun}.`} />`;
   return html`<div class="card">
     <div class="toolbar">
-      ${named && html`<${Filter} value=${filter} noun=${noun} />`}
+      ${named && html`<${Filter} value=${filter} noun=${noun} by=${nameLabel} />`}
       ${children}
       ${data && data.items.length > 0 && html`<${Pager} data=${data} />`}
     </div>

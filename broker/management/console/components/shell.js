@@ -16,6 +16,7 @@ import { PoliciesPage } from "../pages/policies.js";
 import { QueuePage } from "../pages/queue.js";
 import { QueuesPage } from "../pages/queues.js";
 import { SessionsPage } from "../pages/sessions.js";
+import { TransactionsPage } from "../pages/transactions.js";
 import { UsersPage } from "../pages/users.js";
 import { DialogHost } from "./dialog.js";
 import { Notices } from "./notices.js";
@@ -38,6 +39,7 @@ const PAGES = [
   { id: "exchange", parent: "exchanges", view: ExchangePage },
   { id: "connections", label: "Connections", view: ConnectionsPage },
   { id: "sessions", label: "Sessions", view: SessionsPage },
+  { id: "transactions", label: "Transactions", view: TransactionsPage },
   { id: "users", label: "Users", view: UsersPage, allowed: isAdministrator },
   { id: "policies", label: "Policies", view: PoliciesPage, allowed: isPolicymaker },
 ];

@@ -13,6 +13,7 @@
 
 /**
  * @typedef {object} Overview
+ * @property {number} [xa_branches_overdue]
  * @property {{name: string, problem: string}[]} [missing_sets]
  * @property {MessageStats} [message_stats]
  * @property {{messages_ready?: number, messages_unacknowledged?: number, messages_ready_details?: Details,
@@ -75,6 +76,7 @@
  * @property {string | null} [policy]
  * @property {string | null} [operator_policy]
  * @property {Fields} [effective_policy_definition]
+ * @property {number} [xa_branches]
  * @property {number} consumers
  * @property {number} messages_ready
  * @property {number} messages_unacknowledged
@@ -136,6 +138,12 @@
  * @typedef {{id: string, state: "attached" | "detached" | "awaited", user: string | null, vhost: string | null,
  *   timeout_ms: number, connection: string | null, channels: number, consumers: number,
  *   messages_unacknowledged: number}} Session
+ */
+
+/**
+ * @typedef {{vhost: string, xid: string, user: string, state: "in-doubt" | "heuristic-commit" | "heuristic-rollback",
+ *   prepared_ms: number, age_seconds: number, overdue: boolean, publishes: number, settlements: number, bytes: number,
+ *   queues: string[]}} Branch
  */
 
 /** @typedef {{name: string, tags: string[]}} User */

@@ -11,6 +11,7 @@ import { SwitchoverDialog } from "../dialogs/switchover.js";
 import { isAdministrator } from "../lib/account.js";
 import { count, dateTime, plural, rate } from "../lib/format.js";
 import { usePoll, useReconnecting } from "../lib/poll.js";
+import { href } from "../lib/route.js";
 import { levels, rates, WINDOW_SECONDS } from "../lib/series.js";
 import { html } from "../lib/vendor.js";
 
@@ -28,6 +29,20 @@ const FAILOVER_COLUMNS = [
   { label: "Epoch", kind: "number", cell: ({ epoch }) => epoch },
 ];
 
+const transactionsLink = () => html`<a href=${href("transactions")}>Show transactions</a>`;
+
+/**
+ * The cluster's problems cover only one set of a group.
+ * @type {(cluster?: Cluster, overview?: Overview) => import("../lib/types.js").Content}
+ */
+function branchesElsewhere(cluster, overview) {
+  const overdue = overview?.xa_branches_overdue;
+  if (!overdue || !cluster?.set || cluster.problems.some(({ reason }) => reason === "BranchInDoubt")) return null;
+  return html`<p class="callout warn"><strong>Warning</strong>
+    <span>Other sets have ${plural(overdue, "old XA branch", "old XA branches")} in doubt. ${transactionsLink()}</span>
+    <code>BranchInDoubt</code></p>`;
+}
+
 /** @param {{cluster: Cluster}} props */
 function Problems({ cluster: { problems, replicas, min_in_sync, set } }) {
   const reconnecting = useReconnecting();
@@ -44,7 +59,8 @@ function Problems({ cluster: { problems, replicas, min_in_sync, set } }) {
   );
   const items = worstFirst.map(
     ({ severity, reason, message }) => html`<p class="callout ${severity === "critical" ? "bad" : "warn"}">
-      <strong>${severity === "critical" ? "Critical" : "Warning"}</strong><span>${message}</span><code>${reason}</code>
+      <strong>${severity === "critical" ? "Critical" : "Warning"}</strong>
+      <span>${message} ${reason === "BranchInDoubt" && transactionsLink()}</span><code>${reason}</code>
     </p>`,
   );
   const none = reconnecting ? unknown : healthy;
@@ -110,6 +126,7 @@ export function OverviewPage({ cluster: { data: cluster, error } }) {
   <//>`;
   return html`<${PageHeader} title="Overview" subtitle=${cluster && subtitle(cluster, overview.data)}>${switchover}<//>
     ${missing}
+    ${branchesElsewhere(cluster, overview.data)}
     ${cluster ? status : html`<${Pending} error=${error} />`}
     ${overview.data ? traffic : html`<${Pending} error=${overview.error} />`}
     ${cluster && history}`;

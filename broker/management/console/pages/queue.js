@@ -91,11 +91,15 @@ function Actions({ queue }) {
       run: () => request("DELETE", `${target}/contents`),
       done: `Purged the queue ${name}.`,
     });
+  const branches =
+    queue.xa_branches &&
+    `It is used by ${plural(queue.xa_branches, "XA branch", "XA branches")} in doubt, whose messages for it are lost
+    even on commit.`;
   const remove = () =>
     confirmAction({
       title: "Delete queue",
       text: html`Permanently delete ${nameText(name)} and
-        its ${plural(messages_ready + messages_unacknowledged, "message")}?`,
+        its ${plural(messages_ready + messages_unacknowledged, "message")}? ${branches}`,
       action: "Delete",
       run: () => request("DELETE", target).then(() => navigate("queues")),
       done: `Deleted the queue ${name}.`,

@@ -8,7 +8,7 @@ import { badge, codeText, nameText } from "../components/values.js";
 import { PermissionDialog } from "../dialogs/permission.js";
 import { UserDialog } from "../dialogs/user.js";
 import { path, request } from "../lib/api.js";
-import { ABSENT } from "../lib/format.js";
+import { ABSENT, plural } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { html } from "../lib/vendor.js";
 
@@ -18,13 +18,21 @@ import { html } from "../lib/vendor.js";
 
 const INTERVAL_MS = 10_000;
 
+/** @param {{user: string}} props */
+function Branches({ user }) {
+  /** @type {Polled<{user: string}[]>} */
+  const { data = [] } = usePoll("understudy/transactions?columns=user", null);
+  const own = data.filter((branch) => branch.user === user).length;
+  return own > 0 && `Its transaction manager can then no longer finish ${plural(own, "XA branch", "XA branches")}.`;
+}
+
 /** @param {User} user */
 function userActions(user) {
   const { name } = user;
   const remove = () =>
     confirmAction({
       title: "Delete user",
-      text: html`Delete ${nameText(name)} and its permissions? Its connections are closed.`,
+      text: html`Delete ${nameText(name)} and its permissions? Its connections are closed. <${Branches} user=${name} />`,
       action: "Delete",
       run: () => request("DELETE", path`users/${name}`),
       done: `Deleted the user ${name}.`,

@@ -29,6 +29,8 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let slow = shared.slow_backups();
     let replicas: Vec<_> =
         reports.iter().map(|(name, report)| replica(name, report.as_ref(), &status, &slow)).collect();
+    let mut problems: Vec<Value> = problems(&status, &reports, &replicas, shared.retained_letters());
+    problems.extend(super::transactions::problem(&call).await?);
     let mut cluster = json!({
         "name": call.api().settings().cluster,
         "primary": status.me.name.as_str(),
@@ -36,7 +38,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         "cluster_version": status.cluster_version.0,
         "min_in_sync": status.settings.as_ref().map(|settings| settings.min_in_sync),
         "primary_for_ms": call.api().host().own_report().uptime_ms.saturating_sub(since.as_millis() as u64),
-        "problems": problems(&status, &reports, &replicas, shared.retained_letters()),
+        "problems": problems,
         "replicas": replicas,
         "observers": observers(&call),
         "failovers": failovers(&reports),

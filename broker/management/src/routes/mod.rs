@@ -20,6 +20,7 @@ mod policies;
 mod queues;
 mod stored;
 mod streams;
+mod transactions;
 mod users;
 mod vhosts;
 
@@ -63,6 +64,13 @@ fn table() -> Vec<Route> {
         GET "understudy/cluster" Viewer cluster::get;
         POST "understudy/switchover" Administrator cluster::switch_over;
         GET "understudy/sessions" Viewer clients::sessions;
+
+        GET "understudy/transactions" Viewer transactions::list;
+        GET "understudy/transactions/{vhost}" Viewer transactions::list;
+        GET "understudy/transactions/{vhost}/{xid}" Viewer transactions::get;
+        POST "understudy/transactions/{vhost}/{xid}/commit" Viewer transactions::commit;
+        POST "understudy/transactions/{vhost}/{xid}/rollback" Viewer transactions::roll_back;
+        POST "understudy/transactions/{vhost}/{xid}/forget" Viewer transactions::forget;
 
         GET "understudy/group" Viewer group::get;
         PUT "understudy/group" Administrator group::put;

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use understudy_core::Core;
 use understudy_record::{ExchangeKind, ShortStr};
 
-use super::{clients, cluster, parameters, queues, vhosts};
+use super::{clients, cluster, parameters, queues, transactions, vhosts};
 use crate::call::Call;
 use crate::error::Result;
 use crate::list;
@@ -57,6 +57,9 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     });
     for (name, value) in fields.as_object().into_iter().flatten() {
         overview[name] = value.clone();
+    }
+    if let count @ 1.. = transactions::count_overdue(&call).await? {
+        overview["xa_branches_overdue"] = count.into();
     }
     Ok(list::respond_with_one(&call, overview))
 }

@@ -68,6 +68,9 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let mut described = describe(call.api().clone(), vec![id], call.query("lengths_age").is_some()).await?;
     let mut queue = described.next().ok_or_else(ApiError::not_found)?;
     queue["consumer_details"] = consumers;
+    if let count @ 1.. = call.primary().inspect(move |core| core.branches_using(id)).await? {
+        queue["xa_branches"] = count.into();
+    }
     if let Some(stream) = queue.get_mut("stream") {
         streams::add_stored_offsets(&call, id, stream).await?;
     }

@@ -26,8 +26,8 @@ const OF_FRAGMENT: [&str; 6] =
 
 const AGE: &str = "oldest_message_age_seconds";
 
-const SUMMED_IN_OVERVIEW: [&str; 6] =
-    ["message_stats", "churn_rates", "queue_totals", "object_totals", "listeners", "contexts"];
+const SUMMED_IN_OVERVIEW: [&str; 7] =
+    ["message_stats", "churn_rates", "queue_totals", "object_totals", "listeners", "contexts", "xa_branches_overdue"];
 
 /// Adds one set's copy of an object in a spread virtual host. `whole` is null at first. Settings come from the first copy.
 pub(super) fn add_fragment(kind: Kind, whole: &mut Value, set: &str, fragment: Value) {

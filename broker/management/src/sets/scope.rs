@@ -60,7 +60,7 @@ pub(super) enum Kind {
     Exchanges,
     Bindings,
     Vhosts,
-    /// Connections, channels, consumers, sessions and links. Each is in one set, even if its virtual host is spread.
+    /// Connections, channels, consumers, sessions, branches and links. Each is in one set, even if its virtual host is spread.
     Clients,
 }
 
@@ -102,7 +102,9 @@ pub(super) fn of(method: &Method, path: &str) -> Option<Scope> {
         (_, ["queues" | "exchanges" | "bindings", "{vhost}", ..]) => anywhere,
 
         ("GET", ["connections" | "channels" | "consumers"] | ["connections", "username", _]) => All(List(Clients)),
-        ("GET", ["understudy", "sessions"]) => All(List(Clients)),
+        ("GET", ["understudy", "sessions" | "transactions"]) => All(List(Clients)),
+        // A spread virtual host has no branches.
+        (_, ["understudy", "transactions", "{vhost}", ..]) => anywhere,
         ("DELETE", ["connections", "username", _]) => All(Each),
         (_, ["connections", "{connection}", ..] | ["channels", _]) => All(Find),
         ("GET", ["consumers", _] | ["vhosts", _, "connections" | "channels"]) => summed(List(Clients)),

@@ -1,5 +1,6 @@
 //! Publishes the node's status and client route to other threads.
 
+use understudy_core::Core;
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Identity, Index, Position};
 
@@ -12,8 +13,10 @@ impl Node {
     pub fn publish_status(&mut self) {
         self.cx.core.update_stats();
         let (shared, is_primary) = (&self.cx.shared, matches!(self.role, Role::Primary(_)));
-        shared.set_sessions(if is_primary && !self.has_ended() { self.cx.core.sessions() } else { (0, 0) });
-        shared.set_retained_letters(if is_primary && !self.has_ended() { self.cx.core.retained_letters() } else { 0 });
+        let serving: Option<&Core> = (is_primary && !self.has_ended()).then_some(&self.cx.core);
+        shared.set_sessions(serving.map_or((0, 0), Core::sessions));
+        shared.set_retained_letters(serving.map_or(0, Core::retained_letters));
+        shared.set_branches(serving.map(Core::branch_figures).unwrap_or_default());
         let mut status = self.status();
         if let Role::Backup(_, upstream) = &self.role
             && let Some(why) = upstream.foreign().filter(|_| !self.has_ended())

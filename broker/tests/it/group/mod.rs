@@ -2,6 +2,7 @@
 
 mod api;
 mod backups;
+mod branches;
 mod catalog;
 mod fragments;
 mod moves;

@@ -49,6 +49,7 @@ pub(crate) async fn vhost(options: VhostOptions) -> anyhow::Result<ExitCode> {
             apply(target, Change::SetDefaultQueueType(change), &done, &done).await
         }
         VhostCommand::Delete { name, yes, target } => {
+            management::transactions::warn_of_vhost_deletion(target.clone(), &name).await?;
             // Scripts that were written before this question have no terminal, and keep working.
             if !yes && std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
                 let question = format!("Delete virtual host '{}' with all its queues and messages?", escape(&name));
@@ -78,7 +79,9 @@ pub(crate) async fn user(options: UserOptions) -> anyhow::Result<ExitCode> {
         }
         UserCommand::Delete { name, target } => {
             let done = format!("deleted user '{name}' and closed its connections");
-            apply(target, Change::DeleteUser(name), &done, &done).await
+            let code: ExitCode = apply(target.clone(), Change::DeleteUser(name.clone()), &done, &done).await?;
+            management::transactions::warn_of_deleted_user(target, &name).await?;
+            Ok(code)
         }
         UserCommand::Password { name, password, target } => {
             let done = format!("changed the password of user '{name}'; existing connections stay open");

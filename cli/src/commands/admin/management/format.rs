@@ -45,6 +45,10 @@ pub(super) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+pub(super) fn branch_count(number: u64) -> String {
+    format!("{number} XA branch{}", if number == 1 { "" } else { "es" })
+}
+
 pub(super) fn items(array: &Value) -> &[Value] {
     array.as_array().map_or(&[], Vec::as_slice)
 }

@@ -16,6 +16,7 @@ pub(crate) enum Kind {
     Connections,
     Consumers,
     Links,
+    Transactions,
 }
 
 /// A title, a JSON pointer and a format.
@@ -86,6 +87,16 @@ const LINKS: &[Column] = &[
     ("UNACKED", "/unacknowledged", cell),
     ("PROBLEM", "/problem", cell),
 ];
+const TRANSACTIONS: &[Column] = &[
+    ("VHOST", "/vhost", cell),
+    ("USER", "/user", cell),
+    ("STATE", "/state", cell),
+    ("AGE", "/age_seconds", age),
+    ("PUBLISHES", "/publishes", cell),
+    ("SETTLEMENTS", "/settlements", cell),
+    ("BYTES", "/bytes", cell),
+    ("XID", "/xid", cell),
+];
 
 impl Kind {
     /// One request, because each page would cost the broker a pass over all objects. The list is not an atomic snapshot.
@@ -109,6 +120,7 @@ impl Kind {
             Self::Connections => CONNECTIONS,
             Self::Consumers => CONSUMERS,
             Self::Links => LINKS,
+            Self::Transactions => TRANSACTIONS,
         };
         let links = items.iter().filter(|_| self == Self::Connections).flat_map(|connection| {
             let links = connection["links"].as_array().into_iter().flatten();
@@ -124,12 +136,14 @@ impl Kind {
         let collection = match self {
             Self::Queues => "queues",
             Self::Links => "understudy/links",
+            Self::Transactions => "understudy/transactions",
             Self::Exchanges => "exchanges",
             Self::Bindings => "bindings",
             Self::Connections => "connections",
             Self::Consumers => "consumers",
         };
         match vhost.map(encode) {
+            None if self == Self::Transactions => format!("/api/{collection}?sort=prepared_ms"),
             None => format!("/api/{collection}"),
             Some(vhost) if self == Self::Connections => format!("/api/vhosts/{vhost}/{collection}"),
             Some(vhost) => format!("/api/{collection}/{vhost}"),

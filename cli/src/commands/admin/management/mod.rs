@@ -1,5 +1,5 @@
-//! `understudy queue`, `exchange`, `binding`, `connection`, `consumer` and `group`. They send management API requests to
-//! the primary's gRPC port, so they need neither a password nor the HTTP listener.
+//! `understudy queue`, `exchange`, `binding`, `connection`, `consumer`, `transaction` and `group`. They send management
+//! API requests to the primary's gRPC port, so they need neither a password nor the HTTP listener.
 
 mod api;
 mod details;
@@ -11,6 +11,7 @@ mod progress;
 mod removal;
 #[cfg(test)]
 mod script;
+pub(crate) mod transactions;
 mod transfer;
 
 use std::process::ExitCode;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use understudy_text::escape;
 
 use super::api::{Api, QueueName, Request, Transport};
-use super::format::count;
+use super::format::{branch_count, count};
 use crate::prompt;
 
 #[derive(Clone, Copy, Debug)]
@@ -58,15 +58,22 @@ impl Removal {
 
     fn warning(self, queue: &QueueName, found: &Value) -> String {
         let number = |field: &str, noun| count(found[field].as_u64().unwrap_or(0), noun);
+        let branches: Option<String> = found["xa_branches"].as_u64().map(|branches| {
+            format!(
+                ". It is used by {} in doubt, whose messages for it are lost even on commit",
+                branch_count(branches)
+            )
+        });
         match self {
             Self::Purge => format!(
                 "This permanently deletes all ready messages of {queue}, currently {}",
                 number("messages_ready", "message")
             ),
             Self::Delete { .. } => format!(
-                "This permanently deletes {queue}, which has {} and {}",
+                "This permanently deletes {queue}, which has {} and {}{}",
                 number("messages", "message"),
-                number("consumers", "consumer")
+                number("consumers", "consumer"),
+                branches.unwrap_or_default()
             ),
         }
     }
