@@ -385,15 +385,6 @@ def a_consumer_tag_twice_on_a_channel(b):
 
 
 @behaviour
-def immediate_is_not_there(b):
-    """540."""
-    channel = b.channel()
-    channel.publish("", b.name(), b"x", immediate=True)
-    with b.fatal(540, "NOT_IMPLEMENTED - immediate=true", (60, 40)):
-        channel.sync()
-
-
-@behaviour
 def prefetch_size_is_not_there(b):
     """540."""
     with b.fatal(540, "NOT_IMPLEMENTED - prefetch_size!=0 (1024)", (60, 10)):

@@ -22,7 +22,7 @@ import gateway_mode  # noqa: E402
 
 GROUPS = (
     "connections", "errors", "exchanges", "queues", "publishing", "consumers", "settling", "expiry", "dead_letters", "limits",
-    "users", "policies", "deduplication", "alarms", "quorum", "streams",
+    "users", "policies", "deduplication", "alarms", "quorum", "streams", "immediate",
 )  # fmt: skip
 BOTH = ("ours", "oracle")
 # Most of them wait for something to expire.
