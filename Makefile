@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby bench-streams need clean made-up
-.PHONY: clients-and-sim amqp10 bench-amqp10 jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -82,7 +82,7 @@ test-and-lint: need ## Run `make test`, and meanwhile Clippy and rustdoc at the 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
 	tools/run-steps --keep-going $(CHECKS) \
-		"sim SEEDS=$$seed..$$((seed + 2000))" sim-broken "fuzz FUZZ=100000 SEED=$$seed" \
+		"sim SEEDS=$$seed..$$((seed + 2000))" sim-broken xa-recovery "fuzz FUZZ=100000 SEED=$$seed" \
 		"chaos CHAOS='--minutes 0.5 --rate 5000 --seed $$seed'" \
 		"behaviours BEHAVIOURS='--only ours --seed $$seed'" \
 		"conformance CONFORMANCE='--only ours --seed $$seed'" \
@@ -93,7 +93,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
 		"programs PROGRAMS='--seed $$seed'" \
-		jms-comparison object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
+		jms-comparison jms-xa "xa XA='--seed $$seed'" object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
 
 test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no Kubernetes. RELEASE=1 tests the clients against a release build
 	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/clients/run
@@ -186,6 +186,15 @@ jms-comparison: release ## Run the JMS tests against Understudy and Artemis, and
 
 bench-amqp10: release ## Compare the throughput of AMQP 1.0 with that of AMQP 0-9-1, and with RabbitMQ
 	e2e/amqp10/bench
+
+xa: release ## Test XA transfers with PostgreSQL and Narayana while processes are killed: XA="--phases steps --victims gateway"
+	e2e/xa/run $(XA)
+
+jms-xa: release ## Build and test the XA connection factory for JMS
+	client/jms-xa/tests/run
+
+bench-xa: release ## Compare two-phase commits per second with a replicated pair of Artemis: BENCH="--rounds 10"
+	e2e/xa/run bench $(BENCH)
 
 COMBINATION ?= --seed 1 --seeds 6
 
@@ -282,6 +291,9 @@ SCRAPE = target/metrics.prom
 
 monitoring-check: release ## Check the metrics, alerts and dashboard with promtool against local brokers
 	manifests/monitoring/check target/release/understudy $(SCRAPE)
+
+xa-recovery: need ## Test prepared XA branches through restarts, resyncs, restores, promotions and moves
+	tools/test-module branches::
 
 build: need ## Build the workspace in debug mode
 	$(CARGO) build --workspace --locked

@@ -5,6 +5,7 @@ import os
 import subprocess
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import brokers
@@ -21,8 +22,11 @@ class Artemis:
 
     title = "Artemis"
 
-    def __init__(self, port: int | None = None) -> None:
-        self._port = port or 0
+    def __init__(
+        self, port: int | None = None, options: Sequence[str] = ("--no-autotune",), ready: str = ACTIVE
+    ) -> None:
+        """`options` are for `artemis create`. A start waits for the log code `ready`."""
+        self._port, self._options, self._ready = port or 0, options, ready
 
     def __enter__(self) -> "Artemis":
         with contextlib.ExitStack() as stack:
@@ -40,6 +44,10 @@ class Artemis:
     def addresses(self) -> list[str]:
         return [f"127.0.0.1:{self._port}"]
 
+    def read(self, path: str) -> str:
+        """Returns a file of the instance, such as etc/broker.xml."""
+        return (self._home / "instance" / path).read_text(errors="replace")
+
     def start(self) -> None:
         """Waits until the broker serves. After `kill`, it has the same port and data."""
         log = self._home / "output.log"
@@ -49,7 +57,7 @@ class Artemis:
             )
         deadline = time.monotonic() + START_SECONDS
         try:
-            while ACTIVE not in (text := log.read_text(errors="replace")):
+            while self._ready not in (text := log.read_text(errors="replace")):
                 if self._process.poll() is not None or time.monotonic() > deadline:
                     raise brokers.BrokerError(f"Artemis did not start:\n{text[-2000:]}")
                 time.sleep(0.1)
@@ -69,7 +77,7 @@ class Artemis:
 
     def _create_instance(self) -> None:
         self._port = self._port or brokers.free_ports([0])  # type: ignore[no-untyped-call]
-        options = ["--silent", "--user=guest", "--password=guest", "--require-login", "--no-web", "--no-autotune"]
+        options = ["--silent", "--user=guest", "--password=guest", "--require-login", "--no-web", *self._options]
         # The default acceptor serves every protocol. The others have fixed ports.
         options += ["--host=127.0.0.1", f"--default-port={self._port}"]
         options += [f"--no-{protocol}-acceptor" for protocol in ("amqp", "hornetq", "mqtt", "stomp")]
