@@ -15,19 +15,19 @@ fn mark(id: u32, transaction: u64, request: &str) -> Frame {
 #[test]
 fn a_prepared_branch_takes_effect_with_its_decision() {
     let conversation = |pair: &mut Pair| {
+        let faults = std::mem::take(&mut pair.faults);
         work(pair);
+        pair.faults = faults;
         vec![
             pair.tell(1, [mark(2, 2, "prepare 1:aa:bb 0"), discharge(3, 2, false)]),
             pair.queues(),
-            pair.tell(1, [send(8, 4, "recover"), send(8, 5, "forget 1:aa:bb")]),
-            pair.tell(1, [send(8, 6, "commit 1:aa:bb"), send(8, 7, "rollback 1:aa:bb")]),
+            pair.tell(1, [send(8, 4, "commit 1:aa:bb")]),
         ]
     };
     let expected = expect![[r#"
         2 transactionalstate; 3 accepted
         q 0/1; out 0/0
-        4 recovered 1:aa:bb; 5 rejected understudy:xa:-6
-        6 accepted; 7 rejected understudy:xa:-4
+        4 accepted
         queues: q 0/0; out 1/0
     "#]];
     check(&queue_with("a"), conversation, &expected);
@@ -68,6 +68,8 @@ fn recovery_lists_the_longest_xids_in_the_smallest_frames() {
     assert_eq!(pair.tell(1, [send(8, 4, "recover")]), format!("4 recovered {first}"));
     assert_eq!(pair.tell(1, [send(8, 5, &format!("recover {first}"))]), format!("5 recovered {second}"));
     assert_eq!(pair.tell(1, [send(8, 6, &format!("recover {second}"))]), "6 recovered");
+    assert_eq!(pair.tell(1, [send(8, 7, &format!("forget {first}"))]), "7 rejected understudy:xa:-6");
+    assert_eq!(pair.tell(1, [send(8, 8, &format!("rollback {first}"))]), "8 accepted");
 }
 
 #[test]
