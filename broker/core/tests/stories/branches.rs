@@ -195,6 +195,18 @@ fn a_commit_succeeds_after_its_queues_were_filled_or_deleted() {
     assert_eq!((contents(&story.replica()), story.core.parts()), ((vec![0], 0), 0));
 }
 
+#[test]
+fn an_exclusive_queue_is_a_target_for_as_long_as_it_exists() {
+    let mut story = started_with(&[], &[]);
+    story.say(1, 1, [declare("own", "exclusive")]).say(2, 1, [publish("own", "x"), xa(XaRequest::Prepare)]);
+    let next = successor_at(&story, story.core.last_index());
+    for (mut story, expected) in [(story, 3), (next, 2)] {
+        log_in(story.close_connection(2).wait(20_000), 3, "+anna");
+        assert_eq!(ask(&mut story, 3, XaRequest::Commit(xid(0))), "Ok");
+        assert_eq!(story.core.stats().messages_ready, expected);
+    }
+}
+
 fn assert_refused(cause: &str, spoil: impl FnOnce(&mut Story)) {
     let mut story = started_with(&[], &[]);
     spoil(&mut story);
@@ -209,17 +221,19 @@ fn what_a_commit_could_not_guarantee_is_rolled_back() {
 
     assert_refused("reaches no queue", |story| _ = story.say(2, 1, flagged("missing", "mandatory")));
     assert_refused("is immediate", |story| _ = story.say(2, 1, flagged("out", "immediate")));
-    assert_refused("unreplicated queue", |story| {
-        _ = story.say(1, 1, [declare("own", "exclusive")]).say(2, 1, flagged("own", ""))
+    assert_refused("unreplicated queue 'own'", |story| {
+        _ = story
+            .say(1, 1, [declare_with("own", "", arguments(&[("x-understudy-replicate", text_value("none"))]))])
+            .say(2, 1, flagged("own", ""))
     });
     assert_refused("requeued or deleted", |story| {
         story.say(1, 1, [declare("gone", ""), publish("gone", "x")]).say(2, 1, [get("gone", "")]);
         story.say(2, 1, [ack(2), delete("gone", "")]);
     });
-    assert_refused("stream's offset", |story| {
+    assert_refused("outside XA", |story| {
         declare_stream(story, &[]);
         append(story, 0..1);
-        story.say(2, 1, [qos(1, false), subscribe(&named())]).say(2, 1, [ack(2)]);
+        story.say(2, 1, [qos(1, false), subscribe(&named()[..1])]).say(2, 1, [ack(2)]);
     });
 }
 
@@ -227,7 +241,10 @@ fn what_a_commit_could_not_guarantee_is_rolled_back() {
 fn an_older_cluster_version_is_refused() {
     let mut story = marked_story();
     log_in(&mut story, 2, "+anna");
-    assert!(ask(story.say(2, 1, [begin(0)]), 2, XaRequest::Prepare).contains("needs cluster version 5"));
+    assert!(
+        ask(story.say(2, 1, [begin(0), publish("out", "x")]), 2, XaRequest::Prepare)
+            .contains("needs cluster version 5")
+    );
 }
 
 #[test]

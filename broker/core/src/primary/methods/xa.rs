@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use understudy_protocol::extension::Answer as ExtensionAnswer;
-use understudy_protocol::stream::{is_named_delivery, offset_of_index};
+use understudy_protocol::stream::offset_of_index;
 use understudy_protocol::xa::{RECOVERED_PER_ANSWER, XaAnswer, XaCode, XaRequest, Xid};
 use understudy_record::branch::{BranchSpec, Decision, SettlementKind};
 use understudy_record::variant::ExtraVariant;
@@ -82,18 +82,18 @@ impl Primary {
                 XaCode::TimedOut,
                 "the branch was not prepared within its timeout; finish sooner, or raise the timeout",
             )
+        } else if prepares && transaction.published.is_empty() && transaction.settled.is_empty() {
+            XaAnswer::new(XaCode::ReadOnly, "")
         } else if let Some(cause) = obstacle() {
             // Transaction managers often hide the cause.
             let object = format!("XA in vhost '{}'", self.state.vhost(vhost).name());
             self.warnings.warn(&object, &format!("a branch was rolled back: {cause}"), &self.cx);
             XaAnswer::new(XaCode::RolledBack, cause)
-        } else if prepares && branch.messages.is_empty() && branch.spec.settlements.is_empty() {
-            XaAnswer::new(XaCode::ReadOnly, "")
         } else {
             XaAnswer::new(XaCode::Ok, "")
         };
         let decision = if aborts || answer.code != XaCode::Ok { Decision::Rollback } else { Decision::Commit };
-        // Only a reader with a stored offset notices the kind of settlement, and a branch with one is always rolled back.
+        // Only a stream's reader notices the kind of settlement, and a branch with one is always rolled back.
         let deliveries = transaction.settled.iter().map(|(_, it, _)| (*it, Settlement::returned_by(origin)));
         self.release_deliveries(origin, was_at_limit, deliveries);
         self.stamp_answer(origin, answer.code);
@@ -172,8 +172,9 @@ impl Primary {
             "is a direct reply; reply to a queue instead"
         } else if held.mandatory && queues.peek().is_none() {
             "reaches no queue; declare or bind one"
-        } else if queues.any(|queue| !queue.is_replicated()) {
-            "goes to an unreplicated queue; use a replicated one"
+        } else if let Some(queue) = queues.find(|queue| !queue.is_replicated() && !queue.is_exclusive()) {
+            // An exclusive queue can vanish at any time, and one subscriber with such a queue must not stop all publishers.
+            &format!("goes to the unreplicated queue '{}'; use a replicated one", queue.spec.name)
         } else {
             return Ok(());
         };
@@ -182,10 +183,9 @@ impl Primary {
 
     fn check_branch_delivery(&self, Unacked { queue, index, .. }: Unacked) -> Result<(), String> {
         match self.state.queue(queue).and_then(|queue| Some((queue, queue.entry(index)?))) {
-            _ if is_named_delivery(index) => {
-                Err("a branch cannot store a stream's offset; keep it in the other resource".to_owned())
+            _ if offset_of_index(index).is_some() => {
+                Err("a rollback cannot return the message of a stream; read streams outside XA".to_owned())
             }
-            _ if offset_of_index(index).is_some() => Ok(()),
             None if ExtraVariant::PrepareLostDeliveries.is_enabled() => Ok(()),
             None => Err("one of its deliveries has been requeued or deleted; receive the message again".to_owned()),
             Some((queue, entry)) if !queue.is_replicated() || entry.is_unreplicated() => {
