@@ -57,9 +57,10 @@ impl World {
             return Ok(());
         }
         let starts_work = process.node.has_work() && !std::mem::replace(&mut process.works, true);
-        if self.reference.is_some() {
+        if let Some(reference) = &mut self.reference {
             // The checks must learn of a commit no later than the clients.
             process.node.publish_status();
+            reference.note_end(place.machine, process.shared.status.borrow().last);
             if matches!(process.shared.status.borrow().role, RoleStatus::Primary { .. }) {
                 self.stream_watch.iter_mut().for_each(|watch| watch.note_turn(process.node.core()));
             }

@@ -257,9 +257,9 @@ impl Witness {
         }
     }
 
-    /// The position of the record at `index`, once any replica has seen it committed.
-    pub(crate) fn committed_at(&self, index: Index) -> Option<Position> {
-        self.committed.get(&index).map(|(epoch, _)| Position { epoch: *epoch, index })
+    /// The epoch of the first record from `index` on that a replica has seen committed.
+    pub(crate) fn committed_epoch_from(&self, index: Index) -> Option<Epoch> {
+        self.committed.range(index..).next().map(|(_, (epoch, _))| *epoch)
     }
 
     /// The epoch of the last record that any replica has seen committed.

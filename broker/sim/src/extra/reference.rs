@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use understudy_core::Core;
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Frame, Position, QueueId, Record, ShortStr, VhostRole};
+use understudy_record::{Epoch, Frame, Position, QueueId, Record, ShortStr, VhostRole};
 
 use crate::network::Place;
 use crate::witness::Witness;
@@ -16,6 +16,10 @@ pub(crate) struct Reference {
     core: Core,
     /// The records of all primaries that it has not applied.
     waiting: BTreeMap<Position, (Frame, Origin)>,
+    /// The epoch whose log each epoch continues.
+    parents: BTreeMap<Epoch, Option<Epoch>>,
+    /// The epoch of each machine's last record, after its last turn.
+    ends: BTreeMap<usize, Epoch>,
 }
 
 /// When a record was made.
@@ -40,17 +44,27 @@ impl Reference {
     pub(crate) fn new() -> Self {
         let mut core = Core::new(0);
         core.set_cluster_version(ClusterVersion::NEWEST.0);
-        Self { core, waiting: BTreeMap::new() }
+        Self { core, waiting: BTreeMap::new(), parents: BTreeMap::new(), ends: BTreeMap::new() }
     }
 
     pub(crate) fn core(&self) -> &Core {
         &self.core
     }
 
+    pub(crate) fn note_end(&mut self, machine: usize, last: Position) {
+        if self.parents.contains_key(&last.epoch) {
+            self.ends.insert(machine, last.epoch);
+        }
+    }
+
     /// Applies the next record, if it is committed.
     pub(crate) fn advance(&mut self, witness: &Witness) -> Result<Option<(Position, Record, Origin)>, String> {
-        let Some(position) = witness.committed_at(self.core.last_index().next()) else { return Ok(None) };
-        let (frame, origin) = self.waiting.remove(&position).ok_or("no primary has made a committed record")?;
+        let index = self.core.last_index().next();
+        let Some(epoch) = witness.committed_epoch_from(index) else { return Ok(None) };
+        // The witness misses the commit of a record that a new primary has only in a snapshot.
+        let mut history = std::iter::successors(Some(epoch), |epoch| *self.parents.get(epoch)?);
+        let found = history.find_map(|epoch| self.waiting.remove_entry(&Position { epoch, index }));
+        let (position, (frame, origin)) = found.ok_or("no primary has made a committed record")?;
         let record = frame.decode_record().map_err(|error| error.to_string())?;
         self.core.apply(position.index, &record).map_err(|error| format!("record {position}: {error}"))?;
         Ok(Some((position, record, origin)))
@@ -69,6 +83,9 @@ impl World {
         let (machine, time) = (&self.machines[place.machine], self.schedule.now);
         let Some(reference) = &mut self.reference else { return };
         let origin = Origin { time, wall_ms: machine.wall_ms(time) };
-        reference.waiting.extend(frames.iter().map(|frame| (frame.position, (frame.clone(), origin))));
+        for frame in frames {
+            reference.parents.entry(frame.position.epoch).or_insert(reference.ends.get(&place.machine).copied());
+            reference.waiting.insert(frame.position, (frame.clone(), origin));
+        }
     }
 }
