@@ -63,11 +63,11 @@ abstract class XaFixture extends JmsFixture {
 
   static UnderstudyXAConnectionFactory xaFactory(String url) {
     UnderstudyXAConnectionFactory bean = new UnderstudyXAConnectionFactory();
-    bean.setRemoteURI(url);
     bean.setUsername("guest");
     bean.setPassword("guest");
     bean.setRequestTimeout(TIMEOUT_MS);
     bean.setSendTimeout(TIMEOUT_MS);
+    bean.setRemoteURI(url);
     return bean;
   }
 

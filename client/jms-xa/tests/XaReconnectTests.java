@@ -12,6 +12,9 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.URI;
 import java.util.HexFormat;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -23,11 +26,12 @@ final class XaReconnectTests extends XaFixture {
   private final AtomicBoolean dropsNextOutcome = new AtomicBoolean();
   private final Semaphore restored = new Semaphore(0);
   private ServerSocket relay;
-  private volatile Socket client;
+  /** The connection for decisions, the working connection, and then their replacements. */
+  private final List<Socket> clients = new CopyOnWriteArrayList<>();
 
   public void aBranchDoesNotContinueOnANewConnection() throws Exception {
     work();
-    client.close();
+    clients.get(1).close();
     awaitReconnect();
     refused(IllegalStateException.class, () -> send(xa, target, "second half"));
     fails(XA_RBCOMMFAIL, "", this::prepare);
@@ -36,7 +40,7 @@ final class XaReconnectTests extends XaFixture {
 
   public void aReconnectBetweenBranchesIsHarmless() throws Exception {
     input.close();
-    client.close();
+    clients.get(1).close();
     awaitReconnect();
     input = xa.createConsumer(queue);
     work();
@@ -51,7 +55,8 @@ final class XaReconnectTests extends XaFixture {
     loseAnswer(this::prepare);
     equal(1, recover().size());
     expect(output, "none");
-    loseAnswer(() -> resource.commit(xid, false));
+    dropsNextOutcome.set(true);
+    fails(XAER_RMFAIL, "", () -> resource.commit(xid, false));
     expectCommitted("b");
   }
 
@@ -62,6 +67,21 @@ final class XaReconnectTests extends XaFixture {
     expect(output, "b");
     send(xa, target, "c");
     expectCommitted("c");
+  }
+
+  public void withoutFailoverDecisionsOutliveTheWorkingConnection() throws Exception {
+    prepareAndCutWithoutFailover(1);
+    resource.commit(xid, false);
+    expectCommitted("b");
+  }
+
+  public void withoutFailoverLosingTheConnectionForDecisionsFailsBoth() throws Exception {
+    prepareAndCutWithoutFailover(0);
+    fails(XAER_RMFAIL, "", () -> resource.commit(xid, false));
+    refused(JMSException.class, xaConnection::createXASession);
+    super.connectXa(factory.getRemoteURI());
+    resource.commit(xid, false);
+    expectCommitted("b");
   }
 
   @Override
@@ -75,7 +95,7 @@ final class XaReconnectTests extends XaFixture {
       while (true) {
         Socket front = relay.accept();
         Socket back = new Socket("127.0.0.1", URI.create(url).getPort());
-        client = front;
+        clients.add(front);
         inThread(() -> copy(front, back, new AtomicBoolean()));
         inThread(() -> copy(back, front, dropsNextOutcome));
       }
@@ -87,6 +107,17 @@ final class XaReconnectTests extends XaFixture {
     };
     Object listener = Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {JmsConnectionListener.class}, handler);
     ((JmsConnection) xaConnection).addConnectionListener((JmsConnectionListener) listener);
+  }
+
+  private void prepareAndCutWithoutFailover(int client) throws Exception {
+    clients.clear();
+    super.connectXa("amqp://127.0.0.1:" + relay.getLocalPort());
+    CompletableFuture<JMSException> reported = new CompletableFuture<>();
+    xaConnection.setExceptionListener(reported::complete);
+    work();
+    prepare();
+    clients.get(client).close();
+    reported.get(TIMEOUT_MS, TimeUnit.MILLISECONDS);
   }
 
   private void loseAnswer(Call call) throws Exception {

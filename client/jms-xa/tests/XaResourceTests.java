@@ -162,6 +162,35 @@ final class XaResourceTests extends XaFixture {
     expect(output, "none");
   }
 
+  public void aBlockedSessionDoesNotDelayAnothersTimeout() throws Exception {
+    XAResource blocked = xaConnection.createXASession().getXAResource();
+    blocked.setTransactionTimeout(1);
+    // A blocked send or prepare holds this lock.
+    synchronized (blocked) {
+      blocked.start(xid(1), TMNOFLAGS);
+      aTimeoutReleasesTheMessages();
+    }
+  }
+
+  public void anInterruptedThreadRollsBackBeforeThePrepare() throws Exception {
+    work();
+    resource.end(xid, TMFAIL);
+    rollBackInterrupted();
+  }
+
+  public void anInterruptedThreadRollsBackAfterThePrepare() throws Exception {
+    work();
+    prepare();
+    rollBackInterrupted();
+  }
+
+  private void rollBackInterrupted() throws Exception {
+    Thread.currentThread().interrupt();
+    resource.rollback(xid);
+    check(Thread.interrupted(), "the interrupt was lost");
+    expectRolledBack();
+  }
+
   public void workIsRefusedAfterAnotherThreadsRollback() throws Exception {
     CompletableFuture<JMSException> reported = new CompletableFuture<>();
     xaConnection.setExceptionListener(reported::complete);

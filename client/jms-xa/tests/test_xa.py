@@ -24,10 +24,21 @@ class Xa(unittest.TestCase):
         self.assertEqual((done.returncode, cluster.complaints()), (0, []), done.stderr)
         return done.stdout.splitlines(), done.stderr
 
-    def check(self, address):
-        results, traces = self.java("JmsTests", f"amqp://{address}", *SUBJECTS)
-        self.assertEqual({line.split(".")[0] for line in results}, SUBJECTS)
+    def check(self, address, subjects=SUBJECTS):
+        results, traces = self.java("JmsTests", f"amqp://{address}", *subjects)
+        self.assertEqual({line.split(".")[0] for line in results}, subjects)
         self.assertFalse([line for line in results if not line.endswith("\tpassed")], traces)
+
+    def test_during_an_alarm(self):
+        # The executable counts as used memory, and its size depends on the build.
+        status = Path(f"/proc/{cluster.pids[cluster.primary]}/status").read_text()
+        watermark = int(status.split("RssFile:")[1].split()[0]) * 1024 + 48 * 2**20
+        small = brokers.Understudy(cluster.choose, [f"--broker-arg=--memory-limit={watermark * 100 // 80}"], gateway=True)
+        small.replicas = 1
+        with small:
+            self.check(small.gateway_address, {"XaAlarmTests"})
+            logs = "".join(log.read_text() for log in Path(small.directory.name).rglob("*.log"))
+            self.assertIn("is low on memory", logs)
 
     def test_example(self):
         example = Path(__file__).resolve().parents[1] / "examples/TwoPhaseCommit.java"

@@ -19,19 +19,16 @@ import org.apache.qpid.jms.JmsTemporaryQueue;
 import org.apache.qpid.jms.message.JmsOutboundMessageDispatch;
 import org.apache.qpid.jms.provider.ProviderSynchronization;
 
-/**
- * Decides and lists prepared branches, from any thread. It uses sessions of its own, because an XA session may be closed or in
- * its next branch by then.
- */
+/** Decides and lists prepared branches, from any thread. */
 final class Requests {
   /** Qpid applies {@code jms.queuePrefix} to all but temporary queues. */
   static final JmsDestination ADDRESS = new JmsTemporaryQueue("/$xa");
 
-  private final UnderstudyXAConnection connection;
+  private final RequestConnection connection;
   /** At most one for each thread that has had a request in progress at the same time. */
   private final Deque<Sender> idle = new ConcurrentLinkedDeque<>();
 
-  Requests(UnderstudyXAConnection connection) {
+  Requests(RequestConnection connection) {
     this.connection = connection;
   }
 
@@ -81,6 +78,7 @@ final class Requests {
 
   private void send(String request) throws XAException {
     Sender sender = idle.poll();
+    boolean wasInterrupted = Thread.interrupted();
     try {
       sender = sender == null ? Sender.on(openSession()) : sender;
       sender.producer.send(sender.session.createTextMessage(request));
@@ -93,6 +91,10 @@ final class Requests {
         idle.push(sender);
       }
       throw answer;
+    } finally {
+      if (wasInterrupted) {
+        Thread.currentThread().interrupt();
+      }
     }
   }
 

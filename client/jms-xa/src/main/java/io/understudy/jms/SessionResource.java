@@ -4,6 +4,7 @@ import jakarta.jms.IllegalStateException;
 import jakarta.jms.JMSException;
 import java.util.EnumSet;
 import java.util.Set;
+import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import javax.transaction.xa.XAException;
 import javax.transaction.xa.XAResource;
@@ -146,16 +147,19 @@ final class SessionResource implements XAResource {
   }
 
   /** Releases an overdue branch's messages. The branch stays until the manager has learnt of that. */
-  void checkTimeout() {
+  void checkTimeout(Executor executor) {
     Branch seen = branch;
-    if (seen != null && seen.remainingSeconds() <= 0) {
-      synchronized (this) {
-        if (branch == seen) {
-          branch.timeOut();
-          discardWork();
-          release();
-        }
-      }
+    if (seen != null && !seen.isExpiring && seen.remainingSeconds() <= 0) {
+      seen.isExpiring = true;
+      executor.execute(() -> expire(seen));
+    }
+  }
+
+  private synchronized void expire(Branch overdue) {
+    if (branch == overdue) {
+      branch.timeOut();
+      discardWork();
+      release();
     }
   }
 
@@ -247,12 +251,17 @@ final class SessionResource implements XAResource {
   }
 
   private void discardWork() {
+    // Qpid fails the requests of an interrupted thread, such as a cancelled task or a slow reaper.
+    boolean wasInterrupted = Thread.interrupted();
     if (branch.hasWork && branch.thread == Thread.currentThread()) {
       session.discard();
     } else if (branch.hasWork) {
       session.abort();
     }
     branch.hasWork = false;
+    if (wasInterrupted) {
+      Thread.currentThread().interrupt();
+    }
   }
 
   private void release() {
@@ -305,6 +314,8 @@ final class SessionResource implements XAResource {
     /** The application's thread that used it last. */
     private Thread thread = Thread.currentThread();
     private boolean hasWork;
+    /** Only the timer's thread uses this. */
+    private boolean isExpiring;
     /** Why it can only be rolled back. */
     private XAException failure;
 

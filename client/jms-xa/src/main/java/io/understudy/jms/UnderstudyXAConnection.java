@@ -1,40 +1,42 @@
 package io.understudy.jms;
 
+import jakarta.jms.IllegalStateException;
 import jakarta.jms.JMSException;
 import jakarta.jms.Session;
 import jakarta.jms.XAConnection;
 import jakarta.jms.XASession;
-import java.net.URI;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicLong;
-import org.apache.qpid.jms.JmsConnection;
-import org.apache.qpid.jms.JmsDestination;
-import org.apache.qpid.jms.JmsSession;
 import org.apache.qpid.jms.meta.JmsConnectionInfo;
-import org.apache.qpid.jms.policy.JmsPresettlePolicy;
 import org.apache.qpid.jms.provider.Provider;
+import org.apache.qpid.jms.provider.exceptions.ProviderIOException;
 import org.apache.qpid.jms.util.QpidJMSThreadFactory;
 
-/** Creates XA sessions, counts reconnects, and times out branches. Its other sessions are Qpid's. */
-final class UnderstudyXAConnection extends JmsConnection implements XAConnection {
+/** Creates XA sessions and times out branches. Its other sessions are Qpid's. */
+final class UnderstudyXAConnection extends RequestConnection implements XAConnection {
+  private static final ThreadFactory THREADS = new QpidJMSThreadFactory("Understudy XA timeouts", true);
+
   private final boolean forContext;
-  private final Requests requests = new Requests(this);
-  private final AtomicLong interruptions = new AtomicLong();
+  /** Never publishes. An alarm blocks a connection that does, and may last until prepared branches are decided. */
+  private final RequestConnection decisions;
+  private final Requests requests;
   private final Set<SessionResource> unprepared = ConcurrentHashMap.newKeySet();
-  private final ScheduledExecutorService timer =
-      Executors.newSingleThreadScheduledExecutor(new QpidJMSThreadFactory("Understudy XA timeouts", true));
+  private final ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor(THREADS);
   private volatile boolean isOpen;
   private XASession contextSession;
 
-  UnderstudyXAConnection(JmsConnectionInfo info, Provider provider, boolean forContext) throws JMSException {
+  UnderstudyXAConnection(JmsConnectionInfo info, Provider provider, RequestConnection decisions, boolean forContext)
+      throws JMSException {
     super(info, provider);
     this.forContext = forContext;
-    setPresettlePolicy(new Presettling(getPresettlePolicy()));
-    timer.scheduleWithFixedDelay(() -> unprepared.forEach(SessionResource::checkTimeout), 1, 1, TimeUnit.SECONDS);
+    this.decisions = decisions;
+    requests = new Requests(decisions);
+    decisions.setExceptionListener(this::onDecisionsError);
+    timer.scheduleWithFixedDelay(this::checkTimeouts, 1, 1, TimeUnit.SECONDS);
   }
 
   @Override
@@ -51,12 +53,6 @@ final class UnderstudyXAConnection extends JmsConnection implements XAConnection
   }
 
   @Override
-  public void onConnectionInterrupted(URI uri) {
-    interruptions.incrementAndGet();
-    super.onConnectionInterrupted(uri);
-  }
-
-  @Override
   protected void shutdown(Exception cause) throws JMSException {
     timer.shutdown();
     super.shutdown(cause);
@@ -64,13 +60,22 @@ final class UnderstudyXAConnection extends JmsConnection implements XAConnection
 
   @Override
   public void close() throws JMSException {
-    timer.shutdown();
-    super.close();
+    try {
+      super.close();
+    } catch (IllegalStateException refused) {
+      // A listener has tried to close its own connection, which stays open.
+      throw refused;
+    } catch (JMSException error) {
+      release();
+      throw error;
+    }
+    release();
   }
 
   /** Completes the handshake, which fixes the client ID. */
   void open() throws JMSException {
     if (!isOpen) {
+      new Requests(this).checkSupport();
       requests.checkSupport();
       isOpen = true;
     }
@@ -87,11 +92,6 @@ final class UnderstudyXAConnection extends JmsConnection implements XAConnection
     return requests;
   }
 
-  /** How often the failover transport has lost its connection. */
-  long interruptions() {
-    return interruptions.get();
-  }
-
   void watchTimeout(SessionResource resource) {
     unprepared.add(resource);
   }
@@ -100,24 +100,20 @@ final class UnderstudyXAConnection extends JmsConnection implements XAConnection
     unprepared.remove(resource);
   }
 
-  /** A presettled delivery would escape its branch, and a presettled decision would get no answer. */
-  private record Presettling(JmsPresettlePolicy configured) implements JmsPresettlePolicy {
-    @Override
-    public JmsPresettlePolicy copy() {
-      return new Presettling(configured.copy());
-    }
+  private void release() {
+    timer.shutdown();
+    Failures.close(decisions);
+  }
 
-    @Override
-    public boolean isProducerPresttled(JmsSession session, JmsDestination destination) {
-      // In a transaction, the discharge gets the answer.
-      return Requests.ADDRESS.equals(destination)
-          ? session.isTransacted()
-          : configured.isProducerPresttled(session, destination);
+  /** Pools and recovery then replace both connections. The reverse does not apply: decisions outlive a failure of this one. */
+  private void onDecisionsError(JMSException error) {
+    if (decisions.isFailed() && !isFailed() && !isClosed()) {
+      onConnectionFailure(new ProviderIOException("the connection for XA decisions was lost", error));
     }
+  }
 
-    @Override
-    public boolean isConsumerPresttled(JmsSession session, JmsDestination destination) {
-      return !session.isTransacted() && configured.isConsumerPresttled(session, destination);
-    }
+  /** Each rollback gets a thread, because it may have to wait for its session. */
+  private void checkTimeouts() {
+    unprepared.forEach(resource -> resource.checkTimeout(rollback -> THREADS.newThread(rollback).start()));
   }
 }

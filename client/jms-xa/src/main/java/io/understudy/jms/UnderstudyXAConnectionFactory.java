@@ -52,16 +52,35 @@ public class UnderstudyXAConnectionFactory extends JmsConnectionFactory implemen
   }
 
   private UnderstudyXAConnection connect(String username, String password, boolean forContext) throws JMSException {
+    RequestConnection decisions = connectForDecisions(username, password);
     UnderstudyXAConnection connection = null;
     try {
       JmsConnectionInfo info = configureConnectionInfo(username, password);
       Provider provider = createProvider(URI.create(getRemoteURI()));
-      connection = new UnderstudyXAConnection(info, provider, forContext);
+      connection = new UnderstudyXAConnection(info, provider, decisions, forContext);
       connection.setExceptionListener(getExceptionListener());
       provider.connect(info);
       if (info.isExplicitClientID() || !info.isAwaitClientID()) {
         connection.open();
       }
+      return connection;
+    } catch (Exception error) {
+      Failures.close(connection == null ? decisions : connection);
+      throw JmsExceptionSupport.create(error);
+    }
+  }
+
+  /** Connects at once, so that a connection limit or an expired password cannot refuse it after a prepare. */
+  private RequestConnection connectForDecisions(String username, String password) throws JMSException {
+    RequestConnection connection = null;
+    try {
+      JmsConnectionInfo info = configureConnectionInfo(username, password);
+      info.setClientId(getClientIdGenerator().generateId(), false);
+      info.setUseDaemonThread(true);
+      Provider provider = createProvider(URI.create(getRemoteURI()));
+      connection = new RequestConnection(info, provider);
+      provider.connect(info);
+      connection.start();
       return connection;
     } catch (Exception error) {
       if (connection != null) {

@@ -145,15 +145,10 @@ final class UnderstudyXASession extends JmsSession implements XASession {
 
   /** Rolls back without touching the consumers, which another thread may be using. */
   void abort() {
-    // Narayana interrupts a slow reaper.
-    boolean wasInterrupted = Thread.interrupted();
     try {
       finish("abort");
     } catch (XAException expected) {
       // The broker reports the rollback as a refusal.
-    }
-    if (wasInterrupted) {
-      Thread.currentThread().interrupt();
     }
   }
 
