@@ -9,7 +9,7 @@ use understudy_record::{Index, Message, QueueId, Record, ShortStr};
 
 use super::ledger::Ledger;
 use super::{Entry, ID_HEADER, Queue};
-use crate::extra::served_queue;
+use crate::extra::{has_committed_state, served_queue};
 use crate::ledger::MessageId;
 use crate::report::Situation;
 use crate::world::World;
@@ -37,9 +37,8 @@ impl Watch {
         }
         let replicas = set.machines.iter().filter_map(|machine| machine.process.as_ref());
         for process in replicas.chain(set.standby.as_ref().and_then(|standby| standby.process())) {
-            let (core, committed) = (process.node.core(), process.shared.status.borrow().committed);
-            if core.base_complete()
-                && core.last_index() <= committed.min(reference.core().last_index())
+            let core = process.node.core();
+            if has_committed_state(process, &set.witness)
                 && let Some((_, expected)) = self.tables.range(..=core.last_index()).next_back()
                 && table_of(core) != *expected
             {

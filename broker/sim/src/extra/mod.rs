@@ -13,7 +13,7 @@ use understudy_record::ShortStr;
 use understudy_session::Request;
 
 pub(crate) use self::client::{Application, Client, Source};
-pub(crate) use self::reference::{Origin, Reference, served_queue};
+pub(crate) use self::reference::{Origin, Reference, has_committed_state, served_queue};
 use crate::branches::BranchWorkload;
 use crate::report::Situation;
 use crate::stream_queues::StreamWorkload;

@@ -8,6 +8,7 @@ use understudy_core::Core;
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Frame, Position, QueueId, Record, ShortStr, VhostRole};
 
+use crate::machine::Process;
 use crate::network::Place;
 use crate::witness::Witness;
 use crate::world::World;
@@ -69,6 +70,15 @@ impl Reference {
         self.core.apply(position.index, &record).map_err(|error| format!("record {position}: {error}"))?;
         Ok(Some((position, record, origin)))
     }
+}
+
+/// Whether the process certainly has a state of the committed log. Its status counts any snapshot as committed, even that of a
+/// deposed primary.
+pub(crate) fn has_committed_state(process: &Process, witness: &Witness) -> bool {
+    let (core, status) = (process.node.core(), process.shared.status.borrow());
+    core.base_complete()
+        && core.last_index() <= status.committed
+        && witness.committed_epoch_from(core.last_index()) == Some(status.last.epoch)
 }
 
 /// `None` also if the core has only a copy of the virtual host.

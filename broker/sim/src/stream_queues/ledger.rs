@@ -184,6 +184,9 @@ impl Ledger {
     }
 
     pub(super) fn note_delivered(&mut self, to: SubscriptionId, offset: u64, id: MessageId) -> Result<(), String> {
+        if offset >= self.committed() {
+            return Err(format!("offset {offset} is delivered before its commit"));
+        }
         if let Some(other) = self.messages.insert(offset, id).filter(|other| *other != id) {
             return Err(format!("offset {offset} was message {other}, and is now message {id}"));
         }

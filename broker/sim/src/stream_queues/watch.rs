@@ -7,7 +7,7 @@ use understudy_record::ShortStr;
 
 use super::ledger::Ledger;
 use super::{MAX_AGE, MAX_BYTES, Stream};
-use crate::extra::{Origin, served_queue};
+use crate::extra::{Origin, has_committed_state, served_queue};
 use crate::report::Situation;
 use crate::world::World;
 
@@ -140,9 +140,11 @@ impl World {
         for process in self.machines.iter().filter_map(|machine| machine.process.as_ref()) {
             let core = process.node.core();
             // A snapshot can lack blocks that its last records remove, so the whole log must be applied.
-            let status = process.shared.status.borrow();
-            let is_committed = status.committed >= core.last_index() && status.last.index == core.last_index();
-            if !is_committed || !core.base_complete() || core.last_index() != reference.core().last_index() {
+            let is_applied = process.shared.status.borrow().last.index == core.last_index();
+            if !is_applied
+                || !has_committed_state(process, &self.witness)
+                || core.last_index() != reference.core().last_index()
+            {
                 continue;
             }
             let (found, expected) = (watch.states(core), &watch.states);
