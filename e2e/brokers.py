@@ -186,13 +186,17 @@ class Understudy:
         if self.killer_error:
             raise BrokerError(f"the periodic kills stopped after {self.kills}: {self.killer_error!r}")
 
-    def kill_primary(self) -> str:
-        """SIGKILL to the one that was last told to be the primary, whose name this returns. What follows is not waited for."""
+    def read_events(self) -> None:
+        """Updates the primary and the process IDs from what the supervisor has reported."""
         while not self.inbox.empty():
             line = self.inbox.get()
             if line is None:
                 raise BrokerError("`understudy dev` ended by itself")
             self.hear(json.loads(line))
+
+    def kill_primary(self) -> str:
+        """SIGKILL to the one that was last told to be the primary, whose name this returns. What follows is not waited for."""
+        self.read_events()
         os.kill(self.pids[self.primary], signal.SIGKILL)
         return self.primary
 

@@ -85,6 +85,7 @@ class System:
     @contextlib.contextmanager
     def withholding_answers(self) -> Iterator[None]:
         """Freezes the backups, so that the primary carries out requests but cannot answer them."""
+        self._cluster.read_events()
         backups = self._cluster.pids.keys() - {self._cluster.primary}
         try:
             for backup in backups:

@@ -33,7 +33,9 @@ class Xa(unittest.TestCase):
         # The executable counts as used memory, and its size depends on the build.
         status = Path(f"/proc/{cluster.pids[cluster.primary]}/status").read_text()
         watermark = int(status.split("RssFile:")[1].split()[0]) * 1024 + 48 * 2**20
-        small = brokers.Understudy(cluster.choose, [f"--broker-arg=--memory-limit={watermark * 100 // 80}"], gateway=True)
+        small = brokers.Understudy(
+            cluster.choose, [f"--broker-arg=--memory-limit={watermark * 100 // 80}"], gateway=True
+        )
         small.replicas = 1
         with small:
             self.check(small.gateway_address, {"XaAlarmTests"})
