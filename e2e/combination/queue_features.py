@@ -259,7 +259,7 @@ def put_random_policy(workload: Workload, generator: Random) -> str:
 @set_up("policies")
 def set_up_policies(workload: Workload, generator: Random) -> None:
     """A harmless policy with a higher priority keeps the random ones from the queues that must accept everything."""
-    exempt = r"\.dead$|^(wait|later|link|amq\.proxy|amqp10|subscription)"
+    exempt = r"\.dead$|^(wait|later|link|amq\.proxy|amqp10|subscription|xa\.)"
     workload.deployment.cluster.put_policy("exempt", exempt, 5, {"message-ttl": LONG_TTL_MS})
     workload.notebook.record("set-up", {"policy": put_random_policy(workload, generator)})
 
