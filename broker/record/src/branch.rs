@@ -44,7 +44,7 @@ pub struct BranchSpec {
     pub user: ShortStr,
     /// In Unix milliseconds.
     pub prepared_ms: u64,
-    /// What a person has decided in place of the transaction manager.
+    /// The decision, if it was made manually and not by the transaction manager.
     pub heuristic: Option<Decision>,
     pub settlements: Vec<(QueueId, Index, SettlementKind)>,
 }
