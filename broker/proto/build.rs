@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "proto/transfers.proto",
             "proto/fragments.proto",
             "proto/backups.proto",
+            "proto/statistics.proto",
         ],
         ["proto"],
     )?;

@@ -80,11 +80,11 @@ function options(element, lines, { marks, onCursor }) {
 }
 
 /**
- * Each line's `points` are added to those it had before.
+ * Each line's `points` are added to those it had before, unless they are `complete`.
  * @param {{title: string, lines: {label: string, now?: number, points: Point[]}[],
- *   format: (value?: number | null) => string, marks?: Mark[]}} props
+ *   format: (value?: number | null) => string, marks?: Mark[], complete?: boolean}} props
  */
-export function Chart({ title, lines, format, marks = [] }) {
+export function Chart({ title, lines, format, marks = [], complete = false }) {
   const container = useRef(/** @type {HTMLElement | null} */ (null));
   const plot = useRef(/** @type {import("uplot") | null} */ (null));
   const shown = useRef({ marks, history: /** @type {Point[][]} */ ([]) });
@@ -106,7 +106,9 @@ export function Chart({ title, lines, format, marks = [] }) {
   }, [isDark]);
 
   useLayoutEffect(() => {
-    const history = lines.map(({ points }, index) => extend(shown.current.history[index] ?? [], points));
+    const history = lines.map(({ points }, index) =>
+      complete ? points : extend(shown.current.history[index] ?? [], points),
+    );
     shown.current = { marks, history };
     plot.current?.setData(uPlot.join(history.map((line) => [line.map(([ms]) => ms), line.map(([, value]) => value)])));
   }, [lines, isDark]);

@@ -1,9 +1,11 @@
-// One queue: its figures, messages, consumers, bindings and settings.
+// One queue: its diagnosis, figures, messages, consumers, bindings and settings.
 
 import { Bindings } from "../components/bindings.js";
 import { Button } from "../components/button.js";
-import { Chart } from "../components/chart.js";
-import { confirmAction, openDialog } from "../components/dialog.js";
+import { Consumers, Unacknowledged } from "../components/consumers.js";
+import { Diagnosis } from "../components/diagnosis.js";
+import { confirmAction, FormDialog, openDialog } from "../components/dialog.js";
+import { History } from "../components/history.js";
 import { Messages } from "../components/messages.js";
 import { Card, Figures, PageHeader, Pending } from "../components/page.js";
 import { StoredOffsets } from "../components/stream.js";
@@ -12,40 +14,33 @@ import { facts, fieldList, flagBadges, nameText } from "../components/values.js"
 import { PublishDialog } from "../dialogs/publish.js";
 import { TransferDialog } from "../dialogs/transfer.js";
 import { hasStatus, path, request } from "../lib/api.js";
-import { bytes, count, duration, plural, rate } from "../lib/format.js";
+import { bytes, count, duration, plural } from "../lib/format.js";
+import { usePermissions } from "../lib/permissions.js";
 import { usePoll } from "../lib/poll.js";
 import { navigate, route, setParams } from "../lib/route.js";
 import { useStore } from "../lib/store.js";
-import { html, useMemo } from "../lib/vendor.js";
+import { html } from "../lib/vendor.js";
 
-/** @import { Consumer, Fragment, Queue } from "../lib/types.js" */
+/** @import { Fragment } from "../lib/types.js" */
 
-const TABS = { summary: "Summary", messages: "Messages", consumers: "Consumers", bindings: "Bindings" };
+/**
+ * @typedef {import("../lib/types.js").Queue & {state: string, oldest_message_age_is_lower_bound?: boolean,
+ *   diagnosis?: import("../components/diagnosis.js").Finding}} Queue
+ */
+
+const TABS = {
+  summary: "Summary",
+  messages: "Messages",
+  consumers: "Consumers",
+  unacked: "Unacknowledged",
+  bindings: "Bindings",
+};
 
 const REPLICATION = {
   all: "Messages and configuration",
   configuration: "Configuration only. A change of primary loses the messages.",
   none: "None. A change of primary deletes the queue and its messages.",
 };
-
-/** @type {import("../components/table.js").Column<Consumer>[]} */
-const CONSUMER_COLUMNS = [
-  {
-    label: "Consumer tag",
-    cell: (row) => [
-      nameText(row.consumer_tag),
-      flagBadges({ exclusive: row.exclusive, waiting: row.active === false }),
-    ],
-  },
-  { label: "Channel", cell: (row) => nameText(row.channel_details?.name) },
-  { label: "User", cell: (row) => nameText(row.channel_details?.user) },
-  { label: "Acknowledgement", cell: (row) => (row.ack_required ? "Manual" : "Automatic") },
-  {
-    label: "Prefetch",
-    kind: "number",
-    cell: (row) => (row.prefetch_count === 0 ? "Unlimited" : count(row.prefetch_count)),
-  },
-];
 
 /** @type {import("../components/table.js").Column<Fragment>[]} */
 const FRAGMENT_COLUMNS = [
@@ -74,14 +69,26 @@ function FragmentSelector({ queue }) {
   </select>`;
 }
 
-/** @param {Consumer} consumer */
-const consumerKey = ({ channel_details, consumer_tag }) => [channel_details?.name, consumer_tag];
+/** @param {{queue: Queue}} props */
+function PauseButton({ queue: { vhost, name, state } }) {
+  const [action, effect] =
+    state === "paused"
+      ? ["Resume", "will deliver messages again."]
+      : ["Pause", "will accept messages but deliver none until you resume it."];
+  const onSubmit = () =>
+    request("PUT", path`queues/${vhost}/${name}/${action.toLowerCase()}`).then(() => `${action}d the queue ${name}.`);
+  const dialog = { title: `${action} queue`, action, onSubmit, children: html`<p>${nameText(name)} ${effect}</p>` };
+  return html`<${Button} onClick=${() => openDialog(FormDialog, dialog)}>${action}<//>`;
+}
 
 /** @param {{queue: Queue}} props */
 function Actions({ queue }) {
   const { vhost, name, messages_ready, messages_unacknowledged } = queue;
   const target = path`queues/${vhost}/${name}`;
   const set = useFragment(queue);
+  const { configure, read } = usePermissions(vhost, "queue", name);
+  const { write } = usePermissions(vhost, "exchange", "");
+  const mayRemove = read && !queue.stream;
   const purge = () =>
     confirmAction({
       title: "Purge queue",
@@ -104,33 +111,20 @@ function Actions({ queue }) {
       run: () => request("DELETE", target).then(() => navigate("queues")),
       done: `Deleted the queue ${name}.`,
     });
-  const removals = html`
+  const transfers = html`
     <${Button} onClick=${() => openDialog(TransferDialog, { kind: "move", vhost, name, set })}>Move<//>
-    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "redrive", vhost, name, set })}>Redrive<//>
-    <${Button} kind="danger" onClick=${purge}>Purge<//>`;
-  return html`<${Button} onClick=${() => openDialog(PublishDialog, { vhost, queue: name })}>Publish<//>
+    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "redrive", vhost, name, set })}>Redrive<//>`;
+  const publish = () => openDialog(PublishDialog, { vhost, queue: name });
+  return html`${write && html`<${Button} onClick=${publish}>Publish<//>`}
     ${set && html`<${FragmentSelector} queue=${queue} />`}
-    ${!queue.stream && removals}
-    <${Button} kind="danger" onClick=${remove}>Delete<//>`;
+    ${mayRemove && write && transfers}
+    ${configure && !queue.exclusive && html`<${PauseButton} queue=${queue} />`}
+    ${mayRemove && html`<${Button} kind="danger" onClick=${purge}>Purge<//>`}
+    ${configure && html`<${Button} kind="danger" onClick=${remove}>Delete<//>`}`;
 }
 
-/**
- * The broker keeps no history per queue, so each answer adds one point.
- * @param {{queue: Queue}} props
- */
+/** @param {{queue: Queue}} props */
 function Summary({ queue }) {
-  const received = useMemo(() => Date.now(), [queue]);
-  /** @type {(label: string, now?: number) => unknown} */
-  const line = (label, now) => ({ label, now, points: [[received, now ?? null]] });
-  const stats = queue.message_stats;
-  const traffic = [
-    line("Published", stats?.publish_details?.rate),
-    line("Delivered", stats?.deliver_get_details?.rate),
-    line("Acknowledged", stats?.ack_details?.rate),
-  ];
-  const depth = queue.stream
-    ? [line("Retained", queue.messages_ready)]
-    : [line("Ready", queue.messages_ready), line("Unacknowledged", queue.messages_unacknowledged)];
   const { durable, exclusive, auto_delete } = queue;
   const flags = flagBadges({ durable, transient: !durable, exclusive, "auto-delete": auto_delete });
   const settings = facts({
@@ -146,10 +140,7 @@ function Summary({ queue }) {
     <${Table} label="Fragments" columns=${FRAGMENT_COLUMNS} rows=${queue.fragments}
       rowKey=${(/** @type {Fragment} */ { set }) => set} empty="There are no fragments." />
   <//>`;
-  return html`<div class="columns">
-      <${Chart} title="Message rates" lines=${traffic} format=${rate} />
-      <${Chart} title="Queued messages" lines=${depth} format=${count} />
-    </div>
+  return html`<${History} target=${path`queues/${queue.vhost}/${queue.name}/history`} figures=${queue} />
     ${queue.fragments && fragments}
     ${queue.stream && html`<${StoredOffsets} stream=${queue.stream} />`}
     <${Card} title="Settings">${settings}<//>`;
@@ -161,33 +152,34 @@ function Details({ queue }) {
   const set = useFragment(queue);
   const chosen = useStore(route).params.get("tab") ?? "";
   const tab = Object.hasOwn(TABS, chosen) ? chosen : "summary";
+  const { read } = usePermissions(vhost, "queue", name);
+  const age = duration(queue.oldest_message_age_seconds);
   const figures = {
     [stream ? "Retained" : "Ready"]: count(queue.messages_ready),
     ...(stream
       ? { "First offset": count(stream.first_offset), "Next offset": count(stream.next_offset) }
       : { Unacknowledged: count(queue.messages_unacknowledged) }),
-    "Oldest message": duration(queue.oldest_message_age_seconds),
+    "Oldest message": queue.oldest_message_age_is_lower_bound ? `at least ${age}` : age,
     Size: bytes(queue.message_bytes),
     Consumers: count(queue.consumers),
     ...(stream && stream.overtaken_readers > 0 && { "Overtaken readers": count(stream.overtaken_readers) }),
     ...(queue.dead_letters_waiting > 0 && { "Dead letters waiting": count(queue.dead_letters_waiting) }),
   };
-  const tabs = Object.entries(TABS).map(
+  const offered = Object.entries(TABS).filter(([id]) => read || id !== "messages");
+  const tabs = offered.map(
     ([id, label]) =>
-      html`<button type="button" aria-current=${id === tab} onClick=${() => setParams({ tab: id })}>${label}</button>`,
+      html`<button key=${id} type="button" aria-current=${id === tab}
+        onClick=${() => setParams({ tab: id })}>${label}</button>`,
   );
-  const consumers = html`<${Card} title="Consumers">
-    <${Table} label="Consumers" columns=${CONSUMER_COLUMNS} rows=${queue.consumer_details ?? []} rowKey=${consumerKey}
-      empty="There are no consumers." />
-  <//>`;
   const bindings = html`<${Bindings} title="Bindings" target=${path`queues/${vhost}/${name}/bindings`}
     add=${{ vhost, queue: name }} />`;
-  // The summary stays mounted, so that its charts keep their points.
-  return html`<${Figures} items=${figures} />
+  return html`${queue.diagnosis && html`<${Diagnosis} finding=${queue.diagnosis} />`}
+    <${Figures} items=${figures} />
     <nav class="tabs" aria-label="Queue">${tabs}</nav>
-    <div class="stack" hidden=${tab !== "summary"}><${Summary} queue=${queue} /></div>
+    ${tab === "summary" && html`<div class="stack"><${Summary} queue=${queue} /></div>`}
     ${tab === "messages" && html`<${Messages} key=${set} vhost=${vhost} name=${name} set=${set} stream=${stream} />`}
-    ${tab === "consumers" && consumers}
+    ${tab === "consumers" && html`<${Consumers} consumers=${queue.consumer_details ?? []} />`}
+    ${tab === "unacked" && html`<${Unacknowledged} queue=${queue} />`}
     ${tab === "bindings" && bindings}`;
 }
 

@@ -2,12 +2,13 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use understudy_core::{
-    AdminCommand, ConnectionDescription, ConnectionId, ConsumerDescription, Core, SessionDescription,
+    AdminCommand, ChannelId, ConnectionDescription, ConnectionId, ConsumerDescription, ConsumerProgress, Core,
+    SessionDescription,
 };
 use understudy_definitions::from_arguments;
 
@@ -16,30 +17,41 @@ use crate::connections::Registered;
 use crate::error::{ApiError, Result};
 use crate::list::{self, Row};
 use crate::response::{self, Response};
+use crate::statistics::rounded;
 
 /// Characters of a close reason. With its prefix it has to fit AMQP's 255 bytes.
 const MAX_REASON: usize = 200;
 
+/// Characters of a client's name, which is repeated for each of its channels, consumers and deliveries.
+const MAX_CLIENT_NAME: usize = 200;
+
 /// A connection as both its task and the core know it.
-struct Connection {
+pub(super) struct Connection {
     entry: Arc<Registered>,
     state: ConnectionDescription,
     node: String,
+    client_name: OnceLock<Option<String>>,
 }
 
 /// A connection, and the place of one of its channels.
 struct Channel(Arc<Connection>, usize);
 
 /// With its queue's timeout for acknowledgements.
-struct Consumer(Arc<Connection>, ConsumerDescription, Option<Duration>);
+struct Consumer(Arc<Connection>, ConsumerDescription, Option<Duration>, ConsumerProgress);
+
+/// A row that the `name` filter also finds by its client's name.
+struct WithClient<T>(Arc<Connection>, T);
 
 pub(super) async fn connections(call: Call) -> Result<Response> {
-    list::respond(&call, selected(&call).await?).await
+    respond(&call, selected(&call).await?, Arc::clone).await
 }
 
 pub(super) async fn connection(call: Call) -> Result<Response> {
     let connection = selected(&call).await?.pop().ok_or_else(ApiError::not_found)?;
-    Ok(list::respond_with_one(&call, connection.to_json()))
+    let (id, mut object): (ConnectionId, Value) = (connection.state.id, connection.to_json());
+    let consumers = call.primary().inspect(move |core| core.consumers_of_connection(id)).await?;
+    object["consumer_details"] = consumer_details(&call, consumers).await?;
+    Ok(list::respond_with_one(&call, object))
 }
 
 /// Closes one connection, or all of one user.
@@ -61,7 +73,8 @@ pub(super) async fn close(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn channels(call: Call) -> Result<Response> {
-    list::respond(&call, selected(&call).await?.iter().flat_map(channels_of).collect()).await
+    let channels: Vec<Channel> = selected(&call).await?.iter().flat_map(channels_of).collect();
+    respond(&call, channels, |channel| channel.0.clone()).await
 }
 
 pub(super) async fn channel(call: Call) -> Result<Response> {
@@ -130,6 +143,17 @@ pub(super) fn connection_details(entry: &Registered) -> Value {
     json!({"name": entry.name(), "peer_host": host, "peer_port": port})
 }
 
+pub(super) async fn by_id(call: &Call, ids: BTreeSet<ConnectionId>) -> Result<BTreeMap<ConnectionId, Arc<Connection>>> {
+    Ok(describe(call, ids.into_iter().collect()).await?.into_iter().map(|it| (it.state.id, it)).collect())
+}
+
+async fn respond<T: Row>(call: &Call, rows: Vec<T>, connection: fn(&T) -> Arc<Connection>) -> Result<Response> {
+    if !call.flag("match_client") {
+        return list::respond(call, rows).await;
+    }
+    list::respond(call, rows.into_iter().map(|row| WithClient(connection(&row), row)).collect()).await
+}
+
 /// The connections that the user may see, narrowed by the connection, user or virtual host in the path.
 async fn selected(call: &Call) -> Result<Vec<Arc<Connection>>> {
     if let Some(name) = call.optional_text("connection")? {
@@ -159,22 +183,27 @@ async fn named(call: &Call, name: &str) -> Result<Arc<Connection>> {
 async fn describe(call: &Call, ids: Vec<ConnectionId>) -> Result<Vec<Arc<Connection>>> {
     let (states, node) = (call.primary().describe(&ids, Core::describe_connection).await?, call.primary().name());
     let join = |state: ConnectionDescription| {
-        Some(Arc::new(Connection { entry: call.api().connections().get(state.id)?, state, node: node.clone() }))
+        Some(Arc::new(Connection {
+            entry: call.api().connections().get(state.id)?,
+            state,
+            node: node.clone(),
+            client_name: OnceLock::new(),
+        }))
     };
     Ok(states.into_iter().filter_map(join).collect())
 }
 
 /// Leaves out the consumers of a session that has no connection at present.
 async fn with_connections(call: &Call, consumers: Vec<ConsumerDescription>) -> Result<Vec<Consumer>> {
-    let ids: BTreeSet<_> = consumers.iter().map(|consumer| consumer.connection).collect();
-    let connections = describe(call, ids.into_iter().collect()).await?;
-    let connections: BTreeMap<_, _> = connections.into_iter().map(|it| (it.state.id, it)).collect();
-    let queues: Vec<_> = consumers.iter().map(|it| (it.vhost.clone(), it.queue.clone())).collect();
-    let timeouts =
-        call.primary().describe(&queues, |core, (vhost, queue)| [core.consumer_timeout(&vhost, &queue)]).await?;
-    let join =
-        |(it, timeout): (ConsumerDescription, _)| Some(Consumer(connections.get(&it.connection)?.clone(), it, timeout));
-    Ok(consumers.into_iter().zip(timeouts).filter_map(join).collect())
+    let connections = by_id(call, consumers.iter().map(|consumer| consumer.connection).collect()).await?;
+    let read = |core: &Core, it: ConsumerDescription| {
+        [(core.consumer_timeout(&it.vhost, &it.queue), core.consumer_progress(&it).unwrap_or_default())]
+    };
+    let details: Vec<(Option<Duration>, ConsumerProgress)> = call.primary().describe(&consumers, read).await?;
+    let join = |(it, (timeout, progress)): (ConsumerDescription, _)| {
+        Some(Consumer(connections.get(&it.connection)?.clone(), it, timeout, progress))
+    };
+    Ok(consumers.into_iter().zip(details).filter_map(join).collect())
 }
 
 fn channels_of(connection: &Arc<Connection>) -> impl Iterator<Item = Channel> + use<> {
@@ -186,9 +215,45 @@ fn not_the_owner() -> ApiError {
     ApiError::unauthorised("User not authorised to access object")
 }
 
+impl Connection {
+    /// The name that the client gave its connection, or else its AMQP 1.0 container ID.
+    pub(super) fn client_name(&self) -> Option<&str> {
+        let read = || {
+            let mut properties = from_arguments(&self.entry.connection().client_properties);
+            properties.extend(self.entry.later_properties().map(from_arguments).unwrap_or_default());
+            let text = |key: &str| properties.get(key)?.as_str().filter(|name| !name.is_empty());
+            Some(text("connection_name").or(text("container_id"))?.chars().take(MAX_CLIENT_NAME).collect())
+        };
+        self.client_name.get_or_init(read).as_deref()
+    }
+
+    /// The text in which a filter finds both the client and `name`.
+    pub(super) fn with_client(&self, name: &str) -> String {
+        self.client_name().map_or_else(|| name.to_owned(), |client| format!("{client} {name}"))
+    }
+
+    pub(super) fn channel_details(&self, ChannelId(number): ChannelId) -> Value {
+        let (name, peer) = (self.entry.name(), self.entry.connection().peer);
+        json!({
+            "name": format!("{name} ({number})"), "number": number, "node": self.node, "user": self.state.user,
+            "connection_name": name, "peer_host": peer.map(|peer| peer.ip()), "peer_port": peer.map(|peer| peer.port()),
+        })
+    }
+}
+
+impl<T: Row> Row for WithClient<T> {
+    fn to_json(&self) -> Value {
+        self.1.to_json()
+    }
+
+    fn name(&self) -> Cow<'_, str> {
+        self.0.with_client(&self.1.name()).into()
+    }
+}
+
 impl Row for Arc<Connection> {
     fn to_json(&self) -> Value {
-        let (Connection { entry, state, node }, details) = (&**self, self.entry.connection());
+        let (Connection { entry, state, node, .. }, details) = (&**self, self.entry.connection());
         let mut object = json!({
             "node": node, "vhost": state.vhost.to_text(), "user": state.user,
             "state": if entry.is_blocked() { "blocked" } else { "running" },
@@ -224,7 +289,7 @@ impl Row for Arc<Connection> {
 
 impl Row for Channel {
     fn to_json(&self) -> Value {
-        let Connection { entry, state, node } = &*self.0;
+        let Connection { entry, state, node, .. } = &*self.0;
         let channel = &state.channels[self.1];
         json!({
             "name": self.name(), "number": channel.number.0, "node": node, "user": state.user,
@@ -233,7 +298,7 @@ impl Row for Channel {
             "prefetch_count": channel.prefetch, "global_prefetch_count": channel.shared_prefetch,
             "messages_unacknowledged": channel.unacknowledged, "messages_unconfirmed": channel.unconfirmed,
             "messages_uncommitted": channel.uncommitted_publishes, "acks_uncommitted": channel.uncommitted_settlements,
-            "connection_details": connection_details(entry),
+            "connection_details": connection_details(entry), "client_name": self.0.client_name(),
         })
     }
 
@@ -244,8 +309,7 @@ impl Row for Channel {
 
 impl Row for Consumer {
     fn to_json(&self) -> Value {
-        let (Connection { entry, state, node }, consumer) = (&*self.0, &self.1);
-        let peer = entry.connection().peer;
+        let Self(connection, consumer, timeout, progress) = self;
         json!({
             "consumer_tag": consumer.tag.to_text(), "ack_required": !consumer.no_ack, "exclusive": consumer.exclusive,
             "active": consumer.is_single_active != Some(false),
@@ -254,15 +318,14 @@ impl Row for Consumer {
                 Some(true) => "single_active",
                 Some(false) => "waiting",
             },
-            "consumer_timeout": self.2.map_or(0, |timeout| timeout.as_millis() as u64),
+            "consumer_timeout": timeout.map_or(0, |timeout| timeout.as_millis() as u64),
             "prefetch_count": consumer.prefetch, "messages_unacknowledged": consumer.unacknowledged,
             "arguments": if consumer.priority == 0 { json!({}) } else { json!({"x-priority": consumer.priority}) },
             "queue": {"name": consumer.queue.to_text(), "vhost": consumer.vhost.to_text()},
-            "channel_details": {
-                "name": format!("{} ({})", entry.name(), consumer.channel.0), "number": consumer.channel.0,
-                "node": node, "user": state.user, "connection_name": entry.name(),
-                "peer_host": peer.map(|peer| peer.ip()), "peer_port": peer.map(|peer| peer.port()),
-            },
+            "channel_details": connection.channel_details(consumer.channel), "client_name": connection.client_name(),
+            "deliver_rate": rounded(progress.deliver_rate), "ack_rate": rounded(progress.ack_rate),
+            "requeue_rate": rounded(progress.requeue_rate), "stalled_seconds": progress.stalled.map(|it| it.as_secs()),
+            "limited_by": progress.limited_by, "has_selector": progress.has_selector, "lag": progress.lag,
         })
     }
 

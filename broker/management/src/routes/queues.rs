@@ -15,8 +15,8 @@ use crate::call::{Call, arguments};
 use crate::error::{ApiError, Result};
 use crate::list::{self, Row, lookup};
 use crate::response::{self, Response};
-use crate::sets;
-use crate::statistics::{COUNTERS, Counts, QueueSample, Rates, unix_millis};
+use crate::statistics::{COUNTERS, Counts, QueueSample, Rates, rounded, unix_millis};
+use crate::{diagnosis, sets};
 
 /// Of [`COUNTERS`].
 const ALWAYS_SHOWN: usize = 3;
@@ -74,6 +74,13 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     if let Some(stream) = queue.get_mut("stream") {
         streams::add_stored_offsets(&call, id, stream).await?;
     }
+    let [publish, deliver, ack, redeliver, no_ack]: [f64; 5] = call.api().statistics().recent(id).map(rounded);
+    let gets = ["get_details", "get_no_ack_details"].map(|kind| queue["message_stats"][kind]["rate"].as_f64());
+    queue["recent_rates"] = json!({
+        "publish": publish, "deliver": deliver, "ack": ack, "redeliver": redeliver, "no_ack": no_ack,
+        "get": rounded(gets[0].unwrap_or(0.0) + gets[1].unwrap_or(0.0)),
+    });
+    diagnosis::add(&mut queue);
     Ok(list::respond_with_one(&call, queue))
 }
 
@@ -167,7 +174,7 @@ async fn change(call: &Call, command: Command) -> Result<Response> {
     Ok(response::no_content())
 }
 
-/// `with_samples`: the client asks for a history of the depth. Only the present value is known.
+/// `with_samples`: the client asks for a history of the depth. It gets the present value; `history` has the rest.
 async fn describe(
     api: Arc<Api>,
     ids: Vec<QueueId>,
@@ -193,7 +200,6 @@ async fn describe(
 }
 
 fn add_settings(object: &mut Value, QueueDescription { spec, is_quorum, policies, .. }: &QueueDescription) {
-    object["state"] = "running".into();
     object["type"] = if object.get("stream").is_some() {
         "stream"
     } else if *is_quorum {
@@ -234,6 +240,10 @@ impl Row for QueueSample {
         object["message_bytes"] = self.figures.bytes.into();
         object["dead_letters_waiting"] = self.figures.retained.into();
         self.oldest_age.iter().for_each(|age| object["oldest_message_age_seconds"] = age.as_secs().into());
+        if self.is_age_lower_bound() {
+            object["oldest_message_age_is_lower_bound"] = true.into();
+        }
+        object["state"] = if self.is_paused() { "paused" } else { "running" }.into();
         if let Some(stream) = self.stream() {
             let time = |ms: u64| (stream.first_offset < stream.next_offset).then_some(ms);
             object["stream"] = json!({

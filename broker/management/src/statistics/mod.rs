@@ -1,29 +1,39 @@
-//! Figures that need a history: rates, the age of messages, and changes of primary. One task samples them. They are kept in this
-//! process's memory only.
+//! Figures that need a history: rates, the age of messages, and changes of primary. One task samples them. None of them
+//! is in the log; `sharing` preserves the ages and the `timeline`.
 
 mod ages;
 mod failovers;
 mod rates;
+mod sharing;
+mod timeline;
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use tokio::time::MissedTickBehavior;
 use understudy_core::{Activity, Core, DeliveryCounts, ObjectCounts, QueueFigures, Stats, StreamFigures, Traffic};
-use understudy_node::RoleStatus;
-use understudy_record::QueueId;
+use understudy_node::{NodeStatus, RoleStatus};
+use understudy_record::{Epoch, Index, QueueId};
 
 use self::ages::Ages;
 use self::failovers::Failovers;
-pub(crate) use self::rates::{COUNTERS, Counts, Rates, Sample};
-use self::rates::{History, QueueRates, SAMPLE_INTERVAL};
+pub(crate) use self::rates::{COUNTERS, Counts, Rates, Sample, rounded};
+use self::rates::{History, QueueRates};
+pub use self::sharing::StatisticsPull;
+pub(crate) use self::timeline::{Flow, MAX_QUEUES, Point, SLOT_MS};
+use self::timeline::{Preference, Timeline};
 use crate::error::Result;
 use crate::host::Failover;
 use crate::primary::Primary;
+use crate::problems::QueueWatch;
 
 /// The resolution of ages and of the times of failovers. Scrapes of per-queue metrics within it share one reading.
 const TICK: Duration = Duration::from_secs(1);
+
+/// A virtual host starts in generation 1, and a move adds two.
+const FIRST_MOVED_GENERATION: u64 = 3;
 
 /// A scrape must be answered even if the core thread is stuck, because it shows why.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,12 +41,19 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct Statistics {
     state: Mutex<State>,
+    queue_watch: Arc<QueueWatch>,
     last_metrics: tokio::sync::Mutex<Option<(Instant, Arc<QueueMetrics>)>>,
 }
 
 #[derive(Default)]
 struct State {
+    /// The ID of the log whose indexes `ages` and `timeline` use.
+    log: Option<String>,
     ages: Ages,
+    timeline: Timeline,
+    /// For queues that may have come from another set, the log's end when this primary first saw them. Messages up to
+    /// there may be older than their records.
+    arrivals: Arc<HashMap<QueueId, Index>>,
     failovers: Failovers,
     history: History,
     queue_rates: Arc<QueueRates>,
@@ -48,6 +65,9 @@ pub struct QueueSample {
     pub figures: QueueFigures,
     /// To a second or 2 %. `None` if the queue is empty.
     pub oldest_age: Option<Duration>,
+    is_age_lower_bound: bool,
+    may_have_moved: bool,
+    is_paused: bool,
     deliveries: DeliveryCounts,
     pub(crate) rates: Rates,
     /// With its lowest stored offset. Boxed, because a list may have 100,000 ordinary queues.
@@ -77,7 +97,16 @@ pub struct QueueMetrics {
 impl QueueSample {
     /// Without rates.
     pub fn new(figures: QueueFigures, oldest_age: Option<Duration>) -> Self {
-        Self { figures, oldest_age, deliveries: DeliveryCounts::default(), rates: Rates::default(), stream: None }
+        Self {
+            figures,
+            oldest_age,
+            is_age_lower_bound: false,
+            may_have_moved: false,
+            is_paused: false,
+            deliveries: DeliveryCounts::default(),
+            rates: Rates::default(),
+            stream: None,
+        }
     }
 
     #[must_use]
@@ -98,8 +127,23 @@ impl QueueSample {
         self.deliveries
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    pub(crate) fn is_age_lower_bound(&self) -> bool {
+        self.is_age_lower_bound
+    }
+
     pub(crate) fn read(core: &Core, id: QueueId) -> Option<Self> {
-        let sample: Self = Self { deliveries: core.queue_deliveries(id)?, ..Self::new(core.queue_figures(id)?, None) };
+        let figures: QueueFigures = core.queue_figures(id)?;
+        let sample: Self = Self {
+            deliveries: core.queue_deliveries(id)?,
+            is_paused: core.is_queue_paused(id),
+            may_have_moved: core.group().is_some()
+                && core.placement(&figures.vhost).is_some_and(|it| it.generation >= FIRST_MOVED_GENERATION),
+            ..Self::new(figures, None)
+        };
         Some(match core.stream_figures(id) {
             Some(figures) => sample.with_stream(figures, core.lowest_stored_offset(id)),
             None => sample,
@@ -132,27 +176,36 @@ impl Statistics {
     pub(crate) async fn keep_up(&self, primary: &Primary) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The epoch in which this replica is the primary, and when its next sample is due.
-        let mut term = None;
+        // The epoch in which this replica is the primary, and the slot of its last sample.
+        let mut term: Option<(Epoch, u64)> = None;
+        let (mut changes, mut is_ready) = (primary.shared().status.subscribe(), false);
         loop {
-            let now = ticks.tick().await.into_std();
-            let status = primary.status();
+            // The log is noted as soon as clients can add to it, to tell their messages from inherited ones.
+            tokio::select! {
+                _ = ticks.tick() => {}
+                true = async { changes.wait_for(NodeStatus::is_ready).await.is_ok() }, if !is_ready => {}
+            }
+            let (status, slot): (NodeStatus, u64) = (primary.status(), unix_millis() / SLOT_MS);
+            is_ready = status.is_ready();
             let epoch = matches!(status.role, RoleStatus::Primary { .. }).then_some(status.epoch);
             {
-                let mut state = self.state();
-                state.ages.note(status.last.index, now);
+                let mut state = self.observe(primary);
                 state.failovers.note(&status, unix_millis());
                 if epoch != term.map(|(epoch, _)| epoch) {
                     (state.history, state.queue_rates) = Default::default();
-                    term = epoch.map(|epoch| (epoch, now));
+                    term = epoch.map(|epoch| (epoch, 0));
                 }
             }
-            if let Some((_, due)) = term.as_mut().filter(|(_, due)| *due <= now)
-                && self.sample(primary).await.is_ok()
+            if let Some((_, sampled)) = term.as_mut().filter(|(_, sampled)| *sampled != slot)
+                && self.sample(primary, slot).await.is_ok()
             {
-                *due = now + SAMPLE_INTERVAL - TICK / 2;
+                *sampled = slot;
             }
         }
+    }
+
+    pub(crate) fn queue_watch(&self) -> &QueueWatch {
+        &self.queue_watch
     }
 
     pub(crate) fn failovers(&self) -> Vec<Failover> {
@@ -169,14 +222,33 @@ impl Statistics {
         self.state().history.latest()
     }
 
+    /// The last hour of the totals, or of a queue. That queue is recorded from now on, even if others are busier.
+    pub(crate) fn history(&self, queue: Option<QueueId>) -> Vec<(u64, Point)> {
+        let mut state: MutexGuard<'_, State> = self.state();
+        queue.into_iter().for_each(|queue| state.timeline.watch(queue));
+        state.timeline.points(queue, unix_millis() / SLOT_MS)
+    }
+
+    /// The queue's rates over the last half minute, or over the last sample if it has no history.
+    pub(crate) fn recent(&self, queue: QueueId) -> Flow {
+        let state: MutexGuard<'_, State> = self.state();
+        let latest = || Point::new(0, 0, state.queue_rates.of(queue)).2;
+        state.timeline.recent(queue, unix_millis() / SLOT_MS).unwrap_or_else(latest)
+    }
+
     /// Adds the ages and rates.
     pub(crate) fn complete(&self, mut queues: Vec<QueueSample>) -> Vec<QueueSample> {
-        let (state, now) = (self.state(), Instant::now());
+        let (state, now) = (self.state(), unix_millis());
         for queue in &mut queues {
             queue.oldest_age = match queue.stream() {
                 Some(stream) => (stream.first_offset < stream.next_offset)
-                    .then(|| Duration::from_millis(unix_millis().saturating_sub(stream.first_time_ms))),
-                None => queue.figures.oldest.map(|index| state.ages.of(index, now)),
+                    .then(|| Duration::from_millis(now.saturating_sub(stream.first_time_ms))),
+                None => queue.figures.oldest.map(|index| {
+                    let (age, is_lower_bound): (Duration, bool) = state.ages.of(index, now);
+                    let has_arrived = || state.arrivals.get(&queue.figures.id).is_none_or(|last| index <= *last);
+                    queue.is_age_lower_bound = is_lower_bound || queue.may_have_moved && has_arrived();
+                    age
+                }),
             };
             queue.rates = state.queue_rates.of(queue.figures.id);
         }
@@ -198,20 +270,65 @@ impl Statistics {
         tokio::time::timeout(METRICS_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
     }
 
-    async fn sample(&self, primary: &Primary) -> Result<()> {
+    /// Notes how long the log is now.
+    fn observe(&self, primary: &Primary) -> MutexGuard<'_, State> {
+        let mut state: MutexGuard<'_, State> = self.state();
+        let (status, now_ms): (NodeStatus, u64) = (primary.status(), unix_millis());
+        if !status.is_ready() {
+            return state;
+        }
+        let log: Option<String> = primary.shared().log_id().map(|id| id.to_string());
+        if let Some(log) = log
+            && state.log.replace(log.clone()).is_some_and(|known| known != log)
+        {
+            (state.ages, state.timeline, state.arrivals) = Default::default();
+        }
+        if status.epoch == Epoch(1) && matches!(status.role, RoleStatus::Primary { .. }) {
+            state.ages.note_creation(now_ms);
+        }
+        state.ages.note(status.last, status.committed, now_ms);
+        state
+    }
+
+    async fn sample(&self, primary: &Primary, slot: u64) -> Result<()> {
         let (traffic, deliveries, activity) =
             primary.inspect(|it| (it.traffic(), it.deliveries(), it.activity())).await?;
         let (at, unix_ms) = (Instant::now(), unix_millis());
-        let queues = primary.queue_samples(None).await?;
+        let queues: Vec<QueueSample> = self.complete(primary.queue_samples(None).await?);
         let (ready, unacknowledged) = (
             queues.iter().map(|queue| queue.figures.ready).sum(),
             queues.iter().map(|queue| queue.figures.unacknowledged).sum(),
         );
-        let before = self.state().queue_rates.clone();
-        let queue_rates = Arc::new(tokio::task::spawn_blocking(move || before.next(&queues, at)).await?);
+        let sample: Sample = Sample { at, unix_ms, traffic, deliveries, activity, ready, unacknowledged };
+        let (watch, status) = (self.queue_watch.clone(), primary.status());
+        let (before, arrivals, preference, total_rates): (_, _, Preference, Option<Rates>) = {
+            let state: MutexGuard<'_, State> = self.state();
+            (
+                state.queue_rates.clone(),
+                state.arrivals.clone(),
+                state.timeline.preference(),
+                state.history.rates_until(&sample),
+            )
+        };
+        let digest = move || {
+            watch.note(status.epoch, &queues, at);
+            let rates: QueueRates = before.next(&queues, at);
+            let points = queues.iter().map(|QueueSample { figures: it, .. }| {
+                (it.id, Point::new(it.ready, it.unacknowledged, rates.of(it.id)))
+            });
+            // A primary's first sample has no rates.
+            let frame =
+                total_rates.map(|totals| preference.frame(slot, Point::new(ready, unacknowledged, totals), points));
+            let moved = queues.iter().filter(|queue| queue.may_have_moved).map(|queue| queue.figures.id);
+            let arrivals: HashMap<QueueId, Index> =
+                moved.map(|id| (id, arrivals.get(&id).copied().unwrap_or(status.last.index))).collect();
+            (rates, frame, arrivals)
+        };
+        let (rates, frame, arrivals) = tokio::task::spawn_blocking(digest).await?;
         let mut state = self.state();
-        state.history.push(Sample { at, unix_ms, traffic, deliveries, activity, ready, unacknowledged });
-        state.queue_rates = queue_rates;
+        state.history.push(sample);
+        frame.into_iter().for_each(|frame| state.timeline.insert(frame, slot));
+        (state.queue_rates, state.arrivals) = (Arc::new(rates), Arc::new(arrivals));
         Ok(())
     }
 

@@ -74,6 +74,12 @@ impl History {
         Some([*self.0.front()?, *self.0.get(1)?])
     }
 
+    /// The rates between the latest sample and `next`.
+    pub(super) fn rates_until(&self, next: &Sample) -> Option<Rates> {
+        let latest: &Sample = self.0.front()?;
+        Some(COUNTERS.map(|(_, count)| next.rate(latest, |it| count(&it.traffic, &it.deliveries))))
+    }
+
     pub(super) fn since(&self, age: Duration, step: Duration) -> Vec<Sample> {
         let step = usize::try_from(step.as_secs() / SAMPLE_INTERVAL.as_secs()).unwrap_or(usize::MAX).max(1);
         self.0.iter().take_while(|sample| sample.at.elapsed() <= age).step_by(step).copied().collect()
@@ -97,7 +103,11 @@ impl QueueRates {
     }
 }
 
-/// Rounded to one decimal.
+/// To one decimal.
+pub(crate) fn rounded(rate: impl Into<f64>) -> f64 {
+    (rate.into() * 10.0).round() / 10.0
+}
+
 fn per_second(count: f64, elapsed: Duration) -> f64 {
-    if elapsed.is_zero() { 0.0 } else { (count / elapsed.as_secs_f64() * 10.0).round() / 10.0 }
+    if elapsed.is_zero() { 0.0 } else { rounded(count / elapsed.as_secs_f64()) }
 }

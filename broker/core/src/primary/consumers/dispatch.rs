@@ -3,10 +3,12 @@
 //! selectors and browsers.
 
 mod credit;
+pub(crate) mod progress;
 mod searches;
 mod single_active;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use hashbrown::HashMap;
 use understudy_protocol::ConsumerTicket;
@@ -18,11 +20,12 @@ use self::single_active::SingleActive;
 use crate::bounds::MAX_LOOK_AHEAD;
 use crate::command::{ConnectionId, REPLY_TO, is_reply_queue};
 use crate::inspection::ConsumerDescription;
+use crate::primary::consumers::meter::Meter;
 use crate::primary::consumers::reader::Reader;
 use crate::primary::consumers::search::Search;
 use crate::primary::consumers::turns::{ByPriority, Place, Turns};
 use crate::primary::session::connection::Channel;
-use crate::primary::session::deliveries::Unacked;
+use crate::primary::session::deliveries::{Settlement, Unacked};
 use crate::primary::session::origin::{ConsumerId, Origin};
 use crate::primary::session::sessions::Sessions;
 use crate::queue::Queue;
@@ -72,6 +75,7 @@ pub(crate) struct Subscription {
 struct Consumer {
     spec: Subscription,
     unacked: u32,
+    meter: Meter,
     turn: Turn,
     /// The default unless its queue has a single active consumer.
     ticket: ConsumerTicket,
@@ -360,17 +364,21 @@ impl Consumers {
     }
 
     /// Counts a delivery to the consumer that [`Self::next_ready`] returned, and passes the turn on.
-    pub(crate) fn note_delivered(&mut self, id: ConsumerId) -> Option<&Subscription> {
+    pub(crate) fn note_delivered(&mut self, id: ConsumerId, now: Duration) -> Option<&Subscription> {
         let consumer = self.pass_turn(id)?;
+        consumer.meter.note_delivered(consumer.unacked == 0, now);
         consumer.unacked += u32::from(!consumer.spec.no_ack && !consumer.is_browser());
         consumer.link_credit.iter_mut().for_each(|credit| credit.note_delivered());
         Some(&consumer.spec)
     }
 
     /// Counts a delivery that a resuming session has claimed. Returns `false` if the consumer cannot have received it.
-    pub(crate) fn note_claimed(&mut self, id: ConsumerId, queue: QueueId) -> bool {
+    pub(crate) fn note_claimed(&mut self, id: ConsumerId, queue: QueueId, now: Duration) -> bool {
         let consumer = self.by_id.get_mut(&id).filter(|it| it.spec.queue == queue && !it.spec.no_ack);
-        consumer.map(|consumer| consumer.unacked += 1).is_some()
+        let Some(consumer) = consumer else { return false };
+        consumer.unacked += 1;
+        consumer.meter.note_progress(now);
+        true
     }
 
     /// Counts a claimed delivery whose consumer has been cancelled. Returns an ID that represents that consumer.
@@ -388,13 +396,16 @@ impl Consumers {
         &mut self,
         origin: Origin,
         unacked: Unacked,
+        settlement: Settlement,
         was_at_limit: bool,
+        now: Duration,
         sessions: &mut Sessions,
     ) {
         let Some(id) = unacked.consumer else { return };
         sessions.channel(origin).prefetch.note_settled();
         if let Some(consumer) = self.by_id.get_mut(&id) {
             consumer.unacked -= 1;
+            consumer.meter.note_settled(settlement, now);
             if !was_at_limit {
                 self.enter_turn(id, Turn::Parked);
             } else if consumer.turn == Turn::Parked {
@@ -486,7 +497,16 @@ impl Consumers {
 
 impl Consumer {
     fn new(spec: Subscription, ticket: ConsumerTicket) -> Self {
-        Self { spec, unacked: 0, turn: Turn::NotStarted, ticket, link_credit: None, search: None, reader: None }
+        Self {
+            spec,
+            unacked: 0,
+            meter: Meter::default(),
+            turn: Turn::NotStarted,
+            ticket,
+            link_credit: None,
+            search: None,
+            reader: None,
+        }
     }
 
     fn credit(&self, sessions: &Sessions) -> usize {

@@ -74,6 +74,17 @@ impl Deliveries {
         self.unacked.iter().map(|(_, unacked)| *unacked).chain(self.unreported.iter().map(|(_, unacked)| *unacked))
     }
 
+    /// The deliveries after this tag that await an acknowledgement, with their tags.
+    pub(crate) fn after(&self, tag: u64) -> impl Iterator<Item = (u64, &Unacked)> {
+        self.unacked.iter_after(tag)
+    }
+
+    /// When the delivery was made, or the earliest time that is still kept.
+    pub(crate) fn time_of(&self, tag: u64) -> Option<Duration> {
+        let place: usize = self.times.partition_point(|(first, _)| *first <= tag).saturating_sub(1);
+        self.times.get(place).map(|(_, time)| *time)
+    }
+
     /// Assigns the next tag. `None` is a delivery that needs no acknowledgement.
     pub(crate) fn add(&mut self, unacked: Option<Unacked>, now: Duration) -> DeliveryTag {
         self.last_tag += 1;

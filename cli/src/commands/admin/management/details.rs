@@ -25,12 +25,15 @@ pub(super) fn queue(queue: &Value) -> String {
         ("Unacknowledged", cell(&queue["messages_unacknowledged"])),
         ("Pending dead letters", cell(&queue["dead_letters_waiting"])),
         ("Message bytes", cell(&queue["message_bytes"])),
-        ("Oldest message", age(&queue["oldest_message_age_seconds"])),
+        ("Oldest message", oldest_age(queue)),
         ("Published", rate_of("publish_details")),
         ("Delivered", rate_of("deliver_get_details")),
         ("Acknowledged", rate_of("ack_details")),
         ("Consumers", cell(&queue["consumers"])),
     ];
+    if queue["state"] == "paused" {
+        rows.push(("State", cell(&queue["state"])));
+    }
     if let Some(stream) = queue.get("stream") {
         rows.extend([
             ("First offset", cell(&stream["first_offset"])),
@@ -80,6 +83,9 @@ fn message(message: &Value) -> String {
     let headers = fields(&message["properties"]["headers"]).into_iter();
     rows.extend(headers.map(|(name, value)| (format!("Header {name}"), value.to_string())));
     let mut body = count(message["payload_bytes"].as_u64().unwrap_or(0), "byte");
+    if message["decoded"]["gzip"] == true {
+        body.push_str(" of gzip, shown decompressed");
+    }
     if message["payload_encoding"] == "base64" {
         body.push_str(", shown as Base64");
     }
@@ -95,7 +101,12 @@ fn message(message: &Value) -> String {
     text
 }
 
-fn labelled(rows: Vec<(impl std::fmt::Display, String)>) -> String {
+pub(super) fn oldest_age(queue: &Value) -> String {
+    let prefix: &str = if queue["oldest_message_age_is_lower_bound"] == true { "at least " } else { "" };
+    format!("{prefix}{}", age(&queue["oldest_message_age_seconds"]))
+}
+
+pub(super) fn labelled(rows: Vec<(impl std::fmt::Display, String)>) -> String {
     columns(&Vec::from_iter(rows.into_iter().map(|(label, value)| vec![format!("{label}:"), value])))
 }
 

@@ -1,0 +1,340 @@
+//! Explains why a queue has a backlog. The diagnosis is a pure function of the queue's JSON, so the merged fragments of a
+//! queue are judged by the same rules as a whole one.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// A consumer is stuck if it holds deliveries and settles none for this long.
+const STUCK_SECONDS: u64 = 60;
+
+/// This long is enough if the queue's working consumers acknowledge [`PEER_MESSAGES`] each in that time.
+const STUCK_AMONG_PEERS_SECONDS: u64 = 10;
+const PEER_MESSAGES: f64 = 50.0;
+
+/// Rates that differ by less than this factor count as equal.
+const MARGIN: f64 = 1.05;
+
+/// Messages per second by which the rates of a quiet queue differ by chance.
+const NOISE: f64 = 0.5;
+
+/// Messages that have waited for less are no backlog.
+const BACKLOG_SECONDS: u64 = 3;
+
+const MORE_CAPACITY: &str = "Add consumers or make them faster. If they wait for the network, raise their prefetch.";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Queue {
+    state: String,
+    r#type: String,
+    messages_ready: u64,
+    messages_unacknowledged: u64,
+    dead_letters_waiting: u64,
+    oldest_message_age_seconds: Option<u64>,
+    oldest_message_age_is_lower_bound: bool,
+    consumers: u64,
+    consumer_details: Vec<Consumer>,
+    recent_rates: Option<Rates>,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+struct Rates {
+    publish: f64,
+    deliver: f64,
+    ack: f64,
+    redeliver: f64,
+    no_ack: f64,
+    get: f64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Consumer {
+    consumer_tag: String,
+    client_name: Option<String>,
+    activity_status: String,
+    messages_unacknowledged: u64,
+    ack_rate: f64,
+    requeue_rate: f64,
+    stalled_seconds: Option<u64>,
+    limited_by: Option<String>,
+    has_selector: bool,
+    lag: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Diagnosis {
+    reason: &'static str,
+    severity: &'static str,
+    message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remedy: Option<&'static str>,
+}
+
+/// Sets `diagnosis` in a queue's details, and `stuck` in each of its consumers.
+pub(crate) fn add(details: &mut Value) {
+    let Ok(queue) = Queue::deserialize(&*details) else { return };
+    let limit: u64 = queue.stuck_after();
+    let listed = details.get_mut("consumer_details").and_then(Value::as_array_mut).into_iter().flatten();
+    for (object, consumer) in listed.zip(&queue.consumer_details).filter(|(object, _)| object.is_object()) {
+        object["stuck"] = (consumer.stalled_seconds >= Some(limit)).into();
+    }
+    details["diagnosis"] = json!(queue.diagnose());
+}
+
+impl Queue {
+    fn diagnose(&self) -> Diagnosis {
+        if self.state == "paused" {
+            let message: &str = "The queue is paused. It accepts messages and delivers none.";
+            return warning("Paused", message, "Resume it when its consumers are ready.");
+        }
+        if self.r#type == "stream" {
+            return self.stuck().unwrap_or_else(|| self.readers());
+        }
+        self.stuck()
+            .or_else(|| self.requeue_loop())
+            .or_else(|| self.unattended())
+            .or_else(|| self.without_backlog())
+            .or_else(|| self.blocked())
+            .unwrap_or_else(|| self.trend())
+    }
+
+    fn stuck_after(&self) -> u64 {
+        let rates = || self.consumer_details.iter().map(|it| it.ack_rate).filter(|rate| *rate > 0.0);
+        // Readers and selectors get different messages, so their speeds say nothing about each other.
+        let are_peers: bool = self.r#type != "stream" && !self.consumer_details.iter().any(|it| it.has_selector);
+        if !are_peers || !self.consumer_details.iter().any(Consumer::is_working) {
+            return STUCK_SECONDS;
+        }
+        let mean: f64 = rates().sum::<f64>() / rates().count() as f64;
+        ((PEER_MESSAGES / mean) as u64).clamp(STUCK_AMONG_PEERS_SECONDS, STUCK_SECONDS)
+    }
+
+    fn stuck(&self) -> Option<Diagnosis> {
+        let limit: Option<u64> = Some(self.stuck_after());
+        let stuck = || self.consumer_details.iter().filter(|it| it.stalled_seconds >= limit);
+        let worst: &Consumer = stuck().max_by_key(|it| it.stalled_seconds)?;
+        let (reason, effect): (&str, String) = match (worst.activity_status.as_str(), stuck().count()) {
+            ("single_active" | "waiting", _) => (
+                "SingleActiveConsumerStuck",
+                " The queue has a single active consumer, so no other can take over.".to_owned(),
+            ),
+            (_, 1) => ("ConsumerStuck", String::new()),
+            (_, count) => ("ConsumerStuck", format!(" {count} of {} consumers are stuck.", self.consumers)),
+        };
+        let (held, time): (String, String) = (messages(worst.messages_unacknowledged), span(worst.stalled_seconds?));
+        let remedy: &str = match self.r#type.as_str() {
+            "stream" => "Check that client. Other readers are not affected.",
+            _ => {
+                "Unless its work takes that long, restart that client or close its connection to requeue its messages."
+            }
+        };
+        let message: String = format!("{} holds {held} and has acknowledged none for {time}.{effect}", worst.name());
+        Some(warning(reason, message, remedy))
+    }
+
+    /// A stream's retained messages are no backlog.
+    fn readers(&self) -> Diagnosis {
+        let tolerated: u64 = (self.recent_rates.unwrap_or_default().publish * BACKLOG_SECONDS as f64) as u64;
+        match self.consumer_details.iter().filter_map(|it| Some((it, it.lag?))).max_by_key(|(_, lag)| *lag) {
+            Some((reader, lag)) if lag > tolerated => {
+                info("ReaderBehind", format!("{} is {} behind the end of the stream.", reader.name(), messages(lag)))
+            }
+            _ => healthy("No connected reader is behind. A stream keeps its messages until retention removes them."),
+        }
+    }
+
+    fn requeue_loop(&self) -> Option<Diagnosis> {
+        let rates: Rates = self.recent_rates.unwrap_or_default();
+        let requeued: f64 = self.consumer_details.iter().map(|it| it.requeue_rate).sum();
+        // Clients that crash send no nack. One redelivery of everything, as after a failover, is no loop.
+        let repeated: f64 =
+            if rates.redeliver * 2.0 > self.messages_unacknowledged as f64 { rates.redeliver } else { 0.0 };
+        let acknowledged: f64 = self.consumer_details.iter().map(|it| it.ack_rate).sum();
+        let (looping, done): (f64, f64) = (requeued.max(repeated), acknowledged.max(rates.ack) + rates.no_ack);
+        let has_messages: bool = self.messages_ready > 0 || self.messages_unacknowledged > 0;
+        let has_clients: bool = self.consumers > 0 || rates.get > 0.0;
+        (has_messages && has_clients && looping > 1.0 && looping > 2.0 * done).then(|| {
+            warning(
+                "RequeueLoop",
+                format!("Consumers keep returning messages: {} are requeued, {} completed.", rate(looping), rate(done)),
+                "Look for errors in their logs. A delivery limit with a dead-letter exchange sets failing messages aside.",
+            )
+        })
+    }
+
+    fn unattended(&self) -> Option<Diagnosis> {
+        let is_polled: bool = self.recent_rates.is_some_and(|rates| rates.get > 0.0 && rates.ack + rates.no_ack > 0.0);
+        let waiting: String = messages(self.messages_ready);
+        match self.consumers {
+            _ if self.messages_ready == 0 || is_polled || !self.consumer_details.is_empty() => None,
+            0 => Some(warning(
+                "NoConsumers",
+                format!("The queue has {waiting} ready and no consumers."),
+                "Start a consumer, or check that it uses this queue and virtual host.",
+            )),
+            _ => Some(warning(
+                "ConsumersDisconnected",
+                format!("The queue has {waiting} ready, and its consumers' sessions are disconnected."),
+                "Check the clients and gateways. Their messages are requeued when the sessions expire.",
+            )),
+        }
+    }
+
+    fn without_backlog(&self) -> Option<Diagnosis> {
+        let rates: Rates = self.recent_rates.unwrap_or_default();
+        let is_young: bool = !self.oldest_message_age_is_lower_bound
+            && self.oldest_message_age_seconds.is_some_and(|age| age < BACKLOG_SECONDS);
+        let is_falling_behind: bool = rates.publish > (rates.ack + rates.no_ack) * MARGIN + NOISE;
+        let (held, is_short): (u64, bool) =
+            (self.messages_unacknowledged, is_young || self.messages_ready as f64 <= rates.consumed());
+        if self.dead_letters_waiting > self.messages_ready && !is_young {
+            Some(warning(
+                "DeadLettersWaiting",
+                format!("{} cannot be dead-lettered yet.", messages(self.dead_letters_waiting)),
+                "Check that the dead-letter exchange routes them to a queue that has room.",
+            ))
+        } else if self.messages_ready > 0 {
+            (is_short && rates.consumed() > 0.0 && !is_falling_behind).then(|| healthy("Consumers are keeping up."))
+        } else if held > 0 && !is_young && (is_falling_behind || self.consumer_details.is_empty()) {
+            Some(info(
+                "HeldByClients",
+                format!("Nothing is ready, but clients have not acknowledged {}.", messages(held)),
+            ))
+        } else {
+            Some(healthy("No message is waiting for a consumer."))
+        }
+    }
+
+    /// Busy consumers are at their limits too, so a limit is the cause only while nothing is completed.
+    fn blocked(&self) -> Option<Diagnosis> {
+        self.consumer_details.first()?;
+        let Some(first) = self.active().next() else {
+            return Some(warning(
+                "SingleActiveConsumerStuck",
+                "No consumer is active, because the previous single active consumer still holds messages.",
+                "Find it among the unacknowledged messages, and close its connection.",
+            ));
+        };
+        if self.active().all(|it| it.has_selector && it.limited_by.is_none()) {
+            let message: &str = "Every consumer has a selector, and none has matched the waiting messages.";
+            return Some(warning(
+                "NoSelectorMatches",
+                message,
+                "Correct the selectors, or add a consumer without one.",
+            ));
+        }
+        // Filling the prefetch once is no flow.
+        let is_flowing: bool = self
+            .recent_rates
+            .is_some_and(|rates| rates.no_ack > 0.0 || rates.consumed() * 2.0 > self.messages_unacknowledged as f64);
+        let is_stalled = |it: &Consumer| it.stalled_seconds >= Some(STUCK_AMONG_PEERS_SECONDS);
+        if self.active().any(|it| it.limited_by.is_none() || it.is_working())
+            || is_flowing && !self.active().all(is_stalled)
+        {
+            return None;
+        }
+        Some(match first.limited_by.as_deref() {
+            _ if self.active().all(Consumer::is_at_prefetch) => warning(
+                "AtPrefetchLimit",
+                "All consumers are at their prefetch limit, and get no more until they acknowledge.",
+                "Check that they acknowledge each message. If their work is slow, add consumers.",
+            ),
+            Some("credit") if self.active().all(|it| it.limited_by == first.limited_by) => warning(
+                "NoCredit",
+                "No consumer has link credit.",
+                "Check that the AMQP 1.0 receivers are started and ask for messages.",
+            ),
+            _ => warning(
+                "ConsumersBlocked",
+                "Every consumer has stopped reading from its connection or is at a limit.",
+                "Check the clients and their network.",
+            ),
+        })
+    }
+
+    fn trend(&self) -> Diagnosis {
+        let waiting: String = messages(self.messages_ready);
+        let Some(rates) = self.recent_rates.filter(|rates| rates.consumed() > 0.0) else {
+            return info("Measuring", format!("The queue has {waiting} ready. No deliveries have been measured yet."));
+        };
+        // Only the difference is stated, because both rates include the messages that pass between fragments.
+        let (growth, consumed): (f64, f64) = (rates.publish - rates.consumed(), rates.consumed());
+        if rates.publish > consumed * MARGIN {
+            let is_limited: bool = self.consumers > 0 && self.active().all(Consumer::is_at_prefetch);
+            let limit: &str = if is_limited { " All are at their prefetch limit." } else { "" };
+            let message: String =
+                format!("In the last half minute, consumers were slower than publishers by {}.{limit}", rate(growth));
+            warning("ConsumersTooSlow", message, MORE_CAPACITY)
+        } else if consumed > rates.publish * MARGIN {
+            let left: String = span((self.messages_ready as f64 / -growth).ceil() as u64);
+            info(
+                "Draining",
+                format!("The backlog is shrinking by {}, and will be gone in about {left}.", rate(-growth)),
+            )
+        } else {
+            let message: String = format!("Consumers roughly match publishers, so the backlog of {waiting} remains.");
+            Diagnosis { remedy: Some(MORE_CAPACITY), ..info("SteadyBacklog", message) }
+        }
+    }
+
+    fn active(&self) -> impl Iterator<Item = &Consumer> {
+        self.consumer_details.iter().filter(|it| it.activity_status != "waiting")
+    }
+}
+
+impl Rates {
+    /// First deliveries also cover the messages that are rejected.
+    fn consumed(self) -> f64 {
+        (self.ack + self.no_ack).max(self.deliver - self.redeliver)
+    }
+}
+
+impl Consumer {
+    fn name(&self) -> String {
+        match &self.client_name {
+            Some(client) => format!("Client '{client}' (consumer '{}')", self.consumer_tag),
+            None => format!("Consumer '{}'", self.consumer_tag),
+        }
+    }
+
+    fn is_working(&self) -> bool {
+        self.ack_rate > 0.0 && self.stalled_seconds < Some(STUCK_AMONG_PEERS_SECONDS)
+    }
+
+    fn is_at_prefetch(&self) -> bool {
+        matches!(self.limited_by.as_deref(), Some("prefetch" | "channel_prefetch"))
+    }
+}
+
+fn warning(reason: &'static str, message: impl Into<String>, remedy: &'static str) -> Diagnosis {
+    Diagnosis { reason, severity: "warning", message: message.into(), remedy: Some(remedy) }
+}
+
+fn info(reason: &'static str, message: String) -> Diagnosis {
+    Diagnosis { reason, severity: "info", message, remedy: None }
+}
+
+fn healthy(message: &str) -> Diagnosis {
+    Diagnosis { severity: "ok", ..info("Healthy", message.to_owned()) }
+}
+
+fn messages(count: u64) -> String {
+    format!("{count} message{}", if count == 1 { "" } else { "s" })
+}
+
+fn rate(per_second: f64) -> String {
+    format!("{per_second:.*}/s", usize::from(per_second < 10.0))
+}
+
+fn span(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        _ => format!("{} h", seconds / 3600),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,31 @@
+//! The last hour of depths and rates, for one queue or the whole cluster.
+
+use serde_json::{Value, json};
+
+use super::queues;
+use crate::call::Call;
+use crate::error::{ApiError, Result};
+use crate::response::{self, Response};
+use crate::statistics::{MAX_QUEUES, Point, SLOT_MS, rounded};
+
+pub(super) async fn of_cluster(call: Call) -> Result<Response> {
+    Ok(respond(call.api().statistics().history(None)))
+}
+
+pub(super) async fn of_queue(call: Call) -> Result<Response> {
+    let id = queues::find(&call).await?.ok_or_else(ApiError::not_found)?;
+    Ok(respond(call.api().statistics().history(Some(id))))
+}
+
+fn respond(points: Vec<(u64, Point)>) -> Response {
+    let row = |(time_ms, Point(ready, unacknowledged, flow)): (u64, Point)| {
+        let [publish, deliver, ack, ..]: [f64; 5] = flow.map(rounded);
+        json!([time_ms, ready, unacknowledged, publish, deliver, ack])
+    };
+    let mut history: Value = json!({
+        "fields": ["time_ms", "ready", "unacknowledged", "publish_rate", "deliver_rate", "ack_rate"],
+        "interval_ms": SLOT_MS, "max_queues": MAX_QUEUES,
+    });
+    history["points"] = points.into_iter().map(row).collect();
+    response::json(&history)
+}
