@@ -137,6 +137,7 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
         if let Some(client) = kubernetes {
             broker.announce_role(client);
         }
+        management.preserve_statistics();
         broker.serve_clients(amqp, management, listeners, amqps);
     }
     tokio::spawn(pass_signals(broker.events.clone()));
@@ -378,6 +379,7 @@ impl Broker {
             control: control.clone(),
             dialer: dialer.clone(),
             tls_metrics: amqps.map(|(_, metrics)| metrics.clone()),
+            metrics: metrics.clone(),
             reports: Default::default(),
         };
         let local =
@@ -402,8 +404,9 @@ impl Broker {
         if let Some((listener, tls)) = ports.standby.zip(self.standby_tls.as_ref()) {
             serve_standbys(&replica, tls, listener);
         }
+        let log = management.event_log();
         let recovery =
-            DisasterRecoveryService { config: config.clone(), core, links, dialer: dialer.clone(), received };
+            DisasterRecoveryService { config: config.clone(), core, links, dialer: dialer.clone(), received, log };
         let event_loop = (config.io_threads == 0).then(|| self.event_loop.clone());
         let packets = PacketService::new(replica.clone(), config.namespace(), event_loop);
         grpc_ports::serve_cluster(ports.cluster, &self.tls, replica, packets, control, recovery, management.clone());

@@ -52,9 +52,9 @@ impl Authority {
         Pair { certificate, key: key.serialize_pem(), not_after: params.not_after.unix_timestamp() }
     }
 
-    /// Writes a new certificate that expires in a day to `tls.crt` and `tls.key`, and `trusted` to `ca.crt`.
+    /// Writes a new certificate that expires in 30 days to `tls.crt` and `tls.key`, and `trusted` to `ca.crt`.
     pub fn write_files(&self, directory: &Path, trusted: &str) {
-        let pair = self.issue("broker", 2);
+        let pair = self.issue("broker", 31);
         std::fs::create_dir_all(directory).unwrap();
         for (file, text) in [("ca.crt", trusted), ("tls.crt", &pair.certificate), ("tls.key", &pair.key)] {
             std::fs::write(directory.join(file), text).unwrap();

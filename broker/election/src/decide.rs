@@ -348,7 +348,7 @@ pub(crate) fn election(
     candidate: &Identity,
     reason: FailoverReason,
 ) -> Decision {
-    match lease {
+    match lease.map(|lease| lease.with_cause(crate::Cause::of(&reason))) {
         Ok(lease) => Decision::Elect { expected: expected.clone(), lease, candidate: candidate.clone(), reason },
         Err(why) => Decision::Blocked { reason: BlockedReason::Unswappable { why } },
     }

@@ -14,6 +14,8 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Identity, LogId, Member, Position, ProcessId, ReplicaName};
 
+use crate::Cause;
+
 /// The longest valid lease duration. A longer one indicates a damaged Lease or a mistaken unit.
 pub const MAX_LEASE_DURATION: Duration = Duration::from_secs(3600);
 
@@ -36,8 +38,14 @@ pub struct Lease {
     cluster_version: ClusterVersion,
     renewed: Option<Renewal>,
     /// Boxed to keep the enums that carry a Lease small.
-    continuity: Box<Continuity>,
+    origin: Box<Origin>,
     addresses: Arc<BTreeMap<ReplicaName, SocketAddr>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Origin {
+    continuity: Continuity,
+    cause: Option<Cause>,
 }
 
 /// What the Lease records about the log, so that a store that was rolled back can be recognised (rule 9).
@@ -145,20 +153,21 @@ impl Lease {
     }
 
     pub fn continuity(&self) -> Continuity {
-        *self.continuity
+        self.origin.continuity
     }
 
     /// Sets the continuity that a lease store has read. Without it, a Lease starts a new sequence at its own epoch.
     #[must_use]
-    pub fn with_continuity(self, continuity: Continuity) -> Self {
-        Self { continuity: Box::new(continuity), ..self }
+    pub fn with_continuity(mut self, continuity: Continuity) -> Self {
+        self.origin.continuity = continuity;
+        self
     }
 
     /// Records the ID and commit position of the primary's log (rule 9). The position never decreases.
     #[must_use]
     pub fn with_log(mut self, log_id: Option<LogId>, committed: Position) -> Self {
-        self.continuity.log_id = log_id.or(self.continuity.log_id);
-        self.continuity.committed = self.continuity.committed.max(committed);
+        self.origin.continuity.log_id = log_id.or(self.origin.continuity.log_id);
+        self.origin.continuity.committed = self.origin.continuity.committed.max(committed);
         self
     }
 
@@ -171,6 +180,17 @@ impl Lease {
     #[must_use]
     pub fn with_addresses(self, addresses: BTreeMap<ReplicaName, SocketAddr>) -> Self {
         Self { addresses: Arc::new(addresses), ..self }
+    }
+
+    /// Why this epoch began, unless an earlier release has written the Lease.
+    pub fn cause(&self) -> Option<Cause> {
+        self.origin.cause
+    }
+
+    #[must_use]
+    pub fn with_cause(mut self, cause: Option<Cause>) -> Self {
+        self.origin.cause = cause;
+        self
     }
 
     /// The entry of the in-sync set that matches `identity`, as defined by [`Member::is`].
@@ -212,9 +232,10 @@ impl Lease {
         if duration < Duration::from_millis(1) || duration > MAX_LEASE_DURATION {
             return Err(MalformedLease::Duration(duration));
         }
-        let continuity = Box::new(Continuity { since: epoch, committed: Position::default(), log_id: None });
+        let continuity = Continuity { since: epoch, committed: Position::default(), log_id: None };
+        let origin: Box<Origin> = Box::new(Origin { continuity, cause: None });
         let addresses = Arc::default();
-        Ok(Self { holder, epoch, given, in_sync, duration, cluster_version, renewed, continuity, addresses })
+        Ok(Self { holder, epoch, given, in_sync, duration, cluster_version, renewed, origin, addresses })
     }
 
     /// The first Lease of a new cluster, at epoch 1 and cluster version 1. Every store in `in_sync` must be empty.
@@ -309,7 +330,7 @@ impl Lease {
     /// forced election, and a repeated first election. The continuity starts again and keeps only the log ID.
     pub(crate) fn force(&self, candidate: &Identity, in_sync: BTreeSet<Member>) -> Result<Self, NotElectable> {
         let forced = Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)?;
-        Ok(forced.with_log(self.continuity.log_id, Position::default()))
+        Ok(forced.with_log(self.origin.continuity.log_id, Position::default()))
     }
 
     fn held_by(
@@ -338,9 +359,9 @@ impl Lease {
         Err(NotHolder::HeldByAnother { claimant: primary.clone(), holder: self.holder.clone(), epoch: self.epoch })
     }
 
-    /// Applies a change within the epoch, and keeps the continuity.
+    /// Applies a change within the epoch, and keeps the continuity and the cause.
     fn changed(&self, parts: LeaseParts) -> Result<Self, MalformedLease> {
-        Ok(Self::from_parts(parts)?.with_continuity(self.continuity()))
+        Ok(Self::from_parts(parts)?.with_continuity(self.continuity()).with_cause(self.cause()))
     }
 
     fn parts(&self) -> LeaseParts {

@@ -11,6 +11,7 @@ use understudy_record::{Epoch, ReplicaName};
 
 use crate::error::ApiError;
 use crate::link::{LinkId, LinkReport};
+use crate::problems::ProcessFacts;
 
 #[async_trait::async_trait]
 pub trait Host: Send + Sync {
@@ -33,13 +34,19 @@ pub trait Host: Send + Sync {
         self.administer(changes).await
     }
 
-    /// Applies an [`AdminCommand::resolve_branch`] in this cluster, waits for its commit, and logs it as this user's decision.
-    async fn resolve_branch(
+    /// Applies an [`AdminCommand::resolve_branch`] or [`AdminCommand::pause_queue`] in this set only, waits for its commit,
+    /// and logs it as this user's change.
+    async fn apply_locally(
         &self,
         _user: &str,
         _client: Option<SocketAddr>,
         _command: AdminCommand,
     ) -> Result<(), ApiError> {
+        Err(ApiError::not_found())
+    }
+
+    /// The outcomes that [`Self::administer`] would return. Changes nothing.
+    async fn preview(&self, _user: &str, _changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, ApiError> {
         Err(ApiError::not_found())
     }
 
@@ -77,6 +84,15 @@ pub trait Host: Send + Sync {
 
     /// Another replica's report, or `None` if it does not answer promptly.
     async fn peer_report(&self, name: &ReplicaName) -> Option<NodeReport>;
+
+    /// Another replica's [`Api::health`](crate::Api::health). `None` if it does not answer, or runs an earlier release.
+    async fn peer_health(&self, _name: &ReplicaName) -> Option<serde_json::Value> {
+        None
+    }
+
+    fn process_facts(&self) -> ProcessFacts {
+        ProcessFacts::default()
+    }
 }
 
 #[derive(Debug)]

@@ -13,8 +13,11 @@ use understudy_record::version::ClusterVersion;
 use understudy_record::{Alarms, Epoch, Identity, Index, LogId, Position, ReplicaName};
 use understudy_replication::{CatchUpProgress, FollowerStatus, ObserverStatus};
 
-use crate::StandbyStatus;
 use crate::config::Settings;
+use crate::{StandbyStatus, TermStart};
+
+/// The management API collects them every second.
+const KEPT_TERMS: usize = 20;
 
 /// The route for new client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -237,6 +240,8 @@ pub struct Shared {
     slow_backups: Mutex<Vec<ReplicaName>>,
     remote: Mutex<RemoteStatus>,
     branches: Mutex<BranchFigures>,
+    terms: Mutex<BTreeMap<Epoch, TermStart>>,
+    lease_error: Mutex<Option<String>>,
 }
 
 impl Shared {
@@ -284,6 +289,33 @@ impl Shared {
             slow_backups: Mutex::default(),
             remote: Mutex::default(),
             branches: Mutex::default(),
+            terms: Mutex::default(),
+            lease_error: Mutex::default(),
+        }
+    }
+
+    /// The latest changes of primary that this process has seen.
+    pub fn terms(&self) -> Vec<TermStart> {
+        self.terms.lock().map(|terms| terms.values().cloned().collect()).unwrap_or_default()
+    }
+
+    pub(crate) fn note_term(&self, start: TermStart) {
+        if let Ok(mut terms) = self.terms.lock() {
+            terms.insert(start.epoch, start);
+            if terms.len() > KEPT_TERMS {
+                terms.pop_first();
+            }
+        }
+    }
+
+    /// The primary's last error since it has written the Lease. Meaningless on a backup.
+    pub fn lease_error(&self) -> Option<String> {
+        self.lease_error.lock().ok()?.clone()
+    }
+
+    pub(crate) fn set_lease_error(&self, error: Option<&str>) {
+        if let Ok(mut known) = self.lease_error.lock() {
+            *known = error.map(str::to_owned);
         }
     }
 

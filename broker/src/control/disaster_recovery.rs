@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+use understudy_management::EventLog;
 use understudy_node::{ControlEvent, Target};
 use understudy_proto as wire;
 use understudy_proto::disaster_recovery_server::DisasterRecovery;
@@ -25,6 +26,7 @@ pub(crate) struct DisasterRecoveryService {
     pub(crate) links: Arc<Links>,
     pub(crate) dialer: Dialer,
     pub(crate) received: ReplicationBytes,
+    pub(crate) log: Arc<EventLog>,
 }
 
 impl DisasterRecoveryService {
@@ -41,8 +43,9 @@ impl DisasterRecoveryService {
         let epoch = shared.status.borrow().epoch;
         log_request(request, "a backup file");
         let (parts, stream) = mpsc::channel(WAITING_PARTS);
-        let download = Download::new(&self.config, self.dialer.clone(), self.received.clone(), parts, end);
-        tokio::spawn(download.run(Target { epoch, name, address }));
+        let download =
+            Download::new(&self.config, self.dialer.clone(), self.received.clone(), self.log.clone(), parts, end);
+        tokio::spawn(download.run(Target { epoch, name, address }, wire::caller_of(request)));
         Ok(ReceiverStream::new(stream))
     }
 }

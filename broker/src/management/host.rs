@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use futures::TryStreamExt;
 use http::StatusCode;
 use rustix::process::{Resource, getrlimit};
+use serde_json::Value;
 use tonic::{Code, Request, Status};
 use understudy_core::{Account, AdminCommand, DefinitionSelection};
 use understudy_group::GroupStatus;
 use understudy_management::{
     ApiError, Client, GroupChange, GroupOutcome, GroupResolution, Host, LinkId, LinkReport, Listener, NodeReport,
-    Progress,
+    ProcessFacts, Progress,
 };
 use understudy_net::tls::AmqpsMetrics;
 use understudy_node::RoleStatus;
@@ -24,9 +25,10 @@ use understudy_record::{Epoch, ReplicaName};
 
 use crate::admin::{Caller, LocalNode, definitions_to_wire};
 use crate::auth::Authenticator;
-use crate::config::Config;
+use crate::config::{Config, LeasePlace};
 use crate::control::ControlService;
 use crate::links::Links;
+use crate::metrics::Metrics;
 use crate::peers::Dialer;
 
 /// The timeout for another replica's report. A frozen replica delays the pages that show it by this long.
@@ -35,7 +37,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a report is cached, because fetching one costs a TLS handshake.
 const REPORT_LIFETIME: Duration = Duration::from_secs(1);
 
-type CachedReport = Arc<tokio::sync::Mutex<Option<(Instant, Option<NodeReport>)>>>;
+type CachedReport = Arc<tokio::sync::Mutex<Option<(Instant, Option<Value>)>>>;
 
 /// The parts of the process that the API uses.
 pub(crate) struct Process {
@@ -45,6 +47,7 @@ pub(crate) struct Process {
     pub(crate) control: ControlService,
     pub(crate) dialer: Dialer,
     pub(crate) tls_metrics: Option<AmqpsMetrics>,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) reports: Reports,
 }
 
@@ -53,7 +56,18 @@ pub(crate) struct Process {
 pub(crate) struct Reports(Mutex<BTreeMap<ReplicaName, CachedReport>>);
 
 impl Process {
-    async fn fetch_report(&self, name: &ReplicaName) -> Option<NodeReport> {
+    async fn cached_report(&self, name: &ReplicaName) -> Option<Value> {
+        let cached =
+            self.reports.0.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
+        let mut cached = cached.lock().await;
+        if cached.as_ref().is_none_or(|(at, _)| at.elapsed() >= REPORT_LIFETIME) {
+            let report = tokio::time::timeout(REPORT_TIMEOUT, self.fetch_report(name)).await.ok().flatten();
+            *cached = Some((Instant::now(), report));
+        }
+        cached.as_ref()?.1.clone()
+    }
+
+    async fn fetch_report(&self, name: &ReplicaName) -> Option<Value> {
         let channel = self.dialer.connect(name, &self.config.address_of(name)?).await.ok()?.channel;
         let report = ManagementClient::new(channel).describe(wire::DescribeRequest {}).await.ok()?;
         serde_json::from_str(&report.get_ref().json).ok()
@@ -99,7 +113,7 @@ impl Host for Process {
         self.control.group.administer_for(&Caller { user: user.to_owned(), client }, changes).await.map_err(unavailable)
     }
 
-    async fn resolve_branch(
+    async fn apply_locally(
         &self,
         user: &str,
         client: Option<SocketAddr>,
@@ -107,8 +121,12 @@ impl Host for Process {
     ) -> Result<(), ApiError> {
         let (node, caller): (LocalNode, Caller) =
             (LocalNode::new(self.control.core.clone()), Caller { user: user.to_owned(), client });
-        let refusal: Option<String> = node.resolve_branch(caller, command).await.map_err(unavailable)?;
+        let refusal: Option<String> = node.apply_locally(caller, command).await.map_err(unavailable)?;
         refusal.map_or(Ok(()), |reason| Err(ApiError::bad_request(reason)))
+    }
+
+    async fn preview(&self, user: &str, changes: Vec<wire::AdminChange>) -> Result<Vec<wire::AdminOutcome>, ApiError> {
+        self.control.group.preview(user, changes).await
     }
 
     async fn select_definitions(&self, selection: DefinitionSelection) -> Result<wire::Definitions, ApiError> {
@@ -200,14 +218,33 @@ impl Host for Process {
     }
 
     async fn peer_report(&self, name: &ReplicaName) -> Option<NodeReport> {
-        let cached =
-            self.reports.0.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
-        let mut cached = cached.lock().await;
-        if cached.as_ref().is_none_or(|(at, _)| at.elapsed() >= REPORT_LIFETIME) {
-            let report = tokio::time::timeout(REPORT_TIMEOUT, self.fetch_report(name)).await.ok().flatten();
-            *cached = Some((Instant::now(), report));
+        serde_json::from_value(self.cached_report(name).await?).ok()
+    }
+
+    async fn peer_health(&self, name: &ReplicaName) -> Option<Value> {
+        self.cached_report(name).await?.get_mut("health").map(Value::take)
+    }
+
+    /// Reads the gauges that the alerts read.
+    fn process_facts(&self) -> ProcessFacts {
+        let mut facts: ProcessFacts = ProcessFacts::default();
+        facts.runs_on_kubernetes = matches!(self.config.lease, LeasePlace::Kubernetes { .. });
+        for family in self.metrics.registry().gather() {
+            for metric in family.get_metric() {
+                let label = || metric.get_label().first().map(|label| label.value().to_owned()).unwrap_or_default();
+                match (family.name(), metric.get_gauge().get_value() as i64) {
+                    ("understudy_token_keys", 0) => facts.issuers_without_keys.push(label()),
+                    ("understudy_amqps_certificate_unusable", 1) => facts.is_certificate_unusable = true,
+                    ("understudy_peer_certificate_not_after_seconds", end @ 1..) => {
+                        facts.peer_certificates.push((label(), end));
+                    }
+                    _ => {}
+                }
+            }
         }
-        cached.as_ref()?.1.clone()
+        let status = self.control.core.shared().status.borrow();
+        (facts.inconsistencies, facts.needs_upgrade) = (status.inconsistencies, status.needs_upgrade.clone());
+        facts
     }
 }
 

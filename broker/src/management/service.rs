@@ -19,6 +19,9 @@ const PIECE_BYTES: usize = 1 << 20;
 /// The limit on headers in a gRPC message. It is more than an HTTP listener accepts.
 const MAX_HEADERS: usize = 256;
 
+/// It is outside the API, because it needs the cluster's certificate and is too frequent for the audit log.
+const OPERATOR_REPORT: &str = "/operator/report";
+
 /// A request extension that marks every request that arrives on the group port.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ViaGroupPort;
@@ -40,6 +43,10 @@ impl wire::management_server::Management for Management {
         if !self.core.is_serving() {
             return Err(Status::failed_precondition(format!("{} is not serving as the primary", self.config.name)));
         }
+        if !is_from_set && matches!(caller, Caller::Administrator(_)) && request.uri() == OPERATOR_REPORT {
+            let status: u32 = if self.api.note_operator_report(request.body()) { 204 } else { 400 };
+            return Ok(Response::new(stream::iter([Ok(wire::HttpResponse { status, ..Default::default() })]).boxed()));
+        }
         let response = match is_from_set {
             true => self.api.handle_for_set(caller, request).await,
             false => self.api.handle(caller, request).await,
@@ -58,8 +65,9 @@ impl wire::management_server::Management for Management {
     }
 
     async fn describe(&self, _: Request<wire::DescribeRequest>) -> Result<Response<wire::NodeReport>, Status> {
-        let json = serde_json::to_string(&self.api.report()).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(wire::NodeReport { json }))
+        let mut report: serde_json::Value = serde_json::json!(self.api.report());
+        report["health"] = self.api.health();
+        Ok(Response::new(wire::NodeReport { json: report.to_string() }))
     }
 }
 

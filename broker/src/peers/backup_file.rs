@@ -10,6 +10,7 @@ use futures::future::OptionFuture;
 use tokio::sync::mpsc;
 use tonic::Status;
 use understudy_backup_file::{Trailer, Writer};
+use understudy_management::{BACKUP_OBSERVER, EventLog};
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
 use understudy_proto as wire;
 use understudy_record::version::{ClusterVersion, VersionRange};
@@ -19,9 +20,6 @@ use understudy_replication::{Acknowledge, Backup, BackupConfig, BackupOutput, Hi
 use super::{Dialer, FileEnd, Route, Upstream, convert};
 use crate::config::Config;
 use crate::metrics::ReplicationBytes;
-
-/// The observer's name in the primary's status and metrics.
-const NAME: &str = "backup-file";
 
 /// Capacity for messages from the primary. Each is at most about 1 MiB.
 const WAITING_EVENTS: usize = 8;
@@ -47,6 +45,9 @@ pub(crate) struct Download {
     end: Option<Arc<FileEnd>>,
     /// The position of the file's last record, once the snapshot is complete.
     last: Option<Position>,
+    log: Arc<EventLog>,
+    /// Identifies the file in `log`.
+    id: u32,
 }
 
 impl Download {
@@ -54,11 +55,12 @@ impl Download {
         config: &Arc<Config>,
         dialer: Dialer,
         received: ReplicationBytes,
+        log: Arc<EventLog>,
         parts: Parts,
         end: Option<Arc<FileEnd>>,
     ) -> Self {
         let me = Identity {
-            name: ReplicaName::new(NAME),
+            name: ReplicaName::new(BACKUP_OBSERVER),
             store: StoreId(rand::random()),
             process: ProcessId(rand::random()),
         };
@@ -95,13 +97,18 @@ impl Download {
             started,
             end,
             last: None,
+            log,
+            id: rand::random(),
         }
     }
 
     /// Sends the whole file, or ends the stream with an error.
-    pub(crate) async fn run(mut self, primary: Target) {
+    pub(crate) async fn run(mut self, primary: Target, user: String) {
         self.upstream.dial(primary);
-        match self.send_file().await {
+        self.log.begin_backup(self.id, &user);
+        let outcome: Result<Position, Status> = self.send_file().await;
+        self.log.end_backup(self.id, outcome.as_ref().err().map(Status::message));
+        match outcome {
             Ok(last) => tracing::info!(%last, "sent a backup file"),
             Err(status) => {
                 tracing::warn!("a backup file was not completed: {}", status.message());
@@ -256,6 +263,7 @@ impl Download {
         };
         self.emitted = Instant::now();
         let progress = self.backup.catch_up(self.started.elapsed()).map(convert::catch_up_to_wire);
+        self.log.add_backup_bytes(self.id, data.len());
         permit.send(Ok(wire::BackupPart { data, progress }));
         Ok(())
     }

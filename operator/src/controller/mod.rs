@@ -6,6 +6,7 @@
 //! If the spec becomes invalid, the supervisor keeps the last valid one and follows the current annotations. Failures
 //! reach the status as a [`Problem`](crate::status::Problem).
 
+mod reports;
 pub(crate) mod standby;
 
 use std::sync::Arc;
@@ -84,11 +85,13 @@ pub(crate) async fn run(
     let shared = context.clone();
     let assigned = move |key: &ClusterKey| shared.supervisors.assigned(key);
     let primaries = topology::Clusters::new(client.clone(), clusters.clone(), Box::new(assigned.clone()));
+    let recipients = topology::Clusters::new(client.clone(), clusters.clone(), Box::new(assigned.clone()));
     let sets = group::LiveClusters::new(clusters.clone(), context.supervisors.nodes(), primaries);
     tokio::select! {
         () = reconciliations => {}
         () = topology::run(client.clone(), config, clusters.clone(), assigned) => {}
         () = group::run(client, namespace, context.defaults.clone(), sets) => {}
+        () = reports::run(&context, &clusters, &recipients) => {}
         () = sweep(&context, &clusters) => {}
     }
 }

@@ -47,8 +47,8 @@ export function Replicas({ cluster }) {
   return html`<ul class="replicas" aria-label="Replicas">${items}</ul>`;
 }
 
-/** @type {(observer: Observer) => [string, string]} */
-function observerState({ connected, catching_up }) {
+/** @type {(observer: Observer) => [string, "good" | "warn"]} */
+export function observerState({ connected, catching_up }) {
   if (!connected) return ["Disconnected", "warn"];
   return catching_up ? ["Copying a snapshot", "warn"] : ["Following", "good"];
 }

@@ -1,36 +1,32 @@
 //! The replicas, with their roles, lag, problems and failovers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use serde_json::{Value, json};
 use understudy_node::{NodeStatus, RoleStatus};
 use understudy_record::ReplicaName;
 
+use crate::api::Api;
 use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::host::{Failover, NodeReport};
+use crate::events::{BACKUP_OBSERVER, Events};
+use crate::host::NodeReport;
+use crate::problems::{Findings, Monitor, Problem, Reason, rank, unchecked};
 use crate::response::{self, Response};
 use crate::sets::Members;
+use crate::statistics::unix_millis;
 
-const MAX_FAILOVERS: usize = 20;
+const MAX_FAILOVERS_PER_HOUR: usize = 3;
 
 /// By replica name. `None` for a replica that does not answer.
 pub(super) type Reports = BTreeMap<String, Option<NodeReport>>;
 
 pub(super) async fn get(call: Call) -> Result<Response> {
-    let mut reports = reports(&call).await;
-    if !call.user().is_monitor() {
-        // It may name a queue of any virtual host.
-        reports.values_mut().flatten().for_each(|report| report.obstacle = None);
-    }
-    let (status, shared) = (call.primary().status(), call.primary().shared());
+    let survey: Survey = Survey::take(&call).await?;
+    let (status, found): (&NodeStatus, Value) = (&survey.status, survey.problems(&call).await?);
     let RoleStatus::Primary { since, .. } = &status.role else { return Err(ApiError::primary_changed()) };
-    let slow = shared.slow_backups();
-    let replicas: Vec<_> =
-        reports.iter().map(|(name, report)| replica(name, report.as_ref(), &status, &slow)).collect();
-    let mut problems: Vec<Value> = problems(&status, &reports, &replicas, shared.retained_letters());
-    problems.extend(super::transactions::problem(&call).await?);
     let mut cluster = json!({
         "name": call.api().settings().cluster,
         "primary": status.me.name.as_str(),
@@ -38,15 +34,34 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         "cluster_version": status.cluster_version.0,
         "min_in_sync": status.settings.as_ref().map(|settings| settings.min_in_sync),
         "primary_for_ms": call.api().host().own_report().uptime_ms.saturating_sub(since.as_millis() as u64),
-        "problems": problems,
-        "replicas": replicas,
+        "problems": found["problems"],
+        "incomplete": found["incomplete"],
+        "replicas": survey.replicas,
         "observers": observers(&call),
-        "failovers": failovers(&reports),
+        "failovers": survey.events.failovers(),
     });
     if let Some(Members { group, own, .. }) = call.members() {
         (cluster["group"], cluster["set"]) = (group.as_str().into(), own.as_str().into());
     }
     Ok(response::json(&cluster))
+}
+
+pub(super) async fn problems(call: Call) -> Result<Response> {
+    Ok(response::json(&Survey::take(&call).await?.problems(&call).await?))
+}
+
+pub(super) async fn failovers(call: Call) -> Result<Response> {
+    let survey: Survey = Survey::take(&call).await?;
+    Ok(response::json(&json!({"failovers": survey.events.failovers(), "incomplete": []})))
+}
+
+pub(super) async fn standbys(call: Call) -> Result<Response> {
+    let Survey { status, events, .. } = Survey::take(&call).await?;
+    let standbys: Vec<Value> = observers(&call).into_iter().filter(|it| it["name"] != BACKUP_OBSERVER).collect();
+    let schedules: Vec<Value> = call.api().monitor().backup_schedules(status.epoch);
+    Ok(response::json(&json!({
+        "standbys": standbys, "backups": events.backups(), "schedules": schedules, "incomplete": [],
+    })))
 }
 
 pub(super) async fn switch_over(call: Call) -> Result<Response> {
@@ -58,11 +73,10 @@ pub(super) async fn switch_over(call: Call) -> Result<Response> {
 /// Asks all replicas at once.
 pub(super) async fn reports(call: &Call) -> Reports {
     let status = call.primary().status();
-    let configured = status.settings.iter().flat_map(|settings| &settings.replicas);
-    let peers: BTreeSet<_> = configured.chain(status.in_sync.iter().map(|member| &member.name)).collect();
+    let peers: BTreeSet<ReplicaName> = names(&status);
     let ask = async |name: &ReplicaName| (name.to_string(), call.api().host().peer_report(name).await);
     let mut questions = Vec::new();
-    for name in peers.into_iter().filter(|name| **name != status.me.name) {
+    for name in peers.iter().filter(|name| **name != status.me.name) {
         questions.push(ask(name));
     }
     join_all(questions).await.into_iter().chain([(status.me.name.to_string(), Some(call.api().report()))]).collect()
@@ -72,6 +86,11 @@ pub(super) async fn reports(call: &Call) -> Reports {
 pub(super) fn alarms(name: &str, report: &NodeReport) -> impl Iterator<Item = (&'static str, String)> {
     let memory = report.memory_alarm.then(|| ("MemoryAlarm", format!("{name} is low on memory.")));
     memory.into_iter().chain(report.disk_alarm.then(|| ("DiskAlarm", format!("{name} is low on disk space."))))
+}
+
+fn names(status: &NodeStatus) -> BTreeSet<ReplicaName> {
+    let configured = status.settings.iter().flat_map(|settings| &settings.replicas);
+    configured.chain(status.in_sync.iter().map(|member| &member.name)).cloned().collect()
 }
 
 fn replica(name: &str, report: Option<&NodeReport>, status: &NodeStatus, slow: &[ReplicaName]) -> Value {
@@ -107,51 +126,107 @@ fn observers(call: &Call) -> Vec<Value> {
     observers.collect()
 }
 
-/// The critical ones come first.
-fn problems(status: &NodeStatus, reports: &Reports, replicas: &[Value], retained_letters: u64) -> Vec<Value> {
-    let mut problems = Vec::new();
-    let mut add = |severity: &str, reason: &str, message: String| {
-        problems.push(json!({"severity": severity, "reason": reason, "message": message}));
-    };
-    if let RoleStatus::Primary { held, blocked, isolated, .. } = &status.role {
-        if *isolated {
-            add("critical", "PrimaryIsolated", "The primary is cut off from the cluster and serves no clients.".into());
-        }
-        held.iter().for_each(|why| add("critical", "ConfirmsHeld", format!("Confirms are held: {why}.")));
-        blocked.iter().for_each(|why| add("critical", "PublishersBlocked", format!("Publishers are blocked: {why}.")));
-    }
-    for (name, report) in reports.iter().filter_map(|(name, report)| Some((name, report.as_ref()?))) {
-        alarms(name, report).for_each(|(reason, message)| add("critical", reason, message));
-    }
-    for ((name, report), replica) in reports.iter().zip(replicas) {
-        let obstacle = report.as_ref().and_then(|report| report.obstacle.as_ref()).map(|why| format!(": {why}"));
-        if replica["role"] == "unreachable" {
-            add(
-                "warning",
-                "ReplicaUnreachable",
-                format!("{name} is not connected to the primary{}.", obstacle.unwrap_or_default()),
-            );
-        } else if replica["slow"] == true {
-            add("warning", "SlowBackup", format!("{name} is too slow to keep up with the primary."));
-        } else if replica["in_sync"] == false {
-            add("warning", "NotInSync", format!("{name} is catching up and cannot take over yet."));
-        }
-    }
-    if retained_letters > 0 {
-        add(
-            "warning",
-            "DeadLettersWaiting",
-            format!("{retained_letters} dead letters wait for a target that accepts them."),
-        );
-    }
-    problems
+/// The replicas at one moment.
+struct Survey {
+    status: NodeStatus,
+    reports: Reports,
+    replicas: Vec<Value>,
+    findings: Findings,
+    events: Events,
 }
 
-/// What the running replicas have observed, newest first. Each change has the earliest time at which one saw it.
-fn failovers(reports: &Reports) -> Vec<&Failover> {
-    let mut all: Vec<_> = reports.values().flatten().flat_map(|report| &report.failovers).collect();
-    all.sort_by_key(|failover| (std::cmp::Reverse(failover.epoch), failover.at));
-    all.dedup_by_key(|failover| failover.epoch);
-    all.truncate(MAX_FAILOVERS);
-    all
+impl Survey {
+    async fn take(call: &Call) -> Result<Self> {
+        let (api, monitor): (&Api, &Monitor) = (call.api(), call.api().monitor());
+        let ask = |name: ReplicaName| async move { monitor.ask(api, &name).await.ok_or(name) };
+        let questions: Vec<_> = names(&call.primary().status()).into_iter().map(ask).collect();
+        let (reports, answers) = join(reports(call), join_all(questions)).await;
+        let (status, slow) = (call.primary().status(), call.primary().shared().slow_backups());
+        if !matches!(status.role, RoleStatus::Primary { .. }) {
+            return Err(ApiError::primary_changed());
+        }
+        let mut findings: Findings = Findings::default();
+        for answer in answers {
+            match answer {
+                Ok(own) => findings.add(own),
+                Err(name) => findings.incomplete.push(format!("{name} has not reported on its disk and certificates.")),
+            }
+        }
+        let replicas = reports.iter().map(|(name, report)| replica(name, report.as_ref(), &status, &slow)).collect();
+        monitor.event_log().merge(Events::of_failovers(reports.values().flatten().flat_map(|it| it.failovers.clone())));
+        Ok(Self { status, reports, replicas, findings, events: monitor.events(api) })
+    }
+
+    /// The fields `problems`, `incomplete` and `unchecked`.
+    async fn problems(&self, call: &Call) -> Result<Value> {
+        let mut found: Findings = Findings { problems: self.of_primary(call), ..Findings::default() };
+        found.problems.extend(self.of_replicas());
+        found.problems.extend(super::transactions::problem(call).await?);
+        found.add(self.findings.clone());
+        found.add(call.api().monitor().cluster_findings(self.status.epoch, call.user()));
+        found.add(call.api().statistics().queue_watch().findings(self.status.epoch, call.user(), Instant::now()));
+        found.unchecked.extend(unchecked());
+        if call.user().visible_vhosts().is_some() {
+            found.unchecked.push("Queues and links in virtual hosts for which you have no permissions.".into());
+        }
+        let mut problems: Vec<Value> = found.problems.iter().filter_map(|it| it.to_json(call.user())).collect();
+        rank(&mut problems, call.user());
+        Ok(json!({"problems": problems, "incomplete": found.incomplete, "unchecked": found.unchecked}))
+    }
+
+    fn of_primary(&self, call: &Call) -> Vec<Problem> {
+        let mut problems: Vec<Problem> = Vec::new();
+        let mut add = |reason: Reason, message: String| {
+            problems.push(reason.with(message).about("node", self.status.me.name.as_str()));
+        };
+        if let RoleStatus::Primary { held, blocked, isolated, .. } = &self.status.role {
+            if *isolated {
+                add(Reason::PrimaryIsolated, "The primary is cut off from the cluster and serves no clients".into());
+            }
+            held.iter().for_each(|why| add(Reason::ConfirmsHeld, format!("Confirms are held: {why}")));
+            blocked.iter().for_each(|why| add(Reason::PublishersBlocked, format!("Publishers are blocked: {why}")));
+        }
+        let in_sync: usize = self.status.in_sync.len();
+        if let Some(needed) = self.status.settings.as_ref().map(|it| it.min_in_sync).filter(|it| in_sync < *it) {
+            add(
+                Reason::BelowMinInSync,
+                format!("Confirms need {needed} replicas in sync, and the cluster has {in_sync}"),
+            );
+        }
+        let changes: usize = self.events.failovers_since(unix_millis().saturating_sub(3_600_000));
+        if changes > MAX_FAILOVERS_PER_HOUR {
+            let message: String = format!("The primary has changed {changes} times in the last hour");
+            problems.push(Reason::ManyFailovers.with(message));
+        }
+        let letters: u64 = call.primary().shared().retained_letters();
+        if letters > 0 {
+            let message: String = format!("{letters} dead letters wait for a target that accepts them");
+            problems.push(Reason::DeadLettersWaiting.with(message).about("queues", ""));
+        }
+        problems
+    }
+
+    fn of_replicas(&self) -> Vec<Problem> {
+        let mut problems: Vec<Problem> = Vec::new();
+        for ((name, report), replica) in self.reports.iter().zip(&self.replicas) {
+            let mut add = |reason: Reason, state: &str, cause: Option<&str>| {
+                problems.push(reason.with(format!("{name} {state}")).caused_by(cause).about("node", name));
+            };
+            if report.as_ref().is_some_and(|report| report.memory_alarm) {
+                add(Reason::MemoryAlarm, "is low on memory", None);
+            }
+            if report.as_ref().is_some_and(|report| report.disk_alarm) {
+                add(Reason::DiskAlarm, "is low on disk space", None);
+            }
+            if replica["role"] == "unreachable" {
+                let obstacle: Option<&str> = report.as_ref().and_then(|report| report.obstacle.as_deref());
+                add(Reason::ReplicaUnreachable, "is not connected to the primary", obstacle);
+            } else if replica["slow"] == true {
+                add(Reason::SlowBackup, "is too slow to keep up with the primary", None);
+            } else if replica["in_sync"] == false {
+                add(Reason::NotInSync, "is catching up and cannot take over yet", None);
+            }
+        }
+        problems
+    }
 }

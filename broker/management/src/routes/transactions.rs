@@ -14,6 +14,7 @@ use crate::access::User;
 use crate::call::Call;
 use crate::error::{ApiError, Result};
 use crate::list::{self, Row};
+use crate::problems::{Problem, Reason};
 use crate::response::{self, Response};
 use crate::statistics::unix_millis;
 
@@ -57,21 +58,21 @@ pub(super) async fn count_overdue(call: &Call) -> Result<usize> {
 }
 
 /// An entry for the cluster's `problems`.
-pub(super) async fn problem(call: &Call) -> Result<Option<Value>> {
+pub(super) async fn problem(call: &Call) -> Result<Option<Problem>> {
     let subject: String = match count_overdue(call).await? {
         0 => return Ok(None),
         1 => "1 XA branch has".to_owned(),
         count => format!("{count} XA branches have"),
     };
-    let message: String = format!("{subject} been in doubt for more than {OVERDUE_MINUTES} minutes.");
-    Ok(Some(json!({"severity": "warning", "reason": "BranchInDoubt", "message": message})))
+    let message: String = format!("{subject} been in doubt for more than {OVERDUE_MINUTES} minutes");
+    Ok(Some(Reason::BranchInDoubt.with(message).about("transactions", "")))
 }
 
 /// The command names the owner, so it cannot decide a branch that another user has since prepared with this XID.
 async fn resolve(call: &Call, decision: Option<Decision>) -> Result<Response> {
     let BranchDescription { vhost, user, xid, .. } = find(call).await?;
     let command: AdminCommand = AdminCommand::resolve_branch(vhost, user, &xid, decision);
-    call.api().host().resolve_branch(call.user().name(), call.client_address(), command).await?;
+    call.api().host().apply_locally(call.user().name(), call.client_address(), command).await?;
     Ok(response::no_content())
 }
 

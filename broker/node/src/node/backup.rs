@@ -123,6 +123,9 @@ impl Node {
         if let Some(reason) = unknown_kind(&event) {
             return self.leave_for_upgrade(reason);
         }
+        if backup.primary().is_some() && !matches!(event, UpstreamEvent::Closed { reset: false, .. }) {
+            self.terms.note_contact(self.cx.now);
+        }
         match event {
             UpstreamEvent::Connected(sender) => {
                 upstream.handle_connected(sender);

@@ -24,6 +24,7 @@ use crate::restart::Restart;
 use crate::role::Role;
 use crate::shutdown::{Hibernation, Shutdown};
 use crate::standby::Standby;
+use crate::terms::Terms;
 use crate::{
     ClientEvent, ControlEvent, Event, JournalCommand, JournalEvent, LeaseEvent, NodeConfig, NodeIo, Outgoing,
     RecordedSets, Recovered, Shared, TransientOptions, Writer,
@@ -50,6 +51,7 @@ pub struct Node {
     auto_delete_grace: AutoDeleteGrace,
     /// The wall clock at the start of the current turn.
     wall_ms: u64,
+    terms: Terms,
 }
 
 impl Node {
@@ -79,6 +81,7 @@ impl Node {
             needs_upgrade: None,
             auto_delete_grace: AutoDeleteGrace::DEFAULT,
             wall_ms: 0,
+            terms: Terms::default(),
         };
         let stopped = node.cx.io.stopped();
         if stopped.is_empty() {
@@ -300,6 +303,7 @@ impl Node {
         if self.standby.is_some() || !self.lease.observe(seen) {
             return;
         }
+        self.note_term();
         self.publish_status();
         match &mut self.role {
             Role::Primary(role) => {

@@ -125,6 +125,7 @@ impl Node {
 
     /// Carries out the replication's outputs. Returns whether there were any and the primary continues.
     pub(super) fn carry_out_primary(&mut self) -> bool {
+        self.note_first_commit();
         let Role::Primary(role) = &mut self.role else { return false };
         let outputs = role.take_outputs();
         let had_outputs = !outputs.is_empty();

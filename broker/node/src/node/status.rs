@@ -7,6 +7,7 @@ use understudy_record::{Identity, Index, Position};
 use super::Node;
 use crate::role::Role;
 use crate::shutdown::Shutdown;
+use crate::terms::Moment;
 use crate::{ClientRoute, Flow, NodeStatus, RemoteStatus, RoleStatus};
 
 impl Node {
@@ -32,6 +33,23 @@ impl Node {
         self.review_seal_request();
     }
 
+    pub(super) fn note_first_commit(&mut self) {
+        if let Some(epoch) = self.terms.starting()
+            && self.role.log().is_some_and(|log| log.history.position_at(log.committed).epoch == epoch)
+        {
+            self.terms.handle_first_commit(self.cx.now, &self.cx.shared);
+        }
+    }
+
+    pub(super) fn note_term(&mut self) {
+        let Some(lease) = self.lease.lease() else { return };
+        let has_lost_primary: bool =
+            matches!(&self.role, Role::Backup(backup, _) if backup.has_followed() && backup.lost().is_some());
+        let is_elected: bool = lease.holder() == Some(&self.cx.me);
+        let moment: Moment = Moment { now: self.cx.now, wall_ms: self.wall_ms, is_elected, has_lost_primary };
+        self.terms.observe(lease, &moment, &self.cx.shared);
+    }
+
     /// A requested seal is the second record of an epoch. Once the current primary has committed that index, every later primary
     /// has the seal, or an administrator has removed it.
     fn review_seal_request(&self) {
@@ -43,7 +61,11 @@ impl Node {
         if self.cx.shared.is_seal_requested()
             && has_primary
             && let Some(log) = self.role.log()
-            && log.history.starts().last().is_some_and(|it| it.epoch == self.role.epoch() && it.index < log.committed)
+            && log
+                .history
+                .starts()
+                .last()
+                .is_some_and(|it| it.epoch == self.role.epoch() && it.index < log.known_committed)
         {
             self.cx.shared.end_seal_request();
         }
@@ -69,7 +91,7 @@ impl Node {
             last: log.map_or_else(Position::default, |log| log.history.last()),
             first: log.map_or(Index(0), |log| log.first),
             durable: log.map_or_else(Position::default, |log| log.history.position_at(log.durable)),
-            committed: log.map_or(Index(0), |log| log.committed),
+            committed: log.map_or(Index(0), |log| log.known_committed),
             in_sync: match &self.role {
                 Role::Primary(role) => role.replication().in_force().iter().cloned().collect(),
                 _ => self.recorded_sets.latest().to_vec(),

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use understudy_core::{Core, Outputs};
-use understudy_election::{Incarnation, Lease, Version};
+use understudy_election::{Cause, Incarnation, Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Identity, Index, Record};
-use understudy_replication::{KeeperOutput, LeaseAnswer, LeaseKeeper, Primary, PrimaryOutput};
+use understudy_replication::{KeeperOutput, LeaseAnswer, LeaseKeeper, LeaseRequest, Primary, PrimaryOutput};
 
 use crate::context::Context;
 
@@ -23,6 +23,8 @@ pub(super) struct LeaseWriter {
     last_error: Option<String>,
     /// The record that every member must acknowledge before this blank Lease is restored.
     proof: Option<(Incarnation, Index)>,
+    /// The cause and the start of the last switchover that was submitted.
+    switchover: Option<(Cause, Duration)>,
 }
 
 impl LeaseWriter {
@@ -30,7 +32,11 @@ impl LeaseWriter {
         let holder = lease.holder().filter(|_| is_broken(Variant::ResumeOldRole)).unwrap_or(&cx.me).clone();
         let mut keeper = LeaseKeeper::new(cx.now, holder, lease, version, cx.config.lease_duration);
         keeper.raise(cluster_version);
-        Self { keeper, last_error: None, proof: None }
+        Self { keeper, last_error: None, proof: None, switchover: None }
+    }
+
+    pub(super) fn note_switchover(&mut self, cause: Cause, begun: Duration) {
+        self.switchover = Some((cause, begun));
     }
 
     pub(super) fn last_error(&self) -> Option<&str> {
@@ -51,8 +57,22 @@ impl LeaseWriter {
         self.keeper.set_log(history.log_id(), history.position_at(replication.committed()));
         match self.keeper.poll_request(cx.now, !is_stalled, reaches_all) {
             Ok(None) => {}
-            Ok(Some(request)) => cx.io.request_lease(replication.epoch(), request),
+            Ok(Some(request)) => {
+                cx.shared.set_lease_error(self.last_error());
+                cx.io.request_lease(replication.epoch(), self.with_cause(request, replication.epoch(), cx.now));
+            }
             Err(error) => self.report(error.to_string()),
+        }
+    }
+
+    /// Only a switchover writes a later epoch than this primary's own.
+    fn with_cause(&self, request: LeaseRequest, own: Epoch, now: Duration) -> LeaseRequest {
+        match (request, self.switchover) {
+            (LeaseRequest::Swap { expected, lease }, Some((cause, begun))) if lease.epoch() > own => {
+                let paused_ms: u16 = now.saturating_sub(begun).as_millis().try_into().unwrap_or(u16::MAX);
+                LeaseRequest::Swap { expected, lease: lease.with_cause(Some(cause.with_paused_ms(paused_ms))) }
+            }
+            (request, _) => request,
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use understudy_election::Cause;
 use understudy_record::{Epoch, Identity, ReplicaName};
 use understudy_replication::FollowerStatus;
 
@@ -39,6 +40,15 @@ pub(crate) struct Switchover {
 }
 
 impl Switchover {
+    fn cause(&self, cx: &Context) -> Cause {
+        match self.reply {
+            Some(_) if self.precedes_removal => Cause::REMOVAL,
+            Some(_) => Cause::REQUESTED,
+            None if cx.shutdown.is_requested() => Cause::SHUTDOWN,
+            None => Cause::STALL,
+        }
+    }
+
     fn pauses_publishers(&self, now: Duration) -> bool {
         now.saturating_sub(self.begun) < SWITCHOVER_TIMEOUT
     }
@@ -146,6 +156,7 @@ impl PrimaryRole {
             return;
         }
         switchover.is_submitted = true;
+        self.lease_writer.note_switchover(switchover.cause(cx), switchover.begun);
         // A stop that follows a requested switchover writes no record for the backups to answer.
         let (successor, have_answered) = (switchover.successor.clone(), is_drained && switchover.reply.is_none());
         let mut reachable: BTreeSet<_> = self.in_sync_backups().map(|backup| backup.identity).collect();

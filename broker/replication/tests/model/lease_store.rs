@@ -193,7 +193,7 @@ impl Elector {
             timings: Timings { lease_duration: LEASE, ..Timings::default() },
         };
         match decide(LATER, &view) {
-            Decision::Elect { lease, .. } => Some(lease),
+            Decision::Elect { lease, .. } => Some(lease.with_cause(None)),
             _ => None,
         }
     }

@@ -1,0 +1,75 @@
+//! Problems, the reasons of failovers, and the list of backups.
+
+use serde_json::{Value, json};
+
+use super::cluster::start;
+use super::http::{Api, column};
+use super::single;
+use crate::harness::{await_some, await_true};
+
+const PROBLEMS: &str = "/api/understudy/problems";
+
+/// Waits until the change to this epoch has its duration.
+fn change(api: &Api, epoch: u64) -> Value {
+    let latest = || api.get("/api/understudy/failovers")["failovers"][0].clone();
+    await_some("the change is timed", || Some(latest()).filter(|it| it["epoch"] == epoch && it["duration_ms"].is_u64()))
+}
+
+#[test]
+fn a_failing_shovel_is_a_problem_for_those_who_see_its_virtual_host() {
+    let (broker, guest) = single();
+    let (member, other) = (guest.new_user("anna", "management", Some(".*")), guest.new_user("ben", "management", None));
+    let uri = format!("amqp://nobody:outdated@{}", broker.amqp());
+    let shovel = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": uri, "dest-queue": "b"});
+    guest.expect(201, "PUT", "/api/parameters/shovel/%2F/out", json!({"value": shovel}));
+    let problem = await_some("it is a problem", || guest.get(PROBLEMS)["problems"].get(0).cloned());
+    assert_eq!(problem["object"], json!({"kind": "link", "vhost": "/", "name": "out"}));
+    let text = problem.to_string();
+    assert!(text.contains("ACCESS_REFUSED") && !text.contains("outdated@"), "{text}");
+    assert_eq!(member.get(PROBLEMS)["problems"][0]["message"], "Shovel 'out' in virtual host '/' is failing.");
+    assert_eq!(other.get(PROBLEMS)["problems"], json!([]));
+}
+
+#[test]
+fn without_an_operator_each_change_of_primary_has_its_reason_and_duration() {
+    let (mut cluster, apis) = start();
+    for reason in ["Switchover", "PrimaryShutdown", "LeaseExpired"] {
+        let (old, [backup, _], epoch) = (cluster.primary(), cluster.backups(), cluster.lease().unwrap().epoch);
+        let began = std::time::Instant::now();
+        match reason {
+            "Switchover" => _ = apis[backup].expect(200, "POST", "/api/understudy/switchover", json!({})),
+            "PrimaryShutdown" => cluster.brokers[old].terminate(),
+            _ => cluster.brokers[old].freeze(),
+        }
+        let change = change(&apis[backup], epoch + 1);
+        assert_eq!([&change["reason"], &change["previous"]], [reason, &cluster.name(old)]);
+        let duration = u128::from(change["duration_ms"].as_u64().unwrap());
+        if reason == "LeaseExpired" {
+            assert!(duration >= cluster.brokers[old].settings.backup_timeout_ms.into(), "{change}");
+            let report = apis[backup].get(PROBLEMS);
+            assert!(report["incomplete"].to_string().contains(&cluster.name(old)), "{report}");
+            break;
+        }
+        assert!(duration <= began.elapsed().as_millis() + 1, "{change}");
+        if reason == "PrimaryShutdown" {
+            cluster.brokers[old].await_end();
+            cluster.brokers[old].restart();
+        }
+        cluster.await_all_in_sync();
+    }
+}
+
+#[test]
+fn a_backup_is_listed_with_its_size_also_by_the_next_primary() {
+    let (cluster, apis) = start();
+    await_true("the command finds no problems", || cluster.understudy(&["problems"]).is_ok());
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("all.backup");
+    cluster.understudy(&["backup", "create", file.to_str().unwrap()]).unwrap();
+    apis[0].expect(200, "POST", "/api/understudy/switchover", json!({}));
+    let listed = || Some(apis[0].get("/api/understudy/standbys")["backups"].clone());
+    let backups = await_some("it is listed", || listed().filter(|it| column(it, "outcome") == json!(["sent"])));
+    assert_eq!(backups[0]["bytes"], file.metadata().unwrap().len());
+    assert!(cluster.understudy(&["standbys"]).unwrap().contains(" sent "));
+    assert!(cluster.understudy(&["failovers"]).unwrap().contains("requested a switchover"));
+}
