@@ -12,7 +12,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' tools/commit)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby bench-streams need clean made-up
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-console bench-backup bench-standby bench-streams need clean made-up
 .PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
@@ -82,7 +82,7 @@ test-and-lint: need ## Run `make test`, and meanwhile Clippy and rustdoc at the 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
 	tools/run-steps --keep-going $(CHECKS) \
-		"sim SEEDS=$$seed..$$((seed + 2000))" sim-broken xa-recovery "fuzz FUZZ=100000 SEED=$$seed" \
+		"sim SEEDS=$$seed..$$((seed + 2000))" sim-broken xa-recovery statistics-recovery "fuzz FUZZ=100000 SEED=$$seed" \
 		"chaos CHAOS='--minutes 0.5 --rate 5000 --seed $$seed'" \
 		"behaviours BEHAVIOURS='--only ours --seed $$seed'" \
 		"conformance CONFORMANCE='--only ours --seed $$seed'" \
@@ -221,7 +221,7 @@ programs: release ## Test Celery, Spring and other frameworks through a failover
 object-stores: need ## Test backups in an object store against SeaweedFS on loopback
 	tools/test-module object_store::
 
-console: release ## Test the web console in headless Chromium: CONSOLE="--only redrive", or --screenshot for the README's picture
+console: release ## Test the web console in headless Chromium: CONSOLE="--only redrive", "--pictures DIR" for every view, or --screenshot for the README's picture
 	e2e/console/run $(CONSOLE)
 
 FUZZ ?= 1000000
@@ -294,6 +294,9 @@ monitoring-check: release ## Check the metrics, alerts and dashboard with promto
 
 xa-recovery: need ## Test prepared XA branches through restarts, resyncs, restores, promotions and moves
 	tools/test-module branches::
+
+statistics-recovery: need ## Test queues' histories and messages' ages through restarts and resyncs
+	tools/test-module management::diagnosis::
 
 build: need ## Build the workspace in debug mode
 	$(CARGO) build --workspace --locked
@@ -389,6 +392,9 @@ bench-group: release ## Move a virtual host under load, and compare three sets w
 
 bench-management: release ## Measure the management API with 100,000 queues: MANAGEMENT="--queues 1000"
 	target/release/understudy-bench management $(MANAGEMENT)
+
+bench-console: release ## Compare throughput with and without an open web console: BENCH="9 5" sets the rounds and their seconds
+	e2e/console/run --bench $(BENCH)
 
 bench-routes: release ## Measure the CPU time of each read route of the management API at ten times the objects
 	e2e/management/costs scaling

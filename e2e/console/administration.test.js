@@ -50,8 +50,9 @@ browserTest("a user is created, given permissions, edited and deleted", async (u
   await ui.perform("Create user", "Save", { Name: "ops/ann", Password: "secret", Tags: "management" });
   await ui.button("Edit ops/ann").waitFor();
   await ui.button("Create user").click();
-  await ui.submit("Save", { Name: "ops/ann", Password: "overwritten" });
+  await ui.dialog.getByLabel("Name").fill("ops/ann");
   await ui.dialog.getByText("already exists").waitFor();
+  assert.equal(await ui.dialog.getByLabel("Tags").inputValue(), "management");
   await ui.button("Cancel").click();
   await ui.perform("Set permissions", "Save", { User: "ops/ann", Configure: "^ann-" });
   await ui.row("^ann-").waitFor();
@@ -73,6 +74,13 @@ browserTest("a policy is created, edited and deleted", async (ui) => {
   assert.deepEqual(await effective(), { "max-length": 7 });
   await ui.perform("Edit cap", "Save", { Definition: '{"max-length": 8}' });
   assert.deepEqual(await effective(), { "max-length": 8 });
+  await ui.button("Create policy").click();
+  await ui.dialog.getByLabel("Name").fill("cap");
+  await ui.dialog.getByText("already exists").waitFor();
+  assert.equal(await ui.dialog.getByLabel("Pattern", { exact: true }).inputValue(), "^capped$");
+  await ui.submit("Overwrite", { Definition: '{"max-lenght": 9}' });
+  await ui.dialog.getByText('"max-lenght" is not one of the available keys').waitFor();
+  await ui.button("Cancel").click();
   await ui.perform("Delete cap", "Delete");
   await ui.page.getByText("There are no policies.").waitFor();
   assert.deepEqual(await effective(), {});

@@ -1,11 +1,26 @@
 // Headless Chromium, and the console's controls as a user finds them: by role and label.
 
 const assert = require("node:assert/strict");
+const { join } = require("node:path");
 const { chromium } = require("playwright-core");
 const { eventually } = require("./cluster.js");
 
 function launch() {
   return chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu", "--disable-quic"] });
+}
+
+/**
+ * Replaces the console that is embedded in the broker with the files of the checkout, so that an edit needs no build.
+ * @param {import("playwright-core").Page} page
+ */
+function serveFromSource(page) {
+  const source = join(__dirname, "../../broker/management/console");
+  return page.route(/^http:\/\/[^/]+\/(?!api\/)/, async (route) => {
+    const file = new URL(route.request().url()).pathname;
+    if (file !== "/") return route.fulfill({ path: join(source, file) }).catch(() => route.fallback());
+    const policy = (await route.fetch()).headers()["content-security-policy"];
+    return route.fulfill({ path: join(source, "index.html"), headers: { "content-security-policy": policy } });
+  });
 }
 
 class ConsolePage {
@@ -42,7 +57,7 @@ class ConsolePage {
 
   async logIn(hash = "", user = "guest", password = "guest") {
     await this.submitLogin(hash, user, password);
-    await this.button("Log out").waitFor();
+    await this.page.getByRole("banner").waitFor();
   }
 
   /** @param {string} name */
@@ -72,6 +87,8 @@ class ConsolePage {
 
   /** @param {string} label */
   async open(label) {
+    const menu = this.page.getByRole("button", { name: "Menu", expanded: false });
+    if (await menu.isVisible()) await menu.click();
     await this.page.getByRole("navigation", { name: "Main" }).getByRole("link", { name: label }).click();
     await this.heading(label).waitFor();
   }
@@ -121,4 +138,4 @@ class ConsolePage {
   }
 }
 
-module.exports = { ConsolePage, launch };
+module.exports = { ConsolePage, launch, serveFromSource };

@@ -39,6 +39,11 @@ class Cluster {
    * @type {Map<string, number>}
    */
   pids = new Map();
+  /**
+   * The AMQP address of each broker.
+   * @type {Map<string, string>}
+   */
+  addresses = new Map();
   url = "";
   gateway = "";
   #dev;
@@ -68,6 +73,7 @@ class Cluster {
     assert(event.management, `understudy dev did not start; see the logs in ${this.directory}`);
     this.url = `http://${event.management}/`;
     this.gateway = event.gateway;
+    for (const { name, amqp } of event.brokers) this.addresses.set(name, amqp);
     await this.settled();
   }
 
@@ -84,7 +90,7 @@ class Cluster {
    * @param {string} target
    * @param {unknown} [body]
    */
-  async api(method, target, body) {
+  async send(method, target, body) {
     const response = await fetch(`${this.url}api/${target}`, {
       method,
       headers: { Authorization: `Basic ${btoa("guest:guest")}`, "Content-Type": "application/json" },
@@ -93,7 +99,12 @@ class Cluster {
     });
     const text = await response.text();
     assert(response.ok, `${method} ${target}: ${response.status} ${text}`);
-    return JSON.parse(text || "null");
+    return { headers: response.headers, json: JSON.parse(text || "null") };
+  }
+
+  /** @param {Parameters<Cluster["send"]>} request */
+  async api(...request) {
+    return (await this.send(...request)).json;
   }
 
   /**

@@ -8,7 +8,7 @@ browserTest(
   "the cluster map of a group moves a virtual host, and a fragmented queue shows its fragments",
   async (ui) => {
     await ui.logIn();
-    await ui.page.getByText("No problems").waitFor();
+    await ui.page.getByText("Primary for").waitFor();
     assert.equal(await ui.link("Cluster map").count(), 0, "a single cluster has no map");
 
     const group = new Cluster("--sets=2");

@@ -3,7 +3,7 @@
 const assert = require("node:assert/strict");
 const { join } = require("node:path");
 const { after, before, test } = require("node:test");
-const { ConsolePage, launch } = require("./browser.js");
+const { ConsolePage, launch, serveFromSource } = require("./browser.js");
 const { Cluster } = require("./cluster.js");
 
 const cluster = new Cluster();
@@ -17,11 +17,12 @@ after(async () => {
   await (await browser).close();
 });
 
-/** @type {(name: string, body: (ui: InstanceType<typeof ConsolePage>) => Promise<void>) => void} */
-function browserTest(name, body) {
-  test(name, { timeout: 120_000 }, async () => {
+/** @type {(name: string, body: (ui: InstanceType<typeof ConsolePage>) => Promise<void>, timeout?: number) => void} */
+function browserTest(name, body, timeout = 120_000) {
+  test(name, { timeout }, async () => {
     await cluster.settled();
     const page = await (await browser).newPage({ viewport: { width: 1280, height: 900 } });
+    if (process.env.CONSOLE_FROM_SOURCE) await serveFromSource(page);
     const ui = new ConsolePage(page, cluster.url);
     try {
       await body(ui);

@@ -20,7 +20,16 @@ browserTest("a login survives a reload and ends with the logout", async (ui) => 
 
 browserTest("tags decide which pages and actions appear, and a deleted user is logged out", async (ui) => {
   const pages = () => ui.page.getByRole("navigation", { name: "Main" }).getByRole("link").allTextContents();
-  const common = ["Overview", "Queues", "Exchanges", "Connections", "Sessions", "Transactions"];
+  const common = [
+    "Overview",
+    "Queues",
+    "Exchanges",
+    "Transactions",
+    "Connections",
+    "Channels",
+    "Sessions",
+    "Virtual hosts",
+  ];
   await cluster.api("PUT", "users/viewer", { password: "pässwörd:€", tags: "management" });
   await ui.logIn("#/users", "viewer", "pässwörd:€");
   await ui.heading("Page not available").waitFor();
@@ -31,7 +40,9 @@ browserTest("tags decide which pages and actions appear, and a deleted user is l
 
   await cluster.api("PUT", "users/viewer", { password: "pässwörd:€", tags: "policymaker" });
   await ui.page.reload();
-  await eventually(async () => assert.deepEqual(await pages(), [...common, "Policies"]));
+  await eventually(async () =>
+    assert.deepEqual(await pages(), [...common.slice(0, 3), "Links", ...common.slice(3), "Policies"]),
+  );
   await ui.open("Policies");
   await ui.button("Create policy").waitFor();
   assert.equal(await ui.button("Create operator policy").count(), 0);
@@ -43,9 +54,10 @@ browserTest("tags decide which pages and actions appear, and a deleted user is l
 browserTest("a missing permission is reported without a logout", async (ui) => {
   await cluster.fill("guarded", ["kept"]);
   await cluster.api("PUT", "users/outsider", { password: "secret", tags: "management" });
-  await cluster.api("PUT", "permissions/%2F/outsider", { configure: "^$", write: "^$", read: "^$" });
+  await cluster.api("PUT", "permissions/%2F/outsider", { configure: "^$", write: "^$", read: ".*" });
   await ui.logIn("#/queue?name=guarded", "outsider", "secret");
   await ui.button("Purge").click();
+  await cluster.api("PUT", "permissions/%2F/outsider", { configure: "^$", write: "^$", read: "^$" });
   await ui.submit("Purge");
   await ui.dialog
     .getByRole("alert")

@@ -7,7 +7,7 @@ import { html, useId, useLayoutEffect, useRef, useState } from "../lib/vendor.js
 import { Button } from "./button.js";
 import { valuesOf } from "./form.js";
 import { notify } from "./notices.js";
-import { focusHeading } from "./page.js";
+import { focusHeading, titleSize } from "./page.js";
 
 /** @import { Content } from "../lib/types.js" */
 
@@ -38,7 +38,9 @@ export function Dialog({ title, children }) {
     };
   }, []);
   useLayoutEffect(() => element.current?.addEventListener("close", closeDialog), []);
-  return html`<dialog ref=${element} aria-labelledby=${id}><h2 id=${id}>${title}</h2>${children}</dialog>`;
+  return html`<dialog ref=${element} aria-labelledby=${id}>
+    <h2 id=${id} class=${titleSize(title)}>${title}</h2>${children}
+  </dialog>`;
 }
 
 /**

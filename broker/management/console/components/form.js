@@ -60,7 +60,11 @@ export function Select({ label, name, options, initial, onChange }) {
   </div>`;
 }
 
-/** @param {{label: string, name: string, initial?: boolean}} props */
-export function Checkbox({ label, name, initial = false }) {
-  return html`<label class="checkbox"><input type="checkbox" name=${name} defaultChecked=${initial} />${label}</label>`;
+/** @param {{label: string, name: string, initial?: boolean, onChange?: (checked: boolean) => void}} props */
+export function Checkbox({ label, name, initial = false, onChange }) {
+  /** @param {{currentTarget: HTMLInputElement}} event */
+  const changed = (event) => onChange?.(event.currentTarget.checked);
+  return html`<label class="checkbox">
+    <input type="checkbox" name=${name} defaultChecked=${initial} onChange=${changed} />${label}
+  </label>`;
 }

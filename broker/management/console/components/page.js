@@ -5,6 +5,12 @@ import { html, useId, useLayoutEffect } from "../lib/vendor.js";
 
 /** @import { Content } from "../lib/types.js" */
 
+/**
+ * The class that keeps a title with a long name from filling the screen.
+ * @param {string} title
+ */
+export const titleSize = (title) => (title.length > 70 ? "long-title" : "");
+
 export function focusHeading() {
   document.querySelector("h1")?.focus();
 }
@@ -21,7 +27,7 @@ export function PageHeader({ title, subtitle, parent, children }) {
   return html`<div class="page-header">
     <div>
       ${parent && html`<a class="parent" href=${href(parent.page)}>${parent.label}</a>`}
-      <h1 class="name" tabindex="-1">${title}</h1>
+      <h1 class="name ${titleSize(title)}" tabindex="-1">${title}</h1>
       ${subtitle && html`<p class="muted">${subtitle}</p>`}
     </div>
     <div class="actions">${children}</div>

@@ -70,7 +70,7 @@ export function PagedList({
   if (order.descending) query.set("sort_reverse", "true");
 
   /** @type {import("../lib/poll.js").Polled<Page<T>>} */
-  const { data, error, cause } = usePoll(`${target}?${query}`);
+  const { data, error, cause } = usePoll(`${target}${target.includes("?") ? "&" : "?"}${query}`);
   // The list can shrink below the current page.
   const pastEnd = page !== "1" && (hasStatus(cause, 400) || data?.items.length === 0);
   useEffect(() => {

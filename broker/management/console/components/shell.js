@@ -1,26 +1,36 @@
 // The frame around every page: navigation, the account, and the reconnection banner.
 
-import { account, isAdministrator, isPolicymaker, logOut } from "../lib/account.js";
+import { account, isAdministrator, isMonitor, isPolicymaker } from "../lib/account.js";
 import { inSet } from "../lib/api.js";
 import { usePoll, useReconnecting } from "../lib/poll.js";
-import { href, route } from "../lib/route.js";
+import { route } from "../lib/route.js";
 import { useStore } from "../lib/store.js";
-import { theme } from "../lib/theme.js";
 import { html, useEffect } from "../lib/vendor.js";
+import { ChannelPage } from "../pages/channel.js";
+import { ChannelsPage } from "../pages/channels.js";
+import { ConnectionPage } from "../pages/connection.js";
 import { ConnectionsPage } from "../pages/connections.js";
+import { DefinitionsPage } from "../pages/definitions.js";
 import { ExchangePage } from "../pages/exchange.js";
 import { ExchangesPage } from "../pages/exchanges.js";
 import { GroupPage } from "../pages/group.js";
+import { LinkPage } from "../pages/link.js";
+import { LinksPage } from "../pages/links.js";
+import { NodesPage } from "../pages/nodes.js";
 import { OverviewPage } from "../pages/overview.js";
 import { PoliciesPage } from "../pages/policies.js";
 import { QueuePage } from "../pages/queue.js";
 import { QueuesPage } from "../pages/queues.js";
 import { SessionsPage } from "../pages/sessions.js";
+import { StandbysPage } from "../pages/standbys.js";
 import { TransactionsPage } from "../pages/transactions.js";
 import { UsersPage } from "../pages/users.js";
+import { VhostPage } from "../pages/vhost.js";
+import { VhostsPage } from "../pages/vhosts.js";
 import { DialogHost } from "./dialog.js";
 import { Notices } from "./notices.js";
 import { focusHeading, PageHeader, Pending } from "./page.js";
+import { Sidebar } from "./sidebar.js";
 
 /** @import { Polled } from "../lib/poll.js" */
 /** @import { Cluster, Content, User } from "../lib/types.js" */
@@ -38,8 +48,18 @@ const PAGES = [
   { id: "exchanges", label: "Exchanges", view: ExchangesPage },
   { id: "exchange", parent: "exchanges", view: ExchangePage },
   { id: "connections", label: "Connections", view: ConnectionsPage },
+  { id: "connection", parent: "connections", view: ConnectionPage },
+  { id: "channels", label: "Channels", view: ChannelsPage },
+  { id: "channel", parent: "channels", view: ChannelPage },
+  { id: "links", label: "Links", view: LinksPage, allowed: () => isMonitor() || isPolicymaker() },
+  { id: "link", parent: "links", view: LinkPage, allowed: () => isMonitor() || isPolicymaker() },
+  { id: "nodes", label: "Nodes", view: NodesPage, allowed: isMonitor },
+  { id: "vhosts", label: "Virtual hosts", view: VhostsPage },
+  { id: "vhost", parent: "vhosts", view: VhostPage },
+  { id: "definitions", label: "Definitions", view: DefinitionsPage, allowed: isAdministrator },
   { id: "sessions", label: "Sessions", view: SessionsPage },
   { id: "transactions", label: "Transactions", view: TransactionsPage },
+  { id: "standbys", label: "Standbys and backups", view: StandbysPage, allowed: isMonitor },
   { id: "users", label: "Users", view: UsersPage, allowed: isAdministrator },
   { id: "policies", label: "Policies", view: PoliciesPage, allowed: isPolicymaker },
 ];
@@ -58,38 +78,6 @@ function useCurrentTags() {
   }, [tags?.join()]);
 }
 
-/** @param {{cluster?: Cluster, current?: string, pages: typeof PAGES}} props */
-function Sidebar({ cluster, current, pages }) {
-  const problems = cluster?.problems ?? [];
-  const tone = problems.some(({ severity }) => severity === "critical") ? "bad" : "warn";
-  const alert = problems.length > 0 && html`<span class="badge ${tone}" title="Problems">${problems.length}</span>`;
-  /** @param {{currentTarget: HTMLSelectElement}} event */
-  const chooseTheme = (event) => theme.set(event.currentTarget.value);
-  /** @param {(typeof PAGES)[number]} page */
-  const link = ({ id, label }) =>
-    html`<a key=${id} href=${href(id)} aria-current=${id === current ? "page" : undefined}>
-      ${label}${id === "overview" && alert}
-    </a>`;
-  return html`<header class="sidebar">
-    <div class="brand">
-      <img src="logo.svg" alt="" width="30" height="30" />
-      <div><strong>Understudy</strong><span class="muted name">${cluster?.group ?? cluster?.name}</span></div>
-    </div>
-    <nav aria-label="Main">${pages.filter(({ label }) => label).map(link)}</nav>
-    <div class="account">
-      <select aria-label="Theme" value=${useStore(theme)} onChange=${chooseTheme}>
-        <option value="system">System theme</option>
-        <option value="light">Light theme</option>
-        <option value="dark">Dark theme</option>
-      </select>
-      <div>
-        <span class="name">${account.get()?.name}</span>
-        <button type="button" class="small" onClick=${() => logOut()}>Log out</button>
-      </div>
-    </div>
-  </header>`;
-}
-
 export function Shell() {
   useStore(account);
   useCurrentTags();
@@ -97,6 +85,11 @@ export function Shell() {
   const reconnecting = useReconnecting();
   /** @type {Polled<Cluster>} */
   const cluster = usePoll(`understudy/cluster${inSet(id === "overview" ? params.get("set") : null)}`);
+  /** @type {Polled<import("./problems.js").Report>} */
+  const report = usePoll("understudy/problems");
+  /** @type {Polled<Pick<Cluster, "problems">>} */
+  const ofAllSets = usePoll("understudy/problems", 10_000);
+  const problems = ((cluster.data?.group && ofAllSets.data) || cluster.data)?.problems;
   const pages = PAGES.filter(({ allowed }) => allowed?.(cluster.data) ?? true);
   const page = pages.find((candidate) => candidate.id === id);
   // Whether there is a cluster map is not known before the first answer.
@@ -107,7 +100,8 @@ export function Shell() {
   const key = JSON.stringify([id, vhost, name]);
   return html`<div class="shell">
     <button type="button" class="skip" onClick=${focusHeading}>Skip to content</button>
-    <${Sidebar} cluster=${cluster.data} current=${page?.parent ?? id} pages=${pages} />
+    <${Sidebar} name=${cluster.data?.group ?? cluster.data?.name} problems=${report.data?.problems}
+      current=${page?.parent ?? id} pages=${pages} />
     <main>
       <div role="status" class="outage">
         ${
@@ -117,7 +111,7 @@ export function Shell() {
         }
       </div>
       <div key=${key} class="page">
-        <${page?.view ?? fallback} cluster=${cluster} vhost=${vhost} name=${name} />
+        <${page?.view ?? fallback} cluster=${cluster} report=${report} vhost=${vhost} name=${name} />
         <${DialogHost} />
       </div>
     </main>

@@ -1,6 +1,6 @@
-// A table with optional sort buttons.
+// A table with optional sort buttons. If it does not fit, its names wrap earlier, and at last each row becomes a block.
 
-import { html, useLayoutEffect } from "../lib/vendor.js";
+import { html, useLayoutEffect, useRef } from "../lib/vendor.js";
 
 /** @import { Content } from "../lib/types.js" */
 
@@ -14,6 +14,38 @@ import { html, useLayoutEffect } from "../lib/vendor.js";
  */
 
 /** @typedef {{field: string, descending: boolean}} Order */
+
+/** The layouts of styles/data.css, widest first. */
+const LAYOUTS = ["wide", "medium", "tight", "stacked"];
+/** On a phone, names squeezed into columns are harder to read than blocks. */
+const PHONE_LAYOUTS = ["wide", "stacked"];
+const PHONE_WIDTH = 480;
+
+/** @param {HTMLElement} frame */
+function chooseLayout(frame) {
+  // Trying a shorter layout must not scroll the page.
+  frame.style.height = `${frame.offsetHeight}px`;
+  for (const layout of frame.clientWidth < PHONE_WIDTH ? PHONE_LAYOUTS : LAYOUTS) {
+    frame.dataset.layout = layout;
+    if (frame.scrollWidth <= frame.clientWidth) break;
+  }
+  frame.style.height = "";
+}
+
+/** @param {{children: Content}} props */
+function Frame({ children }) {
+  const element = useRef(/** @type {HTMLElement | null} */ (null));
+  function fit() {
+    if (element.current) chooseLayout(element.current);
+  }
+  useLayoutEffect(fit);
+  useLayoutEffect(() => {
+    const observer = new ResizeObserver(() => requestAnimationFrame(fit));
+    for (const box of [element.current, element.current?.firstElementChild]) if (box) observer.observe(box);
+    return () => observer.disconnect();
+  }, []);
+  return html`<div class="scroll" ref=${element}>${children}</div>`;
+}
 
 /** @type {<T>(column: Column<T>, order?: Order, onSort?: (order: Order) => void) => Content} */
 function header({ label, kind, sort }, order, onSort) {
@@ -42,11 +74,12 @@ export function Table({ label, columns, rows, rowKey, empty, order, onSort }) {
   });
   if (rows.length === 0) return html`<p class="empty">${empty}</p>`;
   /** @param {T} row */
-  const cells = (row) => columns.map(({ kind, cell }) => html`<td class=${kind}>${cell(row)}</td>`);
-  return html`<div class="scroll">
+  const cells = (row) =>
+    columns.map(({ label, kind, cell }) => html`<td class=${kind} data-label=${label}>${cell(row)}</td>`);
+  return html`<${Frame}>
     <table aria-label=${label}>
       <thead><tr>${columns.map((column) => header(column, order, onSort))}</tr></thead>
       <tbody>${rows.map((row) => html`<tr key=${JSON.stringify(rowKey(row))}>${cells(row)}</tr>`)}</tbody>
     </table>
-  </div>`;
+  <//>`;
 }

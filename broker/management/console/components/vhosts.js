@@ -1,11 +1,16 @@
-// The virtual host selector of the lists, and the corresponding form field.
+// The virtual host selector of the lists, and the controls that depend on it.
 
 import { path } from "../lib/api.js";
+import { useCoverage } from "../lib/permissions.js";
 import { usePoll } from "../lib/poll.js";
 import { setParams } from "../lib/route.js";
 import { createSavedStore, useStore } from "../lib/store.js";
 import { html, useEffect } from "../lib/vendor.js";
+import { Button } from "./button.js";
+import { openDialog } from "./dialog.js";
 import { Select } from "./form.js";
+
+/** @import { Content } from "../lib/types.js" */
 
 /** Empty for all virtual hosts. */
 export const selectedVhost = createSavedStore("sessionStorage", "virtual host", "");
@@ -43,7 +48,21 @@ export function VhostSelector() {
   </select>`;
 }
 
-export function VhostField() {
+/** @param {{only?: (vhost: string) => boolean}} props */
+export function VhostField({ only = () => true }) {
   const initial = selectedVhost.get() || "/";
-  return html`<${Select} label="Virtual host" name="vhost" options=${useVhosts() ?? [initial]} initial=${initial} />`;
+  const options = (useVhosts() ?? [initial]).filter(only);
+  return html`<${Select} label="Virtual host" name="vhost" options=${options} initial=${initial} />`;
+}
+
+/**
+ * Opens a dialog that declares a queue or an exchange. It is absent if the user may configure nothing in the list.
+ * @param {{dialog: (props: {allowedIn: (vhost: string) => boolean}) => Content, children: Content}} props
+ */
+export function DeclareButton({ dialog, children }) {
+  const coverage = useCoverage();
+  /** @param {string} vhost */
+  const allowedIn = (vhost) => coverage("configure", vhost) !== "none";
+  const open = () => openDialog(dialog, { allowedIn });
+  return allowedIn(useStore(selectedVhost)) && html`<${Button} kind="primary" onClick=${open}>${children}<//>`;
 }

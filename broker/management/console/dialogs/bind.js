@@ -1,8 +1,10 @@
 // Binds a queue or an exchange to an exchange.
 
+import { ArgumentsField } from "../components/arguments.js";
 import { FormDialog } from "../components/dialog.js";
 import { Field, parseObject, Select } from "../components/form.js";
 import { path, request } from "../lib/api.js";
+import { BINDING } from "../lib/arguments.js";
 import { html } from "../lib/vendor.js";
 
 /**
@@ -21,7 +23,9 @@ export function BindDialog({ vhost, source, queue }) {
     <${Field} label="Destination name" name="to" required />`;
   return html`<${FormDialog} title="Add binding" action="Bind" onSubmit=${onSubmit}>
     ${source === undefined ? askSource : askDestination}
-    <${Field} label="Routing key" name="key" />
-    <${Field} label="Arguments" name="args" rows=${2} hint="Optional JSON object." />
+    <${Field} label="Routing key" name="key"
+      hint="At a topic exchange, * matches one word and # any number. At a consistent-hash exchange, it is the weight." />
+    <${ArgumentsField} known=${BINDING}
+      hint='Optional JSON object. At a headers exchange, the headers to match, such as {"region": "eu"}.' />
   <//>`;
 }

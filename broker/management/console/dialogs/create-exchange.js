@@ -1,9 +1,11 @@
 // Declares an exchange.
 
+import { ArgumentsField } from "../components/arguments.js";
 import { FormDialog } from "../components/dialog.js";
 import { Checkbox, Field, parseObject, Select } from "../components/form.js";
 import { VhostField } from "../components/vhosts.js";
-import { path, request } from "../lib/api.js";
+import { path, put } from "../lib/api.js";
+import { EXCHANGE, HASH } from "../lib/arguments.js";
 import { navigate } from "../lib/route.js";
 import { html, useState } from "../lib/vendor.js";
 
@@ -19,16 +21,17 @@ async function create({ vhost, name, type, delayedType, durable, autoDelete, int
     internal: Boolean(internal),
     arguments: { "x-delayed-type": delayedType, ...parseObject("Arguments", args) },
   };
-  await request("PUT", path`exchanges/${vhost}/${name}`, { body });
+  const notice = await put(path`exchanges/${vhost}/${name}`, body, `Declared the exchange ${name}.`);
   navigate("exchange", { vhost, name });
-  return `Declared the exchange ${name}.`;
+  return notice;
 }
 
-export function CreateExchangeDialog() {
+/** @param {{allowedIn: (vhost: string) => boolean}} props */
+export function CreateExchangeDialog({ allowedIn }) {
   const [type, setType] = useState(TYPES[0]);
   return html`<${FormDialog} title="Create exchange" action="Create" onSubmit=${create}>
     <${Field} label="Name" name="name" required />
-    <${VhostField} />
+    <${VhostField} only=${allowedIn} />
     <${Select} label="Type" name="type" options=${TYPES} onChange=${setType} />
     ${
       type === "x-delayed-message" &&
@@ -38,7 +41,6 @@ export function CreateExchangeDialog() {
     <${Checkbox} label="Durable" name="durable" initial />
     <${Checkbox} label="Delete when the last binding is removed" name="autoDelete" />
     <${Checkbox} label="Internal: clients cannot publish to it" name="internal" />
-    <${Field} label="Arguments" name="args" rows=${2}
-      hint='Optional JSON object, such as {"alternate-exchange": "unrouted"}.' />
+    <${ArgumentsField} known=${type === "x-consistent-hash" ? [...HASH, ...EXCHANGE] : EXCHANGE} />
   <//>`;
 }

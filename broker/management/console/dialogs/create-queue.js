@@ -1,11 +1,13 @@
 // Declares a queue.
 
+import { ArgumentsField } from "../components/arguments.js";
 import { FormDialog } from "../components/dialog.js";
 import { Checkbox, Field, parseObject } from "../components/form.js";
 import { VhostField } from "../components/vhosts.js";
-import { path, request } from "../lib/api.js";
+import { path, put } from "../lib/api.js";
+import { QUEUE, STREAM } from "../lib/arguments.js";
 import { navigate } from "../lib/route.js";
-import { html } from "../lib/vendor.js";
+import { html, useState } from "../lib/vendor.js";
 
 /** @param {import("../components/form.js").Values} values */
 async function create({ vhost, name, durable, autoDelete, stream, args }) {
@@ -14,18 +16,20 @@ async function create({ vhost, name, durable, autoDelete, stream, args }) {
     auto_delete: Boolean(autoDelete),
     arguments: { ...parseObject("Arguments", args), ...(stream && { "x-queue-type": "stream" }) },
   };
-  await request("PUT", path`queues/${vhost}/${name}`, { body });
+  const notice = await put(path`queues/${vhost}/${name}`, body, `Declared the queue ${name}.`);
   navigate("queue", { vhost, name });
-  return `Declared the queue ${name}.`;
+  return notice;
 }
 
-export function CreateQueueDialog() {
+/** @param {{allowedIn: (vhost: string) => boolean}} props */
+export function CreateQueueDialog({ allowedIn }) {
+  const [stream, setStream] = useState(false);
   return html`<${FormDialog} title="Create queue" action="Create" onSubmit=${create}>
     <${Field} label="Name" name="name" required />
-    <${VhostField} />
+    <${VhostField} only=${allowedIn} />
     <${Checkbox} label="Durable" name="durable" initial />
     <${Checkbox} label="Delete when the last consumer leaves" name="autoDelete" />
-    <${Checkbox} label="Stream: keep messages after they are read" name="stream" />
-    <${Field} label="Arguments" name="args" rows=${3} hint='Optional JSON object, such as {"x-max-length": 1000}.' />
+    <${Checkbox} label="Stream: keep messages after they are read" name="stream" onChange=${setStream} />
+    <${ArgumentsField} known=${stream ? STREAM : QUEUE} />
   <//>`;
 }

@@ -1,48 +1,66 @@
 // Creates or changes a policy or an operator policy.
 
-import { FormDialog } from "../components/dialog.js";
+import { ArgumentsField } from "../components/arguments.js";
+import { EntryDialog } from "../components/entry-dialog.js";
 import { Field, parseObject, Select } from "../components/form.js";
 import { VhostField } from "../components/vhosts.js";
-import { hasStatus, path, request } from "../lib/api.js";
-import { html } from "../lib/vendor.js";
+import { errorText, hasStatus, path, put } from "../lib/api.js";
+import { policyKeys } from "../lib/arguments.js";
+import { html, useMemo, useState } from "../lib/vendor.js";
+
+/** @import { Content, Policy } from "../lib/types.js" */
 
 /** @typedef {{collection: string, title: string, noun: string, targets: string[]}} PolicyKind */
 
-/** @param {string} target */
-function exists(target) {
-  return request("GET", target).then(
-    () => true,
-    (error) => (hasStatus(error, 404) ? false : Promise.reject(error)),
-  );
+/** @type {(kind: PolicyKind) => (props: {current?: Policy}) => Content} */
+const fieldsOf = (kind) =>
+  function PolicyFields({ current }) {
+    const initial = current?.["apply-to"] ?? kind.targets[0];
+    const [target, setTarget] = useState(initial);
+    return html`<${Field} label="Pattern" name="pattern" initial=${current?.pattern}
+        hint="A regular expression. If empty, it matches every name." />
+      <${Select} label="Apply to" name="applyTo" options=${[...new Set([...kind.targets, initial])]} initial=${initial}
+        onChange=${setTarget} />
+      <${Field} label="Priority" name="priority" type="number" required initial=${String(current?.priority ?? 0)}
+        hint="Only the matching ${kind.noun} with the highest priority applies." />
+      <${ArgumentsField} label="Definition" name="definition" required
+        known=${policyKeys(target, kind.collection === "operator-policies")}
+        initial=${current && JSON.stringify(current.definition, null, 2)}
+        hint="A JSON object. A limit can drop messages from existing queues." />`;
+  };
+
+/**
+ * The API refuses a definition in RabbitMQ's words, which contain Erlang terms.
+ * @param {unknown} error
+ */
+function rethrowPlainly(error) {
+  if (!hasStatus(error, 400)) throw error;
+  const reason = errorText(error);
+  const key = reason.match(/\[\{<<(".*?")>>,.* are not recognised policy settings/)?.[1];
+  if (key) throw new Error(`Definition: ${key} is not one of the available keys.`);
+  throw new Error(reason.replace(/<<(".*?")>>/g, "the text $1"));
 }
 
 /**
  * Without `policy`, it creates one.
- * @param {{kind: PolicyKind, policy?: import("../lib/types.js").Policy}} props
+ * @param {{kind: PolicyKind, policy?: Policy}} props
  */
 export function PolicyDialog({ kind, policy }) {
   /** @param {import("../components/form.js").Values} values */
-  async function onSubmit({ name = policy?.name ?? "", vhost = policy?.vhost ?? "", ...values }) {
-    const target = kind.collection + path`/${vhost}/${name}`;
+  function save({ name, vhost, pattern, applyTo, priority, definition }) {
     const body = {
-      pattern: values.pattern,
-      "apply-to": values.applyTo,
-      priority: Number(values.priority),
-      definition: parseObject("Definition", values.definition),
+      pattern,
+      "apply-to": applyTo,
+      priority: Number(priority),
+      definition: parseObject("Definition", definition),
     };
-    if (!policy && (await exists(target))) throw new Error(`The ${kind.noun} ${name} already exists.`);
-    await request("PUT", target, { body });
-    return `Saved the ${kind.noun} ${name}.`;
+    return put(kind.collection + path`/${vhost}/${name}`, body, `Saved the ${kind.noun} ${name}.`).catch(
+      rethrowPlainly,
+    );
   }
-  return html`<${FormDialog} title=${policy ? `Edit ${policy.name}` : `Create ${kind.noun}`}
-    action="Save" onSubmit=${onSubmit}>
-    ${!policy && html`<${Field} label="Name" name="name" required /><${VhostField} />`}
-    <${Field} label="Pattern" name="pattern" initial=${policy?.pattern}
-      hint="A regular expression. If empty, it matches every name." />
-    <${Select} label="Apply to" name="applyTo" options=${kind.targets} initial=${policy?.["apply-to"]} />
-    <${Field} label="Priority" name="priority" type="number" required initial=${String(policy?.priority ?? 0)} />
-    <${Field} label="Definition" name="definition" rows=${4} required
-      initial=${policy && JSON.stringify(policy.definition, null, 2)}
-      hint='A JSON object, such as {"max-length": 1000}. A limit can drop messages from existing queues.' />
+  const fields = useMemo(() => fieldsOf(kind), [kind]);
+  return html`<${EntryDialog} ...${kind} title=${policy ? `Edit ${policy.name}` : `Create ${kind.noun}`}
+    identity=${["vhost", "name"]} entry=${policy} fields=${fields} save=${save}>
+    <${Field} label="Name" name="name" required /><${VhostField} />
   <//>`;
 }

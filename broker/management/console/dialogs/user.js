@@ -1,47 +1,65 @@
-// Creates or changes a user.
+// Creates or changes a user, with its limits.
 
-import { FormDialog } from "../components/dialog.js";
+import { EntryDialog } from "../components/entry-dialog.js";
 import { Field } from "../components/form.js";
 import { account, basicAuthorization } from "../lib/account.js";
-import { path, request } from "../lib/api.js";
+import { path, put, request } from "../lib/api.js";
 import { html } from "../lib/vendor.js";
 
-/** @import { User } from "../lib/types.js" */
+/** @import { StoredUser } from "../lib/types.js" */
+
+export const USER_LIMITS = Object.entries({ "max-connections": "Connection limit", "max-channels": "Channel limit" });
 
 /**
- * Saving a user replaces all of it, so a password is kept only by sending its hash back.
- * @param {string} name
+ * The API reports no limit as absent or negative.
+ * @type {(user: StoredUser | undefined, key: string) => number | undefined}
  */
-async function currentHash(name) {
-  /** @type {{password_hash?: string, hashing_algorithm?: string}} */
-  const { password_hash, hashing_algorithm } = await request("GET", path`users/${name}`);
+export function limitOf(user, key) {
+  const limit = user?.limits?.[key] ?? -1;
+  return limit < 0 ? undefined : limit;
+}
+
+/** @type {(values: import("../components/form.js").Values, current?: StoredUser) => Promise<string>} */
+async function save({ name, password, tags, ...limits }, current) {
+  // Saving a user replaces all of it, so a password is kept only by sending its hash back.
+  const { password_hash, hashing_algorithm } = current ?? {};
   // The built-in guest has no stored hash, so saving it without a password would end its login.
-  if (name === "guest" && !password_hash) throw new Error("Set a password for guest to change it.");
-  return { password_hash, hashing_algorithm };
+  if (name === "guest" && !password && !password_hash) throw new Error("Set a password for guest to change it.");
+  const body = {
+    ...(password ? { password } : { password_hash, hashing_algorithm }),
+    tags: tags.split(/[\s,]+/).filter(Boolean),
+    limits: Object.fromEntries(USER_LIMITS.flatMap(([key]) => (limits[key] ? [[key, Number(limits[key])]] : []))),
+  };
+  const notice = await put(path`users/${name}`, body, `Saved the user ${name}.`);
+  const own = account.get();
+  if (password && own?.name === name) account.set({ ...own, authorization: basicAuthorization(name, password) });
+  // Saving keeps a limit that it does not mention.
+  for (const [key] of USER_LIMITS) {
+    if (!limits[key] && limitOf(current, key) !== undefined) await request("DELETE", path`user-limits/${name}/${key}`);
+  }
+  return notice;
+}
+
+/** @param {{current?: StoredUser}} props */
+function UserFields({ current }) {
+  const limits = USER_LIMITS.map(
+    ([key, label]) => html`<${Field} label=${label} name=${key} type="number" min="0" placeholder="No limit"
+      initial=${limitOf(current, key)?.toString()} />`,
+  );
+  return html`<${Field} label="Password" name="password" type="password" autocomplete="new-password"
+      required=${!current} hint=${current && "Leave empty to keep the current password."} />
+    <${Field} label="Tags" name="tags" initial=${current?.tags.join(", ")}
+      hint="Separated by commas. Console access needs management, policymaker, monitoring or administrator." />
+    ${limits}`;
 }
 
 /**
  * Without `user`, it creates one.
- * @param {{user?: User, existing: User[]}} props
+ * @param {{user?: StoredUser}} props
  */
-export function UserDialog({ user, existing }) {
-  /** @param {import("../components/form.js").Values} values */
-  async function onSubmit({ name = user?.name ?? "", password, tags }) {
-    if (!user && existing.some((other) => other.name === name))
-      throw new Error("A user with this name already exists.");
-    const secret = password ? { password } : await currentHash(name);
-    const body = { ...secret, tags: tags.split(/[\s,]+/).filter(Boolean) };
-    await request("PUT", path`users/${name}`, { body });
-    const current = account.get();
-    if (password && current?.name === name)
-      account.set({ ...current, authorization: basicAuthorization(name, password) });
-    return `Saved the user ${name}.`;
-  }
-  return html`<${FormDialog} title=${user ? `Edit ${user.name}` : "Create user"} action="Save" onSubmit=${onSubmit}>
-    ${!user && html`<${Field} label="Name" name="name" required />`}
-    <${Field} label="Password" name="password" type="password" autocomplete="new-password" required=${!user}
-      hint=${user && "Leave empty to keep the current password."} />
-    <${Field} label="Tags" name="tags" initial=${user?.tags.join(", ")}
-      hint="Separated by commas. Console access needs management, policymaker, monitoring or administrator." />
+export function UserDialog({ user }) {
+  return html`<${EntryDialog} title=${user ? `Edit ${user.name}` : "Create user"} noun="user" collection="users"
+    identity=${["name"]} entry=${user} fields=${UserFields} save=${save}>
+    <${Field} label="Name" name="name" required />
   <//>`;
 }

@@ -25,3 +25,4 @@ const hasTag = (tag) => account.get()?.tags.includes(tag) ?? false;
 
 export const isAdministrator = () => hasTag("administrator");
 export const isPolicymaker = () => hasTag("policymaker") || isAdministrator();
+export const isMonitor = () => hasTag("monitoring") || isAdministrator();

@@ -66,10 +66,15 @@ function reasonIn(text) {
  * @template T
  * @param {"GET" | "PUT" | "POST" | "DELETE"} method
  * @param {string} target The path below `api/`, with its query.
- * @param {{body?: unknown, authorization?: string}} [options]
+ * @param {{body?: unknown, authorization?: string, onWarning?: (text: string) => void, raw?: boolean}} [options]
+ *   A `Blob` body is sent unchanged. With `raw`, the result is `{text, headers}`.
  * @returns {Promise<T>}
  */
-export async function request(method, target, { body, authorization = account.get()?.authorization } = {}) {
+export async function request(
+  method,
+  target,
+  { body, onWarning, raw, authorization = account.get()?.authorization } = {},
+) {
   // A browser removes these segments even if they are percent-encoded, so the request would reach another object.
   if (/(^|\/)\.\.?(\/|$)/.test(target.split("?")[0])) {
     throw new Error('Browsers cannot address the names "." and "..". Use the command line.');
@@ -81,12 +86,16 @@ export async function request(method, target, { body, authorization = account.ge
   let response, text;
   try {
     const signal = AbortSignal.timeout(TIMEOUT_MS);
-    response = await fetch(`api/${target}`, { method, headers, body: JSON.stringify(body), cache: "no-store", signal });
+    const content = body instanceof Blob ? body : JSON.stringify(body);
+    response = await fetch(`api/${target}`, { method, headers, body: content, cache: "no-store", signal });
     text = await response.text();
   } catch {
     throw new ApiError(0, "The broker did not answer.");
   }
-  if (response.ok) return JSON.parse(text || "null", exactIntegers);
+  const warning = response.headers.get("x-understudy-warning");
+  if (warning) onWarning?.(warning);
+  if (response.ok)
+    return raw ? /** @type {T} */ ({ text, headers: response.headers }) : JSON.parse(text || "null", exactIntegers);
 
   const reason = reasonIn(text) || `The server answered with status ${response.status}.`;
   if (response.status === 401 && authorization === account.get()?.authorization) {
@@ -95,4 +104,14 @@ export async function request(method, target, { body, authorization = account.ge
     else await request("GET", "whoami");
   }
   throw new ApiError(response.status, reason);
+}
+
+/**
+ * Saves an object, and returns the notice with the broker's warnings, such as of a key that has no effect.
+ * @type {(target: string, body: unknown, notice: string) => Promise<string>}
+ */
+export async function put(target, body, notice) {
+  const lines = [notice];
+  await request("PUT", target, { body, onWarning: (text) => lines.push(`Warning: ${text}`) });
+  return lines.join("\n");
 }

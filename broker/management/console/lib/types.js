@@ -69,6 +69,7 @@
  * @property {string} name
  * @property {string} vhost
  * @property {string} type
+ * @property {string} [state]
  * @property {boolean} durable
  * @property {boolean} auto_delete
  * @property {boolean} exclusive
@@ -83,6 +84,7 @@
  * @property {number} message_bytes
  * @property {MessageStats} [message_stats]
  * @property {number} [oldest_message_age_seconds]
+ * @property {boolean} [oldest_message_age_is_lower_bound]
  * @property {number} dead_letters_waiting
  * @property {"all" | "configuration" | "none"} replication
  * @property {Consumer[]} [consumer_details]
@@ -147,7 +149,12 @@
  */
 
 /** @typedef {{name: string, tags: string[]}} User */
-/** @typedef {{user: string, vhost: string, configure: string, write: string, read: string}} Permission */
+/** @typedef {User & {password_hash?: string, hashing_algorithm?: string, limits?: Record<string, number>}} StoredUser */
+
+/**
+ * @typedef {{user: string, vhost: string, exchange?: string, configure?: string, write: string,
+ *   read: string}} Permission A topic permission has `exchange` instead of `configure`.
+ */
 
 /**
  * @typedef {{name: string, vhost: string, pattern: string, "apply-to": string, priority: number,

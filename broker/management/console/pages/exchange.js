@@ -6,8 +6,10 @@ import { confirmAction, openDialog } from "../components/dialog.js";
 import { Card, Figures, PageHeader, Pending } from "../components/page.js";
 import { facts, fieldList, flagBadges, nameText } from "../components/values.js";
 import { PublishDialog } from "../dialogs/publish.js";
+import { TraceDialog } from "../dialogs/trace.js";
 import { hasStatus, path, request } from "../lib/api.js";
 import { count, exchangeName, plural } from "../lib/format.js";
+import { usePermissions } from "../lib/permissions.js";
 import { usePoll } from "../lib/poll.js";
 import { navigate } from "../lib/route.js";
 import { html } from "../lib/vendor.js";
@@ -16,6 +18,8 @@ import { html } from "../lib/vendor.js";
 
 /** @param {Props} props */
 function Actions({ exchange: { vhost, name, type, internal, messages_delayed }, target }) {
+  const may = usePermissions(vhost, "exchange", name);
+  const trace = () => openDialog(TraceDialog, { vhost, name });
   const publish = () => openDialog(PublishDialog, { vhost, exchange: name, delayed: type === "x-delayed-message" });
   const contents = messages_delayed
     ? `, its bindings and its ${plural(messages_delayed, "delayed message")}`
@@ -29,8 +33,9 @@ function Actions({ exchange: { vhost, name, type, internal, messages_delayed }, 
       done: `Deleted the exchange ${name}.`,
     });
   const builtIn = name === "" || name.startsWith("amq.");
-  return html`${!internal && html`<${Button} onClick=${publish}>Publish<//>`}
-    ${!builtIn && html`<${Button} kind="danger" onClick=${remove}>Delete<//>`}`;
+  return html`${may.write && html`<${Button} onClick=${trace}>Trace a route<//>`}
+    ${may.write && !internal && html`<${Button} onClick=${publish}>Publish<//>`}
+    ${may.configure && !builtIn && html`<${Button} kind="danger" onClick=${remove}>Delete<//>`}`;
 }
 
 /** @param {Props} props */

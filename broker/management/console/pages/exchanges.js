@@ -1,11 +1,9 @@
 // The list of exchanges.
 
-import { Button } from "../components/button.js";
-import { openDialog } from "../components/dialog.js";
 import { PageHeader } from "../components/page.js";
 import { PagedList } from "../components/paged-list.js";
 import { flagBadges, nameText, objectLink } from "../components/values.js";
-import { useVhostPath, VhostSelector } from "../components/vhosts.js";
+import { DeclareButton, useVhostPath, VhostSelector } from "../components/vhosts.js";
 import { CreateExchangeDialog } from "../dialogs/create-exchange.js";
 import { count } from "../lib/format.js";
 import { html } from "../lib/vendor.js";
@@ -34,7 +32,7 @@ const rowKey = ({ vhost, name }) => [vhost, name];
 
 export function ExchangesPage() {
   return html`<${PageHeader} title="Exchanges">
-      <${Button} kind="primary" onClick=${() => openDialog(CreateExchangeDialog, {})}>Create exchange<//>
+      <${DeclareButton} dialog=${CreateExchangeDialog}>Create exchange<//>
     <//>
     <${PagedList} target=${useVhostPath("exchanges")} noun="exchanges" columns=${COLUMNS}
       rowKey=${rowKey}><${VhostSelector} /><//>`;

@@ -1,11 +1,9 @@
 // The list of queues.
 
-import { Button } from "../components/button.js";
-import { openDialog } from "../components/dialog.js";
 import { PageHeader } from "../components/page.js";
 import { PagedList } from "../components/paged-list.js";
 import { badge, flagBadges, nameText, objectLink } from "../components/values.js";
-import { useVhostPath, VhostSelector } from "../components/vhosts.js";
+import { DeclareButton, useVhostPath, VhostSelector } from "../components/vhosts.js";
 import { CreateQueueDialog } from "../dialogs/create-queue.js";
 import { count, duration, rate } from "../lib/format.js";
 import { html } from "../lib/vendor.js";
@@ -17,8 +15,9 @@ import { html } from "../lib/vendor.js";
  * The name, with the properties that differ from an ordinary durable queue.
  * @param {Queue} queue
  */
-function nameCell({ vhost, name, durable, exclusive, auto_delete, replication, fragments, stream }) {
+function nameCell({ vhost, name, state, durable, exclusive, auto_delete, replication, fragments, stream }) {
   return html`${objectLink("queue", vhost, name)}
+    ${state === "paused" && badge("paused", "warn")}
     ${flagBadges({ stream, transient: !durable, exclusive, "auto-delete": auto_delete, fragmented: fragments })}
     ${replication !== "all" && badge("not replicated", "warn")}`;
 }
@@ -32,7 +31,11 @@ const COLUMNS = [
   { label: "Virtual host", sort: "vhost", cell: ({ vhost }) => nameText(vhost) },
   figure("Ready", "messages_ready", (queue) => count(queue.messages_ready)),
   figure("Unacked", "messages_unacknowledged", (queue) => count(queue.messages_unacknowledged)),
-  figure("Oldest", "oldest_message_age_seconds", (queue) => duration(queue.oldest_message_age_seconds)),
+  figure(
+    "Oldest",
+    "oldest_message_age_seconds",
+    (queue) => (queue.oldest_message_age_is_lower_bound ? "≥ " : "") + duration(queue.oldest_message_age_seconds),
+  ),
   figure("Consumers", "consumers", (queue) => count(queue.consumers)),
   figure("Published", "message_stats.publish_details.rate", (queue) =>
     rate(queue.message_stats?.publish_details?.rate),
@@ -47,7 +50,7 @@ const rowKey = ({ vhost, name }) => [vhost, name];
 
 export function QueuesPage() {
   return html`<${PageHeader} title="Queues">
-      <${Button} kind="primary" onClick=${() => openDialog(CreateQueueDialog, {})}>Create queue<//>
+      <${DeclareButton} dialog=${CreateQueueDialog}>Create queue<//>
     <//>
     <${PagedList} target=${useVhostPath("queues")} noun="queues" columns=${COLUMNS}
       rowKey=${rowKey}><${VhostSelector} /><//>`;

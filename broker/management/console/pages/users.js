@@ -5,16 +5,17 @@ import { confirmAction, openDialog } from "../components/dialog.js";
 import { Card, PageHeader, Pending } from "../components/page.js";
 import { Table } from "../components/table.js";
 import { badge, codeText, nameText } from "../components/values.js";
-import { PermissionDialog } from "../dialogs/permission.js";
-import { UserDialog } from "../dialogs/user.js";
+import { holder, PERMISSIONS, PermissionDialog, TOPIC_PERMISSIONS } from "../dialogs/permission.js";
+import { limitOf, USER_LIMITS, UserDialog } from "../dialogs/user.js";
 import { path, request } from "../lib/api.js";
-import { ABSENT, plural } from "../lib/format.js";
+import { ABSENT, count, plural } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { html } from "../lib/vendor.js";
 
 /** @import { Column } from "../components/table.js" */
+/** @import { PermissionKind } from "../dialogs/permission.js" */
 /** @import { Polled } from "../lib/poll.js" */
-/** @import { Permission, User } from "../lib/types.js" */
+/** @import { Content, Permission, StoredUser } from "../lib/types.js" */
 
 const INTERVAL_MS = 10_000;
 
@@ -26,9 +27,11 @@ function Branches({ user }) {
   return own > 0 && `Its transaction manager can then no longer finish ${plural(own, "XA branch", "XA branches")}.`;
 }
 
-/** @param {User} user */
+/** @param {StoredUser} user */
 function userActions(user) {
-  const { name } = user;
+  const { name, tags } = user;
+  // Only the command line can change such a user.
+  if (tags.includes("protected")) return null;
   const remove = () =>
     confirmAction({
       title: "Delete user",
@@ -38,62 +41,78 @@ function userActions(user) {
       done: `Deleted the user ${name}.`,
     });
   return html`<${Button} kind="small" label="Edit ${name}"
-    onClick=${() => openDialog(UserDialog, { user, existing: [] })}>Edit<//>
+    onClick=${() => openDialog(UserDialog, { user })}>Edit<//>
     <${Button} kind="small danger" label="Delete ${name}" onClick=${remove}>Delete<//>`;
 }
 
-/** @param {Permission} permission */
-function permissionActions(permission) {
-  const { user, vhost } = permission;
-  const edit = () => openDialog(PermissionDialog, { permission, users: [] });
+/** @type {(kind: PermissionKind, permission: Permission) => Content} */
+function permissionActions(kind, permission) {
+  const { user, vhost, exchange } = permission;
+  const edit = () => openDialog(PermissionDialog, { kind, permission, users: [] });
+  const ofVhost = html`Remove the access of ${nameText(user)} to the virtual host ${nameText(vhost)}?`;
+  const ofTopics = html`Let ${nameText(user)} use every routing key at ${nameText(exchange)} in ${nameText(vhost)}?`;
   const clear = () =>
     confirmAction({
-      title: "Clear permissions",
-      text: html`Remove the access of ${nameText(user)} to the virtual host ${nameText(vhost)}?`,
+      title: `Clear ${kind.noun}s`,
+      text: exchange ? ofTopics : ofVhost,
       action: "Clear",
-      run: () => request("DELETE", path`permissions/${vhost}/${user}`),
-      done: `Cleared the permissions of ${user}.`,
+      run: () => request("DELETE", kind.collection + path`/${vhost}/${user}` + (exchange ? path`/${exchange}` : "")),
+      done: `Cleared the ${kind.noun}s of ${user}.`,
     });
-  return html`<${Button} kind="small" label="Edit permissions of ${user} in ${vhost}" onClick=${edit}>Edit<//>
-    <${Button} kind="small danger" label="Clear permissions of ${user} in ${vhost}" onClick=${clear}>Clear<//>`;
+  const subject = `${kind.noun}s of ${holder(permission)}`;
+  // A path without an exchange would clear the topic permissions of all exchanges.
+  return html`<${Button} kind="small" label="Edit ${subject}" onClick=${edit}>Edit<//>
+    ${exchange !== "" && html`<${Button} kind="small danger" label="Clear ${subject}" onClick=${clear}>Clear<//>`}`;
 }
 
-/** @type {Column<User>[]} */
+/** @type {(limit: [string, string]) => Column<StoredUser>} */
+const limitColumn = ([key, label]) => ({ label, kind: "number", cell: (user) => count(limitOf(user, key)) });
+
+/** @type {Column<StoredUser>[]} */
 const USER_COLUMNS = [
   { label: "Name", cell: ({ name }) => nameText(name) },
   { label: "Tags", cell: ({ tags }) => (tags.length > 0 ? tags.map((tag) => badge(tag)) : ABSENT) },
+  ...USER_LIMITS.map(limitColumn),
   { label: "Actions", kind: "actions", cell: userActions },
 ];
 
-/** @type {Column<Permission>[]} */
-const PERMISSION_COLUMNS = [
+/** @type {(kind: PermissionKind) => Column<Permission>[]} */
+const permissionColumns = (kind) => [
   { label: "User", cell: ({ user }) => nameText(user) },
   { label: "Virtual host", cell: ({ vhost }) => nameText(vhost) },
-  { label: "Configure", cell: ({ configure }) => codeText(configure) },
+  kind === PERMISSIONS
+    ? { label: "Configure", cell: ({ configure = "" }) => codeText(configure) }
+    : { label: "Exchange", cell: ({ exchange }) => nameText(exchange) },
   { label: "Write", cell: ({ write }) => codeText(write) },
   { label: "Read", cell: ({ read }) => codeText(read) },
-  { label: "Actions", kind: "actions", cell: permissionActions },
+  { label: "Actions", kind: "actions", cell: (permission) => permissionActions(kind, permission) },
 ];
 
-export function UsersPage() {
-  /** @type {Polled<User[]>} */
-  const users = usePoll("users", INTERVAL_MS);
+export const PERMISSION_COLUMNS = permissionColumns(PERMISSIONS);
+
+/** @param {{kind: PermissionKind, users: string[]}} props */
+function PermissionList({ kind, users }) {
   /** @type {Polled<Permission[]>} */
-  const permissions = usePoll("permissions", INTERVAL_MS);
-  const existing = users.data ?? [];
-  const grant = () => openDialog(PermissionDialog, { users: existing.map(({ name }) => name) });
-  const userTable = html`<${Table} label="Users" columns=${USER_COLUMNS} rows=${existing}
-    rowKey=${(/** @type {User} */ { name }) => name} empty="There are no stored users." />`;
-  const permissionTable = html`<${Table} label="Permissions" columns=${PERMISSION_COLUMNS} rows=${permissions.data}
-    rowKey=${(/** @type {Permission} */ { user, vhost }) => [user, vhost]} empty="There are no permissions." />`;
+  const { data, error } = usePoll(kind.collection, INTERVAL_MS);
+  const table = html`<${Table} label=${kind.title} columns=${permissionColumns(kind)} rows=${data}
+    rowKey=${(/** @type {Permission} */ { user, vhost, exchange }) => [user, vhost, exchange]}
+    empty="There are no ${kind.noun}s." />`;
+  const grant = html`<${Button} disabled=${users.length === 0}
+    onClick=${() => openDialog(PermissionDialog, { kind, users })}>Set ${kind.noun}s<//>`;
+  return html`<${Card} title=${kind.title} actions=${grant}>${data ? table : html`<${Pending} error=${error} />`}<//>`;
+}
+
+export function UsersPage() {
+  /** @type {Polled<StoredUser[]>} */
+  const { data, error } = usePoll("users", INTERVAL_MS);
+  const names = data?.map(({ name }) => name) ?? [];
+  const table = html`<${Table} label="Users" columns=${USER_COLUMNS} rows=${data}
+    rowKey=${(/** @type {StoredUser} */ { name }) => name} empty="There are no stored users." />`;
   return html`<${PageHeader} title="Users"
     subtitle="Users from the broker's users file have full access and are not listed.">
-      <${Button} kind="primary" disabled=${!users.data}
-        onClick=${() => openDialog(UserDialog, { existing })}>Create user<//>
+      <${Button} kind="primary" onClick=${() => openDialog(UserDialog, {})}>Create user<//>
     <//>
-    <div class="card">${users.data ? userTable : html`<${Pending} error=${users.error} />`}</div>
-    <${Card} title="Permissions"
-      actions=${html`<${Button} disabled=${existing.length === 0} onClick=${grant}>Set permissions<//>`}>
-      ${permissions.data ? permissionTable : html`<${Pending} error=${permissions.error} />`}
-    <//>`;
+    <div class="card">${data ? table : html`<${Pending} error=${error} />`}</div>
+    <${PermissionList} kind=${PERMISSIONS} users=${names} />
+    <${PermissionList} kind=${TOPIC_PERMISSIONS} users=${names} />`;
 }
