@@ -5,8 +5,14 @@ use std::io::{self, ErrorKind, Write};
 
 pub(crate) use understudy_text::columns;
 
+use crate::progress;
+
 pub(crate) fn print(text: &str) -> io::Result<()> {
-    print_to(&mut io::stdout().lock(), text)
+    progress::suspend(|| print_to(&mut io::stdout().lock(), text))
+}
+
+pub(crate) fn warn(text: &str) {
+    progress::suspend(|| eprintln!("warning: {}", understudy_text::escape(text)));
 }
 
 pub(crate) fn print_line(line: impl Display) -> io::Result<()> {

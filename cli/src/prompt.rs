@@ -10,10 +10,12 @@ use anyhow::ensure;
 /// If the answer is not yes. If standard input is not a terminal, the error is `without_terminal`.
 pub(crate) fn confirm(question: &str, without_terminal: &str) -> anyhow::Result<()> {
     ensure!(std::io::stdin().is_terminal(), "{without_terminal}");
-    eprint!("{question} [y/N] ");
-    std::io::stderr().flush()?;
     let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
+    crate::progress::suspend(|| {
+        eprint!("{question} [y/N] ");
+        std::io::stderr().flush()?;
+        std::io::stdin().read_line(&mut answer)
+    })?;
     ensure!(matches!(answer.trim(), "y" | "Y" | "yes"), "cancelled; nothing was changed");
     Ok(())
 }

@@ -310,7 +310,7 @@ fn policies_hold_at_once_and_survive_the_primary() {
         (length(&mut client, "a"), length(&mut client, "b")) == (2, 2)
     });
     let wrong = cluster.understudy(&["policy", "set", "wrong", "", r#"{"max-size": 1}"#]).unwrap_err();
-    assert!(wrong.contains(r#"[{<<"max-size">>,1}] are not recognised policy settings"#), "{wrong}");
+    assert!(wrong.contains("unknown policy key 'max-size'"), "{wrong}");
 
     let listed = |cluster: &Cluster, operator: &[&str]| -> Value {
         let text = cluster.understudy(&[&["policy", "list", "--json"], operator].concat()).unwrap();

@@ -63,6 +63,17 @@ fn messages_are_inspected_redriven_moved_and_purged() {
         1
     );
 
+    client.publish_confirmed("orders", r#"{"poison":12345678901234567890123}"#).unwrap();
+    let found = cluster.understudy(&["queue", "find", "orders", "POISON", "--move-to", "parked"]).unwrap();
+    let end = "\"poison\": 12345678901234567890123\n  | }\n\nfound 1 among 3001 messages\nmoved 1 of 1 message\n";
+    assert!(found.ends_with(end), "{found}");
+    let (directory, delete) = (tempfile::tempdir().unwrap(), ["queue", "find", "parked", "poison", "--delete"]);
+    assert!(cluster.understudy(&delete).unwrap_err().contains("pass --yes"));
+    let file = directory.path().join("saved");
+    let deleted = json(&cluster, &[&delete[..], &["--yes", "--download", file.to_str().unwrap()]].concat());
+    assert_eq!(deleted["action"]["deleted"], 1);
+    assert!(std::fs::read_to_string(file).unwrap().contains("12345678901234567890123"));
+
     // The command waits for the next primary.
     let primary = cluster.primary();
     cluster.brokers[primary].kill();
@@ -96,4 +107,47 @@ fn a_stream_is_peeked_at_by_offset_and_time() {
     assert_eq!(peek(&["--since=2999-01-01T00:00:00+02:00"]).unwrap(), "no messages\n");
     assert!(peek(&["--since=yesterday"]).unwrap_err().contains("RFC 3339"));
     assert!(cluster.understudy(&["queue", "show", "log"]).unwrap().contains("Next offset:           3\n"));
+}
+
+#[test]
+fn topology_is_created_used_and_deleted() {
+    let cluster = Cluster::start();
+    let run = |line: &str| cluster.understudy(&Vec::from_iter(line.split(' ')));
+    let read = |line: &str| json(&cluster, &Vec::from_iter(line.split(' ')));
+    let refused = |line: &str, expected: &str| {
+        let error = run(line).unwrap_err();
+        assert!(error.contains(expected), "{line}: {error}");
+    };
+    let create = "queue create eu/orders --argument x-max-length=5";
+    assert_eq!([read(create)["result"].take(), read(create)["result"].take()], ["created", "unchanged"]);
+    refused("queue create eu/orders", "x-max-length");
+    run("exchange create shop --type topic").unwrap();
+    run("binding create shop eu/orders --routing-key eu.# --argument a=1").unwrap();
+    assert_eq!(read("binding list --name SHOP").as_array().unwrap().len(), 1);
+    assert_eq!(read("exchange list --name SHOP").as_array().unwrap().len(), 1);
+    assert_eq!(read("exchange trace shop --routing-key eu.new")["queues"][0], "eu/orders");
+
+    run("queue pause eu/orders").unwrap();
+    run("exchange publish shop --routing-key eu.new --body hello --header try=2").unwrap();
+    assert_eq!(read("queue show eu/orders")["state"], "paused");
+    run("queue resume eu/orders").unwrap();
+    let message = read("queue peek eu/orders")["items"][0].take();
+    assert_eq!(message["properties"], serde_json::json!({"delivery_mode": 2, "headers": {"try": 2}}));
+
+    let mut client = cluster.client();
+    client.get("eu/orders", false).unwrap();
+    let connection = read("channel list --vhost /")[0]["connection_details"]["name"].take();
+    let connection = connection.as_str().unwrap();
+    assert_eq!(json(&cluster, &["connection", "show", connection])["channel_details"][0]["messages_unacknowledged"], 1);
+    cluster.understudy(&["connection", "close", connection, "--yes"]).unwrap();
+    assert_eq!(ready(&cluster, "eu/orders"), 1);
+
+    refused("binding delete shop eu/orders --routing-key eu.# --yes", "there is no binding");
+    run("binding delete shop eu/orders --routing-key eu.# --argument a=1 --yes").unwrap();
+    refused("exchange delete shop", "pass --yes");
+    run("exchange delete shop --if-unused --yes").unwrap();
+    refused("exchange trace shop", "there is no exchange 'shop'");
+    run("vhost update / --protected true").unwrap();
+    refused("vhost delete / --yes", "protected from deletion");
+    refused("top", "needs an interactive terminal");
 }

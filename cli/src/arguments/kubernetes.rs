@@ -202,6 +202,9 @@ pub(crate) struct LogsOptions {
     /// Print the logs of the previous container instance
     #[arg(long, conflicts_with = "follow")]
     pub(crate) previous: bool,
+    /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["KubeOptions", "name", "previous", "timestamps"])]
+    pub(crate) dir: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) kube_options: KubeOptions,
 }

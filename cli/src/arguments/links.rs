@@ -55,6 +55,19 @@ pub(crate) struct LinkOptions {
 pub(crate) enum LinkCommand {
     /// List shovels, federation links and the bridges of proxies, with their state
     List(ListOptions),
+    /// Reconnect a link; messages in flight may arrive twice
+    Restart {
+        /// Name of the link, as `link list` prints it
+        name: String,
+        /// Virtual host of the link
+        #[arg(long, value_name = "VHOST", default_value = "/")]
+        vhost: String,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        target: TargetOptions,
+    },
     /// Start the links of a restored or promoted cluster; stop them in the original cluster first
     Resume {
         /// Resume only this virtual host's links (default: all)

@@ -5,9 +5,8 @@ mod placements;
 
 use std::fmt;
 use std::fs::File;
-use std::io::{IsTerminal, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use time::OffsetDateTime;
@@ -17,10 +16,7 @@ use understudy_backup_file::{Backup, Contents, Summary, inspect};
 pub(crate) use self::group::{GroupFiles, GroupSummary, fill_stores};
 use crate::object_storage::{Location, Purpose, Url};
 use crate::output::mebibytes;
-
-const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
-/// Without a terminal every update is a line of its own.
-const LINE_INTERVAL: Duration = Duration::from_secs(5);
+use crate::progress::Progress;
 
 /// Whether the path stands for standard input or output.
 pub(crate) fn is_standard_stream(path: &Path) -> bool {
@@ -197,32 +193,4 @@ fn to_json(summary: &Summary) -> serde_json::Value {
 fn moment(unix_ms: u64) -> String {
     let moment = OffsetDateTime::from_unix_timestamp((unix_ms / 1000).cast_signed()).ok();
     moment.and_then(|moment| moment.format(&Rfc3339).ok()).unwrap_or_else(|| "an unknown time".into())
-}
-
-/// One line on standard error, which is erased when this is dropped.
-pub(crate) struct Progress {
-    is_terminal: bool,
-    updated: Instant,
-}
-
-impl Progress {
-    pub(crate) fn new() -> Self {
-        Self { is_terminal: std::io::stderr().is_terminal(), updated: Instant::now() }
-    }
-
-    pub(crate) fn update(&mut self, text: impl FnOnce() -> String) {
-        if self.updated.elapsed() < if self.is_terminal { REDRAW_INTERVAL } else { LINE_INTERVAL } {
-            return;
-        }
-        self.updated = Instant::now();
-        if self.is_terminal { eprint!("\r\x1b[K{}", text()) } else { eprintln!("{}", text()) }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.is_terminal {
-            eprint!("\r\x1b[K");
-        }
-    }
 }

@@ -23,6 +23,8 @@ pub(crate) struct Request {
 pub(crate) struct Response {
     pub(crate) status: StatusCode,
     pub(crate) body: Vec<u8>,
+    /// The parts of the request that had no effect.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Response {
@@ -54,5 +56,7 @@ pub(crate) async fn call(channel: Channel, request: &Request) -> Result<Response
         }
         body.extend_from_slice(&part.body);
     }
-    Ok(Response { status, body })
+    let warnings = first.headers.iter().filter(|header| header.name == "x-understudy-warning");
+    let warnings: Vec<String> = warnings.map(|header| String::from_utf8_lossy(&header.value).into_owned()).collect();
+    Ok(Response { status, body, warnings })
 }

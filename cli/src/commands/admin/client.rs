@@ -22,6 +22,7 @@ use crate::control::{self, ControlError, Tls};
 use crate::kubernetes::{Kubernetes, api_error};
 use crate::local::cluster_file::ClusterFile;
 use crate::local::query;
+use crate::progress::Progress;
 
 /// Brokers accept up to five times as many.
 const CHANGES_PER_REQUEST: usize = 200;
@@ -141,7 +142,11 @@ async fn administer(
     send: impl AsyncFn(proto::AdministerRequest) -> Result<proto::AdministerReply, RequestError>,
 ) -> BatchResult {
     let mut done = BatchResult { outcomes: Vec::new(), sent: 0, failure: None };
+    let progress: Progress = Progress::new();
     for part in changes.chunks(CHANGES_PER_REQUEST) {
+        if changes.len() > 1 {
+            progress.describe(&format!("applied {} of {} changes", done.sent, changes.len()));
+        }
         match send(proto::AdministerRequest { changes: part.to_vec() }).await {
             Ok(reply) => {
                 done.sent += part.len();

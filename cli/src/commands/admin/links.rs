@@ -28,7 +28,7 @@ pub(crate) async fn parameter(options: ParameterOptions) -> anyhow::Result<ExitC
         ParameterCommand::List(options) => {
             let definitions = Target::try_from(options.target)?.definitions(false).await?;
             lists::require(&definitions, options.vhost.as_deref(), None)?;
-            lists::print(options.json, &lists::parameters(&definitions, options.vhost.as_deref()))
+            lists::print(options.json, &lists::parameters(&definitions, options.vhost.as_deref()).named(options.filter))
         }
     }
 }
@@ -36,6 +36,9 @@ pub(crate) async fn parameter(options: ParameterOptions) -> anyhow::Result<ExitC
 pub(crate) async fn link(options: LinkOptions) -> anyhow::Result<ExitCode> {
     match options.command {
         LinkCommand::List(options) => management::print_list(management::Kind::Links, options, None).await,
+        LinkCommand::Restart { name, vhost, yes, target } => {
+            management::clients::restart_link(name, vhost, yes, target).await
+        }
         LinkCommand::Resume { vhost, target } => resume(vhost, target).await,
     }
 }

@@ -16,6 +16,16 @@ pub(super) struct List {
     json: Vec<Value>,
 }
 
+impl List {
+    /// Keeps the entries whose name contains the text, ignoring case.
+    pub(super) fn named(self, text: Option<String>) -> Self {
+        let Some(text) = text.map(|text| text.to_lowercase()) else { return self };
+        let matches = |entry: &Value| entry["name"].as_str().is_some_and(|name| name.to_lowercase().contains(&text));
+        let (rows, json) = self.rows.into_iter().zip(self.json).filter(|(_, entry)| matches(entry)).unzip();
+        Self { titles: self.titles, rows, json }
+    }
+}
+
 pub(super) fn print(as_json: bool, list: &List) -> anyhow::Result<ExitCode> {
     if as_json {
         output::print_line(serde_json::to_string_pretty(&list.json)?)?;

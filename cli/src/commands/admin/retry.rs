@@ -6,6 +6,8 @@ use anyhow::anyhow;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Code;
 
+use crate::progress::Progress;
+
 /// A change is answered once every in-sync replica has it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The total time allowed for finding a primary. It covers a concurrent switchover or a failover, which takes at most
@@ -36,6 +38,7 @@ pub(super) async fn with_primary<P, T, L>(
 where
     L: Future<Output = Result<P, ConnectError>>,
 {
+    let progress: Progress = Progress::on_terminal("waiting for the primary");
     let deadline = Instant::now() + PRIMARY_TIMEOUT;
     let mut last_error = anyhow!("the connection attempt timed out");
     while Instant::now() < deadline {
@@ -59,6 +62,7 @@ where
             Ok(Err(ConnectError::Permanent(error))) => return Err(RequestError::not_sent(error)),
             Err(_) => break,
         }
+        progress.describe(&format!("waiting for the primary: {last_error}"));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let tried = format!("cannot reach the primary within {} s", PRIMARY_TIMEOUT.as_secs());

@@ -18,6 +18,7 @@ use crate::arguments::{
     UnfenceOptions,
 };
 use crate::kubernetes::{Kubernetes, ObservedCluster, api_error};
+use crate::progress::Progress;
 use crate::prompt;
 use change::Override;
 
@@ -137,8 +138,10 @@ async fn apply(
     let Some(limit) = settings.wait else {
         return Ok(format!("{}; not waiting for the result", change.requested(&name)));
     };
+    let progress: Progress = Progress::new();
     let awaited = async {
-        while change.pending(&observed).is_some() {
+        while let Some(pending) = change.pending(&observed) {
+            progress.describe(&format!("waiting: {pending}"));
             tokio::time::sleep(POLL_INTERVAL).await;
             observed = kubernetes.cluster(Some(&name)).await?;
         }

@@ -17,11 +17,13 @@ use time::macros::format_description;
 
 use crate::arguments::ReportOptions;
 use crate::kubernetes::Kubernetes;
+use crate::progress::Progress;
 use collect::{Bundle, collect};
 
 pub(crate) async fn run(options: ReportOptions) -> anyhow::Result<ExitCode> {
     let kubernetes = Kubernetes::connect(&options.kube_options).await?;
     let now = OffsetDateTime::now_utc();
+    let progress: Progress = Progress::on_terminal("collecting objects, logs and metrics");
     let bundle = collect(&kubernetes, options.name.as_deref(), &options.operator_namespace, now).await?;
     let moment = now.format(format_description!("[year][month][day]-[hour][minute][second]"))?;
     let path =
@@ -31,6 +33,7 @@ pub(crate) async fn run(options: ReportOptions) -> anyhow::Result<ExitCode> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).with_context(unwritten)?;
     let folder = format!("understudy-{}", bundle.cluster);
     pack(&bundle, &folder, now, file).with_context(unwritten)?;
+    progress.finish();
     for problem in &bundle.problems {
         eprintln!("not collected: {}", understudy_text::escape(problem));
     }

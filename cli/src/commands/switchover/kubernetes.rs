@@ -9,6 +9,7 @@ use understudy_crds::{FORCE_PRIMARY_ANNOTATION, SWITCHOVER_ANNOTATION};
 
 use super::outcome::Outcome;
 use crate::kubernetes::{Kubernetes, ObservedCluster, api_error};
+use crate::progress::Progress;
 use crate::prompt;
 
 /// The operator usually responds within a second, but waits up to 30 s during a failover.
@@ -53,6 +54,7 @@ async fn request(
         .await
         .map_err(api_error)
         .with_context(|| format!("cannot annotate BrokerCluster {name}"))?;
+    let _progress: Progress = Progress::on_terminal(&format!("waiting for the operator to promote {to}"));
     let answered = async {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;

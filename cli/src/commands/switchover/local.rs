@@ -17,6 +17,7 @@ use super::outcome::Outcome;
 use crate::control::{self, Tls};
 use crate::local::cluster_file::{BrokerEntry, ClusterFile};
 use crate::local::query::{self, Reply};
+use crate::progress::Progress;
 use crate::prompt;
 
 /// Longer than the broker's own limit, so that its result arrives first.
@@ -134,6 +135,7 @@ impl Local {
         let entry = self.entry(primary).map_err(|error| error.to_string())?;
         let mut client = control::client(entry.grpc, &self.tls).map_err(|error| error.to_string())?;
         let request = proto::HandOverRequest { epoch, to: to.unwrap_or_default().to_owned(), goes_away: false };
+        let _progress: Progress = Progress::on_terminal("switching over");
         match timeout(SWITCHOVER_TIMEOUT, client.hand_over(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => Err(status.message().to_owned()),
@@ -161,6 +163,7 @@ impl Local {
             Err(tonic::Status::unavailable("the broker closed the status stream"))
         };
         let within = SERVING_TIMEOUT.as_secs();
+        let _progress: Progress = Progress::on_terminal(&format!("waiting for {name} to serve clients"));
         let served = timeout(SERVING_TIMEOUT, serving).await;
         served
             .with_context(|| {

@@ -13,10 +13,11 @@ use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 use understudy_proto::{self as proto, BackupPart};
 use understudy_text::escape;
 
-use crate::backup_file::{self, Progress};
+use crate::backup_file;
 use crate::commands::admin::client::{Primary, Target, administrator};
 use crate::commands::admin::retry::read_from_primary;
 use crate::object_storage::Series;
+use crate::progress::Progress;
 
 /// A snapshot belongs to one primary, so a failover restarts the transfer.
 const ATTEMPTS: u32 = 3;

@@ -13,13 +13,13 @@ use tonic::Streaming;
 use understudy_backup_file::Contents;
 use understudy_proto::set_backups_client::SetBackupsClient;
 use understudy_proto::{self as proto, CutReply, CutRequest, CutStep, SetBackupPart};
-use understudy_text::escape;
 
 use super::archive::Archive;
 use super::download::{Failure, copy, current_series, describe_progress, download, start};
-use crate::backup_file::{GroupFiles, GroupSummary, Progress};
+use crate::backup_file::{GroupFiles, GroupSummary};
 use crate::commands::admin::client::{Primary, Target, administrator};
 use crate::object_storage::Series;
+use crate::progress::Progress;
 
 /// Longer than the brokers' own limits, whose errors say more.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -129,10 +129,9 @@ async fn pause<'a>(id: u64, sets: &'a [String], primaries: &[Primary]) -> anyhow
             return Ok(cuts);
         };
         if Instant::now() >= deadline {
-            eprintln!(
-                "warning: set {} cannot finish a pull, so the backup may have some messages twice; see `understudy link list`",
-                escape(set)
-            );
+            crate::output::warn(&format!(
+                "set {set} cannot finish a pull, so the backup may have some messages twice; see `understudy link list`"
+            ));
             return Ok(cuts);
         }
         drop(cuts);

@@ -10,7 +10,10 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::admin::retry::RequestError;
+use crate::commands::admin::wording;
 pub(super) use crate::control::management::{Request, Response};
+use crate::output;
+use crate::progress::Progress;
 
 /// Covers a request that times out on a frozen primary and the election that follows, twice.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,16 +44,40 @@ impl<T: Transport> Api<T> {
 
     /// Sends a request that is safe to apply twice. Repeats it while its outcome is unknown, and calls `on_repeat` each
     /// time.
-    pub(super) async fn send_repeatable(
+    pub(super) async fn send_repeatable(&self, request: &Request, on_repeat: impl FnMut()) -> anyhow::Result<Value> {
+        Ok(self.send_for_status(request, on_repeat).await?.1)
+    }
+
+    /// Sends a repeatable request about an object that exists, so that "Not Found" means that the route is missing.
+    pub(super) async fn send_to_new_route(
+        &self,
+        method: Method,
+        path: String,
+        body: Option<Value>,
+    ) -> anyhow::Result<Value> {
+        match self.send_repeatable(&Request { method, path, body }, || {}).await {
+            Err(error) if Refusal::is_bare_not_found(&error) => {
+                Err(anyhow!("the primary does not support this command; upgrade the brokers"))
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Like [`Self::send_repeatable`], and also returns the status.
+    pub(super) async fn send_for_status(
         &self,
         request: &Request,
         mut on_repeat: impl FnMut(),
-    ) -> anyhow::Result<Value> {
+    ) -> anyhow::Result<(StatusCode, Value)> {
+        let progress: Progress = Progress::new();
         let deadline = Instant::now() + REPEAT_TIMEOUT;
         loop {
             match self.send(request).await {
                 Ok(value) => return Ok(value),
-                Err(failure) if failure.may_be_applied && Instant::now() < deadline => on_repeat(),
+                Err(failure) if failure.may_be_applied && Instant::now() < deadline => {
+                    progress.describe(&format!("trying again: {}", failure.error));
+                    on_repeat();
+                }
                 Err(failure) => return Err(failure.error),
             }
             self.0.disconnect();
@@ -62,26 +89,34 @@ impl<T: Transport> Api<T> {
     /// leave the outcome unknown.
     pub(super) async fn send_once(&self, request: &Request) -> Result<Value, RequestError> {
         self.0.disconnect();
-        self.send(request).await
+        Ok(self.send(request).await?.1)
     }
 
-    async fn send(&self, request: &Request) -> Result<Value, RequestError> {
+    async fn send(&self, request: &Request) -> Result<(StatusCode, Value), RequestError> {
         let response = self.0.send(request).await?;
-        let Response { status, body } = &response;
+        let Response { status, body, warnings } = &response;
         if !status.is_success() {
             let may_be_applied = *status == StatusCode::SERVICE_UNAVAILABLE;
-            let refusal = Refusal { status: *status, reason: response.reason() };
+            let refusal = Refusal { status: *status, reason: wording::plain(&response.reason()) };
             return Err(RequestError { error: refusal.into(), may_be_applied });
         }
+        if !request.method.is_safe() {
+            warnings.iter().for_each(|warning| output::warn(warning));
+        }
         if body.is_empty() {
-            return Ok(Value::Null);
+            return Ok((*status, Value::Null));
         }
         let parsed = serde_json::from_slice(body).context("the broker's response is not valid JSON");
-        parsed.map_err(RequestError::maybe_applied)
+        Ok((*status, parsed.map_err(RequestError::maybe_applied)?))
     }
 }
 
 impl Refusal {
+    /// Whether this is a 404 that does not say what is missing.
+    pub(super) fn is_bare_not_found(error: &anyhow::Error) -> bool {
+        error.downcast_ref::<Self>().is_some_and(|refusal| refusal.reason == "Not Found")
+    }
+
     pub(super) fn is_not_found(error: &anyhow::Error) -> bool {
         error.downcast_ref::<Self>().is_some_and(|refusal| refusal.status == StatusCode::NOT_FOUND)
     }

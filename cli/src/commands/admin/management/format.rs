@@ -36,6 +36,14 @@ pub(super) fn date_time(millis: &Value) -> String {
     millis.as_i64().and_then(format).unwrap_or_else(|| "-".into())
 }
 
+pub(super) fn size(bytes: &Value) -> String {
+    match bytes.as_u64() {
+        None => "-".into(),
+        Some(bytes) if bytes < 1 << 30 => crate::output::mebibytes(bytes),
+        Some(bytes) => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
+    }
+}
+
 pub(super) fn rate(per_second: &Value) -> String {
     per_second.as_f64().map_or_else(|| "-".into(), |rate| format!("{rate:.1}/s"))
 }

@@ -4,7 +4,7 @@ use anyhow::bail;
 use serde_json::{Value, json};
 
 use super::api::{Api, Refusal, Transport, encode};
-use super::format::{age, cell, rate};
+use super::format::{age, cell, rate, size};
 use crate::arguments::QueueSort;
 use crate::output::columns;
 
@@ -14,13 +14,16 @@ pub(crate) enum Kind {
     Exchanges,
     Bindings,
     Connections,
+    Channels,
     Consumers,
+    Sessions,
+    Nodes,
     Links,
     Transactions,
 }
 
 /// A title, a JSON pointer and a format.
-type Column = (&'static str, &'static str, fn(&Value) -> String);
+pub(super) type Column = (&'static str, &'static str, fn(&Value) -> String);
 
 const QUEUES: &[Column] = &[
     ("VHOST", "/vhost", cell),
@@ -77,6 +80,38 @@ const CONSUMERS: &[Column] = &[
     ("ACKS", "/ack_required", cell),
     ("ACTIVE", "/active", cell),
 ];
+const CHANNELS: &[Column] = &[
+    ("VHOST", "/vhost", cell),
+    ("NAME", "/name", cell),
+    ("USER", "/user", cell),
+    ("CONSUMERS", "/consumer_count", cell),
+    ("PREFETCH", "/prefetch_count", cell),
+    ("UNACKED", "/messages_unacknowledged", cell),
+    ("CONFIRMS", "/confirm", cell),
+    ("UNCONFIRMED", "/messages_unconfirmed", cell),
+    ("CLIENT-NAME", "/client_name", cell),
+];
+const SESSIONS: &[Column] = &[
+    ("VHOST", "/vhost", cell),
+    ("ID", "/id", cell),
+    ("USER", "/user", cell),
+    ("STATE", "/state", cell),
+    ("CONSUMERS", "/consumers", cell),
+    ("UNACKED", "/messages_unacknowledged", cell),
+    ("CONNECTION", "/connection", cell),
+];
+const NODES: &[Column] = &[
+    ("NAME", "/name", cell),
+    ("RUNNING", "/running", cell),
+    ("VERSION", "/product_version", cell),
+    ("UPTIME", "/uptime", |millis| age(&millis.as_u64().map(|millis| millis / 1000).into())),
+    ("MEMORY", "/mem_used", size),
+    ("MEMORY-LIMIT", "/mem_limit", size),
+    ("MEMORY-ALARM", "/mem_alarm", cell),
+    ("DISK-FREE", "/disk_free", size),
+    ("DISK-ALARM", "/disk_free_alarm", cell),
+    ("FILES", "/fd_used", cell),
+];
 const LINKS: &[Column] = &[
     ("VHOST", "/vhost", cell),
     ("TYPE", "/type", cell),
@@ -100,9 +135,44 @@ const TRANSACTIONS: &[Column] = &[
 
 impl Kind {
     /// One request, because each page would cost the broker a pass over all objects. The list is not an atomic snapshot.
-    pub(super) async fn fetch(self, api: &Api<impl Transport>, vhost: Option<&str>) -> anyhow::Result<Vec<Value>> {
-        let path = self.path(vhost);
-        match (api.read(&path).await, vhost) {
+    pub(super) async fn fetch(
+        self,
+        api: &Api<impl Transport>,
+        vhost: Option<&str>,
+        name: Option<&str>,
+    ) -> anyhow::Result<Vec<Value>> {
+        let mut path: String = self.path(vhost);
+        let searched: &[&str] = self.searched_fields();
+        if let (Some(name), []) = (name, searched) {
+            path = format!("{path}{}name={}", if path.contains('?') { '&' } else { '?' }, encode(name));
+        }
+        let mut items: Vec<Value> = Self::read(api, &path, vhost).await?;
+        if let (Some(name), [_, ..]) = (name.map(str::to_lowercase), searched) {
+            let matches = |text: &str| text.to_lowercase().contains(&name);
+            items.retain(|item| searched.iter().filter_map(|field| item.pointer(field)?.as_str()).any(matches));
+        }
+        if let (Self::Sessions, Some(vhost)) = (self, vhost) {
+            // Sessions have no route for one virtual host, so another list shows whether it exists.
+            Self::read(api, &Self::Links.path(Some(vhost)), Some(vhost)).await?;
+            items.retain(|session| session["vhost"] == vhost);
+        }
+        Ok(items)
+    }
+
+    /// The fields that `--name` searches in entries with several names. The broker filters the other lists.
+    fn searched_fields(self) -> &'static [&'static str] {
+        match self {
+            Self::Bindings => &["/source", "/destination", "/routing_key"],
+            Self::Connections => &["/name", "/user", "/user_provided_name"],
+            Self::Channels => &["/name", "/user", "/client_name"],
+            Self::Consumers => &["/consumer_tag", "/queue/name", "/client_name"],
+            Self::Sessions => &["/id", "/user", "/connection"],
+            Self::Queues | Self::Exchanges | Self::Nodes | Self::Links | Self::Transactions => &[],
+        }
+    }
+
+    async fn read(api: &Api<impl Transport>, path: &str, vhost: Option<&str>) -> anyhow::Result<Vec<Value>> {
+        match (api.read(path).await, vhost) {
             (Ok(Value::Array(items)), _) => Ok(items),
             (Ok(_), _) => bail!("the broker's response to {path} is not a list"),
             (Err(error), Some(vhost)) if Refusal::is_not_found(&error) => {
@@ -119,6 +189,9 @@ impl Kind {
             Self::Bindings => BINDINGS,
             Self::Connections => CONNECTIONS,
             Self::Consumers => CONSUMERS,
+            Self::Channels => CHANNELS,
+            Self::Sessions => SESSIONS,
+            Self::Nodes => NODES,
             Self::Links => LINKS,
             Self::Transactions => TRANSACTIONS,
         };
@@ -132,7 +205,7 @@ impl Kind {
         }
     }
 
-    fn path(self, vhost: Option<&str>) -> String {
+    pub(super) fn path(self, vhost: Option<&str>) -> String {
         let collection = match self {
             Self::Queues => "queues",
             Self::Links => "understudy/links",
@@ -141,17 +214,22 @@ impl Kind {
             Self::Bindings => "bindings",
             Self::Connections => "connections",
             Self::Consumers => "consumers",
+            Self::Channels => "channels",
+            Self::Sessions => return "/api/understudy/sessions".into(),
+            Self::Nodes => "nodes",
         };
         match vhost.map(encode) {
             None if self == Self::Transactions => format!("/api/{collection}?sort=prepared_ms"),
             None => format!("/api/{collection}"),
-            Some(vhost) if self == Self::Connections => format!("/api/vhosts/{vhost}/{collection}"),
+            Some(vhost) if matches!(self, Self::Connections | Self::Channels) => {
+                format!("/api/vhosts/{vhost}/{collection}")
+            }
             Some(vhost) => format!("/api/{collection}/{vhost}"),
         }
     }
 }
 
-fn table(layout: &[Column], items: &[Value]) -> String {
+pub(super) fn table(layout: &[Column], items: &[Value]) -> String {
     let mut rows = vec![Vec::from_iter(layout.iter().map(|(title, ..)| (*title).to_owned()))];
     for item in items {
         let field = |pointer| item.pointer(pointer).unwrap_or(&Value::Null);
@@ -182,14 +260,14 @@ mod tests {
     #[tokio::test]
     async fn a_list_is_one_request() {
         let api = scripted([ok(json!([1, 2]))]);
-        assert_eq!(Kind::Queues.fetch(&api, Some("/")).await.unwrap(), [1, 2]);
+        assert_eq!(Kind::Queues.fetch(&api, Some("/"), None).await.unwrap(), [1, 2]);
         assert_eq!(api.0.requests.take(), "GET /api/queues/%2F\n");
     }
 
     #[tokio::test]
     async fn an_unknown_virtual_host_is_named() {
         let api = scripted([answer(404, json!({"reason": "Not Found"}))]);
-        let error = Kind::Connections.fetch(&api, Some("shop")).await.unwrap_err();
+        let error = Kind::Connections.fetch(&api, Some("shop"), None).await.unwrap_err();
         assert_eq!(error.to_string(), "there is no virtual host 'shop'; run `understudy vhost list`");
         assert!(api.0.requests.take().starts_with("GET /api/vhosts/shop/connections"));
     }

@@ -7,7 +7,8 @@ use understudy_text::escape;
 
 use super::api::{Api, QueueName, Request, Transport};
 use super::format::{branch_count, count};
-use crate::prompt;
+use super::object;
+use crate::progress::Progress;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Removal {
@@ -19,9 +20,7 @@ impl Removal {
     /// Asks on the terminal. Without one, fails and mentions `--yes`.
     pub(super) async fn confirm(self, api: &Api<impl Transport>, queue: &QueueName) -> anyhow::Result<()> {
         let found = api.read(&queue.path()).await.map_err(|error| queue.explain(error))?;
-        let warning = escape(&self.warning(queue, &found)).into_owned();
-        let without_terminal = format!("{warning}. Nothing was changed; pass --yes to confirm");
-        prompt::confirm(&format!("{warning}. Continue?"), &without_terminal)
+        object::confirm(&self.warning(queue, &found))
     }
 
     pub(super) async fn apply(self, api: &Api<impl Transport>, queue: &QueueName) -> anyhow::Result<()> {
@@ -31,6 +30,7 @@ impl Removal {
                 format!("{}?if-empty={if_empty}&if-unused={if_unused}", queue.path())
             }
         };
+        let _progress: Progress = Progress::on_terminal(&format!("waiting until {queue} is {}", self.participle()));
         match api.send_once(&Request { method: Method::DELETE, path, body: None }).await {
             Ok(_) => Ok(()),
             Err(failure) if failure.may_be_applied => Err(failure.error.context(format!(

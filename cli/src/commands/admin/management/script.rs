@@ -24,7 +24,7 @@ pub(super) fn scripted(outcomes: impl IntoIterator<Item = Outcome>) -> Api<Scrip
 
 pub(super) fn answer(status: u16, body: Value) -> Outcome {
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-    Ok(Response { status: StatusCode::from_u16(status).unwrap(), body })
+    Ok(Response { status: StatusCode::from_u16(status).unwrap(), body, warnings: Vec::new() })
 }
 
 pub(super) fn ok(body: Value) -> Outcome {

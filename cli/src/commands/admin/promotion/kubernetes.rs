@@ -15,6 +15,7 @@ use crate::commands::admin::direct;
 use crate::commands::admin::port_forward::{self, PortForward};
 use crate::commands::admin::retry::ConnectError;
 use crate::kubernetes::{Kubernetes, api_error};
+use crate::progress::Progress;
 
 /// Pods and volumes are created, and the backups copy the data.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(120);
@@ -63,6 +64,7 @@ impl StandbyCluster {
 
     /// Describes the promoted cluster once it confirms messages, or after a timeout.
     pub(super) async fn await_confirms(&self, began: Instant) -> String {
+        let _progress: Progress = Progress::on_terminal("waiting for the new cluster to confirm messages");
         let deadline = Instant::now() + SERVING_TIMEOUT;
         let mut state = String::new();
         while Instant::now() < deadline {

@@ -11,6 +11,7 @@ use crate::commands::admin::direct;
 use crate::control::Tls;
 use crate::local::cluster_file::ClusterFile;
 use crate::local::query;
+use crate::progress::Progress;
 
 pub(super) async fn connect(dir: &Path) -> anyhow::Result<Standby> {
     let file = ClusterFile::read(dir)?;
@@ -25,6 +26,7 @@ pub(super) async fn connect(dir: &Path) -> anyhow::Result<Standby> {
 pub(super) async fn await_confirms(dir: &Path, began: Instant) -> String {
     let deadline = Instant::now() + SERVING_TIMEOUT;
     let mut state = "has no primary yet".to_owned();
+    let _progress: Progress = Progress::on_terminal("waiting for the new cluster to confirm messages");
     while Instant::now() < deadline {
         if let Ok(file) = ClusterFile::read(dir)
             && let Ok(tls) = Tls::read(&file.tls_dir)

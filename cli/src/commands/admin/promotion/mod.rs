@@ -21,6 +21,7 @@ pub(crate) use self::seal::{seal, unseal};
 use super::client::{Target, administrator};
 use crate::arguments::{KubeOptions, PromoteOptions};
 use crate::output::{LINKS_PAUSED, mebibytes, print_line};
+use crate::progress::Progress;
 use crate::prompt;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -160,6 +161,7 @@ impl Standby {
         }
         print_line(format_args!("sealed the source at position {}:{}", sealed_at.epoch, sealed_at.index))?;
         let deadline = Instant::now() + timeout;
+        let _progress: Progress = Progress::on_terminal("waiting for the standby to catch up");
         let refusal = loop {
             match self.promote(Some(sealed_at)).await {
                 Ok(last) => return Ok(last),

@@ -14,8 +14,8 @@ use understudy_text::escape;
 
 use super::api::{Api, Refusal, Request, Transport, encode};
 use super::grpc::Grpc;
-use super::progress::Progress;
 use crate::arguments::{GroupCommand, GroupOptions, MoveVhostOptions, TargetOptions};
+use crate::progress::Progress;
 use crate::{output, prompt};
 
 const PATH: &str = "/api/understudy/group";

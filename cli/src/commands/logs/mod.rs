@@ -1,5 +1,7 @@
 //! `understudy logs`: prints the logs of the brokers that have a role, and follows that role from pod to pod.
 
+mod local;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
@@ -44,11 +46,14 @@ struct Line {
 }
 
 pub(crate) async fn run(options: LogsOptions) -> anyhow::Result<ExitCode> {
-    let kubernetes = Kubernetes::connect(&options.kube_options).await?;
-    let LogsOptions { name, follow: follows, role, tail, timestamps, previous, .. } = options;
+    let LogsOptions { name, follow: follows, role, tail, timestamps, previous, dir, kube_options } = options;
     let tail = tail.or((follows && role != RoleFilter::Primary).then_some(DEFAULT_TAIL));
     let plan = Plan { role, tail, timestamps, previous };
     let mut out = std::io::stdout();
+    if let Some(dir) = dir {
+        return local::run(&dir, &plan, follows, &mut out).await.map(|()| ExitCode::SUCCESS);
+    }
+    let kubernetes = Kubernetes::connect(&kube_options).await?;
     if follows {
         follow(&kubernetes, name.as_deref(), &plan, &mut out).await?;
     } else {
