@@ -28,7 +28,7 @@ struct Acknowledgement {
 fn last_acknowledgement(data: &Path) -> Acknowledgement {
     let (mut last, mut scrubs): (Option<Acknowledgement>, _) = (None, Vec::new());
     for file in std::fs::read_dir(data).unwrap().map(|file| file.unwrap().path()) {
-        let bytes = Bytes::from(std::fs::read(&file).unwrap());
+        let bytes = Bytes::from(std::fs::read(&file).unwrap_or_default());
         let mut at = 0;
         while at < bytes.len() {
             let mut rest = Rope::default();

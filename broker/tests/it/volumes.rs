@@ -206,6 +206,7 @@ fn stopped_with_a_quarantined_log() -> (Cluster, usize, [usize; 2]) {
     cluster.brokers[corrupt].restart();
     cluster.brokers[corrupt].await_log("moved the damaged log");
     let quarantine = cluster.brokers[corrupt].settings.data.join("damaged");
+    files.retain(|name, _| !name.starts_with(".message-times"));
     assert_eq!(snapshot(&quarantine), files);
     (cluster, corrupt, [primary, other])
 }

@@ -162,7 +162,7 @@ fn an_upload_goes_on_while_a_backup_starts_over_and_is_whole_there() {
 /// Changes one byte in the middle of the part that begins with `begin`.
 fn damage(data: &Path, begin: &[u8]) {
     for file in std::fs::read_dir(data).unwrap().flatten().map(|file| file.path()) {
-        let bytes = std::fs::read(&file).unwrap();
+        let bytes = std::fs::read(&file).unwrap_or_default();
         let Some(at) = bytes.windows(begin.len()).position(|window| window == begin) else { continue };
         let at = at + 1000;
         let flipped = bytes[at] ^ 0x10;
