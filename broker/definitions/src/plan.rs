@@ -126,6 +126,14 @@ impl Plan {
         self.changes.chunks(size).map(move |batch| batch.iter().map(wrap).collect())
     }
 
+    pub(crate) fn not_taken(&self) -> &[String] {
+        &self.not_taken
+    }
+
+    pub(crate) fn into_named_changes(self) -> Vec<(String, Change)> {
+        self.changes
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.changes.len()
     }

@@ -107,7 +107,7 @@ fn read_parameter(sent: wire::SetParameter) -> Result<AdminCommand, String> {
     Ok(AdminCommand::SetParameter { vhost: name(&sent.vhost)?, parameter })
 }
 
-fn changes(all: wire::Definitions) -> impl Iterator<Item = Change> {
+pub(super) fn changes(all: wire::Definitions) -> impl Iterator<Item = Change> {
     let of_vhosts = all.vhosts.iter().flat_map(|it| {
         [(Limit::MaxConnections, it.max_connections), (Limit::MaxQueues, it.max_queues)]
             .map(|(limit, value)| (Of::Vhost(it.name.clone()), limit, value))

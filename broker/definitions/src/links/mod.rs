@@ -44,8 +44,9 @@ pub fn redact(value: &mut Value) {
 /// If no stored URI has the same user, host and port as a redacted one.
 pub fn restore_passwords(value: &mut Value, mut stored: Value) -> Result<(), String> {
     let stored = uris(&mut stored);
-    for text in uris(value).into_iter().filter(|text| uri::is_redacted(text)) {
-        *text = stored.iter().find_map(|known| uri::with_password_of(text, known)).ok_or(
+    for (at, text) in uris(value).into_iter().enumerate().filter(|(_, text)| uri::is_redacted(text)) {
+        // The URI in the same place comes first, because two may differ only in their passwords.
+        *text = stored.get(at).into_iter().chain(&stored).find_map(|known| uri::with_password_of(text, known)).ok_or(
             "the password in a URI is redacted, and none is stored for that user and host; write the password, or use \
              ?credentials=NAME",
         )?;
@@ -154,6 +155,15 @@ mod tests {
         for elsewhere in ["amqp://a:[redacted]@z/v", "amqp://b:[redacted]@y:1", "amqp://c:[redacted]@x"] {
             assert!(restore_passwords(&mut json!({"uri": elsewhere}), stored.clone()).is_err(), "{elsewhere}");
         }
+    }
+
+    #[test]
+    fn two_ends_with_the_same_user_and_host_keep_their_own_passwords() {
+        let stored = json!({"src-uri": "amqp://a:one@x", "dest-uri": "amqp://a:two@x"});
+        let mut listed = stored.clone();
+        redact(&mut listed);
+        restore_passwords(&mut listed, stored.clone()).unwrap();
+        assert_eq!(listed, stored);
     }
 
     #[test]

@@ -8,12 +8,12 @@ use axum::body::Body;
 use http::HeaderValue;
 use http::header::CONTENT_DISPOSITION;
 use serde_json::{Map, Value, json};
-use understudy_definitions::{Entry, Plan, Reading, Report, plan_unhashed};
-use understudy_proto::Definitions;
+use understudy_definitions::{Entry, Plan, Preview, Reading, Report, plan_unhashed};
+use understudy_proto::{AdminOutcome, Definitions};
 use understudy_record::ShortStr;
 
 use super::stored::{self, Section};
-use crate::call::Call;
+use crate::call::{Call, short};
 use crate::error::Result;
 use crate::response::{self, Response};
 
@@ -69,16 +69,7 @@ pub(super) async fn export(call: Call) -> Result<Response> {
 
 /// Like RabbitMQ, it keeps an existing object that differs from the file. The warnings list those, and what has no effect.
 pub(super) async fn import(call: Call) -> Result<Response> {
-    let (text, vhost) = (call.body().clone(), call.optional_text("vhost")?);
-    let guest = ShortStr::from_static(understudy_core::GUEST);
-    let has_open_guest =
-        call.primary().inspect(move |core| core.user_access(&guest, understudy_core::Account::OpenGuest));
-    let has_open_guest = has_open_guest.await?.is_some();
-    let read = move || {
-        let reading = vhost.as_deref().map_or(Reading::new("/", has_open_guest), Reading::within);
-        plan_unhashed(&text, reading.with_max_entries(MAX_ENTRIES))
-    };
-    let plan = call.compute(read).await?.map_err(|error| format!("the body must be a JSON object: {error}"))?;
+    let plan: Plan = require_valid(read_file(&call, "/".to_owned()).await?)?;
     let report = carry_out(&call, hash_passwords(&call, plan).await?).await?;
     report.lines().for_each(|line| call.warn(&line));
     match report.refused.len() {
@@ -90,6 +81,15 @@ pub(super) async fn import(call: Call) -> Result<Response> {
     }
 }
 
+/// What [`import`] would do. It has its own route, so that an older broker cannot take it for an import.
+pub(super) async fn preview(call: Call) -> Result<Response> {
+    let default_vhost: ShortStr = short("default_vhost", call.query("default_vhost").unwrap_or("/"))?;
+    let plan: Plan = hash_passwords(&call, read_file(&call, default_vhost.to_text().into_owned()).await?).await?;
+    let outcomes: Vec<AdminOutcome> = call.api().host().preview(call.user().name(), plan.changes()).await?;
+    let current: Definitions = call.api().host().definitions(false).await?;
+    Ok(response::json(&call.compute(move || json!(Preview::new(plan, outcomes, current))).await?))
+}
+
 /// Imports one entry of a section.
 pub(super) async fn apply(call: &Call, section: Section, entry: Map<String, Value>) -> Result<()> {
     apply_plan(call, plan_entry(call, section, entry).await?).await
@@ -97,8 +97,8 @@ pub(super) async fn apply(call: &Call, section: Section, entry: Map<String, Valu
 
 pub(super) async fn plan_entry(call: &Call, section: Section, entry: Map<String, Value>) -> Result<Plan> {
     let text = json!({section.name(): [entry]}).to_string();
-    hash_passwords(call, plan_unhashed(text.as_bytes(), Reading::new("/", false)).map_err(|error| error.to_string())?)
-        .await
+    let plan: Plan = plan_unhashed(text.as_bytes(), Reading::new("/", false)).map_err(|error| error.to_string())?;
+    hash_passwords(call, require_valid(plan)?).await
 }
 
 pub(super) async fn apply_plan(call: &Call, plan: Plan) -> Result<()> {
@@ -122,12 +122,31 @@ fn take_fields(given: &mut Entry, fields: &[&str]) -> Map<String, Value> {
     fields.iter().filter_map(|field| Some(((*field).to_owned(), given.optional_value(field)?))).collect()
 }
 
-/// Fails if an entry is malformed, so that nothing is changed. A password that a user has already keeps its hash.
-async fn hash_passwords(call: &Call, mut plan: Plan) -> Result<Plan> {
+/// `default_vhost` applies to entries that name none, unless the path names one for all.
+async fn read_file(call: &Call, default_vhost: String) -> Result<Plan> {
+    let (text, vhost) = (call.body().clone(), call.optional_text("vhost")?);
+    let guest = ShortStr::from_static(understudy_core::GUEST);
+    let has_open_guest =
+        call.primary().inspect(move |core| core.user_access(&guest, understudy_core::Account::OpenGuest));
+    let has_open_guest = has_open_guest.await?.is_some();
+    let read = move || {
+        let reading = vhost.as_deref().map_or(Reading::new(&default_vhost, has_open_guest), Reading::within);
+        plan_unhashed(&text, reading.with_max_entries(MAX_ENTRIES))
+    };
+    Ok(call.compute(read).await?.map_err(|error| format!("the body must be a JSON object: {error}"))?)
+}
+
+/// Fails if an entry is malformed, so that nothing is changed.
+fn require_valid(plan: Plan) -> Result<Plan> {
     if !plan.refused().is_empty() {
         let first = &plan.refused()[..plan.refused().len().min(MAX_REPORTED)];
         return Err(format!("Validation failed, and nothing was changed: {}", first.join("; ")).into());
     }
+    Ok(plan)
+}
+
+/// A password that a user has already keeps its hash.
+async fn hash_passwords(call: &Call, mut plan: Plan) -> Result<Plan> {
     let passwords = plan.take_passwords();
     if passwords.len() > MAX_PLAIN_PASSWORDS {
         return Err(format!(

@@ -1,0 +1,143 @@
+//! Describes what an import would do. It names the fields that would change, and never shows a password, a hash or the
+//! value of a parameter.
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use understudy_proto::admin_change::Change;
+use understudy_proto::admin_outcome::Kind;
+use understudy_proto::limit_change::Of;
+use understudy_proto::{AdminOutcome, Definitions};
+
+use crate::Plan;
+use crate::plan::shorten;
+
+/// Entries that are listed for each outcome. Further ones are only counted.
+const MAX_LISTED: usize = 500;
+
+/// The fields of an entry that identify it within its section.
+const IDENTITY: [&str; 5] = ["vhost", "user", "name", "component", "exchange"];
+
+/// The fields whose old and new values may be shown.
+const PUBLIC: [&str; 8] = ["tags", "configure", "write", "read", "pattern", "apply-to", "priority", "definition"];
+
+/// What an import would do, for serialising.
+#[derive(Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Preview {
+    counts: BTreeMap<Outcome, usize>,
+    entries: Vec<Line>,
+}
+
+/// In the order in which they need attention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    Invalid,
+    Refused,
+    Differs,
+    Deleted,
+    Changed,
+    Created,
+    Ignored,
+    Unchanged,
+}
+
+#[derive(Debug, Serialize)]
+struct Line {
+    outcome: Outcome,
+    subject: String,
+    detail: String,
+}
+
+/// Settings in the format of a file, by section and identity.
+struct Settings(HashMap<String, Value>);
+
+impl Preview {
+    /// `outcomes` are those that the plan's changes would have. `current` needs no topology.
+    pub fn new(plan: Plan, outcomes: Vec<AdminOutcome>, current: Definitions) -> Self {
+        let (mut preview, current): (Self, Settings) = (Self::default(), Settings::new(current));
+        plan.refused().iter().for_each(|line| preview.add(Outcome::Invalid, line, String::new()));
+        plan.not_taken().iter().for_each(|line| preview.add(Outcome::Ignored, line, String::new()));
+        for ((subject, change), result) in plan.into_named_changes().into_iter().zip(outcomes) {
+            if matches!(result.kind(), Kind::Changed | Kind::Unchanged) && !result.why.is_empty() {
+                preview.add(Outcome::Ignored, &subject, result.why.clone());
+            }
+            let (outcome, detail): (Outcome, String) = match result.kind() {
+                Kind::Changed => current.effect_of(change),
+                Kind::Unchanged => (Outcome::Unchanged, String::new()),
+                Kind::Differs => (Outcome::Differs, result.why),
+                Kind::Unsupported => (Outcome::Ignored, result.why),
+                Kind::Refused | Kind::Unspecified => (Outcome::Refused, result.why),
+            };
+            preview.add(outcome, &subject, detail);
+        }
+        preview.entries.sort_by_key(|line| line.outcome);
+        preview
+    }
+
+    fn add(&mut self, outcome: Outcome, subject: &str, detail: String) {
+        let count: &mut usize = self.counts.entry(outcome).or_default();
+        *count += 1;
+        if *count <= MAX_LISTED {
+            self.entries.push(Line { outcome, subject: subject.to_owned(), detail: shorten(detail) });
+        }
+    }
+}
+
+impl Settings {
+    fn new(definitions: Definitions) -> Self {
+        let mut all: HashMap<String, Value> = HashMap::new();
+        for (section, entries) in crate::describe(definitions).as_object_mut().into_iter().flatten() {
+            all.extend(entries.as_array_mut().into_iter().flatten().map(|entry| (key(section, entry), entry.take())));
+        }
+        Self(all)
+    }
+
+    /// For a change that has an effect.
+    fn effect_of(&self, change: Change) -> (Outcome, String) {
+        let mut wanted: Definitions = Definitions::default();
+        match change {
+            Change::DeleteUser(_) => return (Outcome::Deleted, String::new()),
+            Change::SetGlobalParameter(it) if it.value.is_empty() => return (Outcome::Deleted, String::new()),
+            Change::SetLimit(it) if it.value.is_none() => return (Outcome::Deleted, String::new()),
+            Change::SetLimit(it) => return (self.setting_of(it.of), String::new()),
+            Change::SetDefaultQueueType(it) => return (self.setting_of(Some(Of::Vhost(it.vhost))), String::new()),
+            Change::AddVhost(it) => wanted.vhosts.push(it),
+            Change::PutUser(it) => wanted.users.push(it),
+            Change::SetPermission(it) => wanted.permissions.push(it),
+            Change::SetTopicPermission(it) => wanted.topic_permissions.push(it),
+            Change::SetPolicy(it) => wanted.policies.push(it),
+            Change::SetParameter(it) => wanted.parameters.push(it),
+            Change::SetGlobalParameter(it) => wanted.global_parameters.push(it),
+            // An import never changes an existing exchange, queue or binding.
+            _ => return (Outcome::Created, String::new()),
+        }
+        let changed: Option<String> =
+            Self::new(wanted).0.iter().find_map(|(key, new)| Some(differences(self.0.get(key)?, new)));
+        changed.map_or((Outcome::Created, String::new()), |detail| (Outcome::Changed, detail))
+    }
+
+    /// A limit or a default changes its owner, unless the file creates that too.
+    fn setting_of(&self, owner: Option<Of>) -> Outcome {
+        let (section, name): (&str, String) = match owner {
+            Some(Of::Vhost(name)) => ("vhosts", name),
+            Some(Of::User(name)) => ("users", name),
+            None => return Outcome::Changed,
+        };
+        if self.0.contains_key(&key(section, &json!({"name": name}))) { Outcome::Changed } else { Outcome::Created }
+    }
+}
+
+fn key(section: &str, entry: &Value) -> String {
+    format!("{section}{:?}", IDENTITY.map(|field| entry[field].as_str()))
+}
+
+fn differences(old: &Value, new: &Value) -> String {
+    let differs = |field: &&str| old[*field] != new[*field];
+    let public = PUBLIC.into_iter().filter(differs).map(|it| format!("{it} from {} to {}", old[it], new[it]));
+    let password: &str =
+        if new["password_hash"] == "" { "the password is removed" } else { "the password is replaced" };
+    public.chain(differs(&"password_hash").then(|| password.to_owned())).collect::<Vec<String>>().join("; ")
+}

@@ -1,0 +1,54 @@
+//! Collects the definitions on which the outcome of an import depends, from this cluster or its whole group.
+
+use std::collections::HashSet;
+
+use understudy_management::ApiError;
+use understudy_proto::admin_change::Change;
+use understudy_proto::limit_change::Of;
+use understudy_proto::{AdminChange, AdminOutcome, Definitions, Limit, LimitChange};
+
+use super::{Group, wire};
+
+impl Group {
+    /// The outcomes that [`Self::administer_for`] would return. Changes nothing.
+    pub(crate) async fn preview(&self, user: &str, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, ApiError> {
+        let unavailable = |status: tonic::Status| ApiError::unavailable(status.message());
+        // These have their patterns as they are stored, unlike an export.
+        let mut all: Definitions = wire::joined(self.node.definitions(false).await.map_err(unavailable)?);
+        for Definitions { exchanges, queues, bindings, .. } in self.read_definitions(true).await.map_err(unavailable)? {
+            all.exchanges.extend(exchanges);
+            all.queues.extend(queues);
+            all.bindings.extend(bindings);
+        }
+        retain_relevant(&mut all, &changes);
+        let guest: Option<Change> = (!all.open_guest).then(|| Change::DeleteUser(understudy_core::GUEST.to_owned()));
+        let mut existing: Vec<Change> = guest.into_iter().chain(wire::changes(all)).collect();
+        // Existing queues may be older than a limit or a default type.
+        existing.sort_by_key(|change| matches!(change, Change::SetLimit(_) | Change::SetDefaultQueueType(_)));
+        let existing = existing.into_iter().map(|change| AdminChange { change: Some(change) });
+        self.node.preview(user, existing.collect(), changes).await
+    }
+}
+
+/// Keeps the topology that the changes name, and the queues that count towards a limit.
+fn retain_relevant(all: &mut Definitions, changes: &[AdminChange]) {
+    let mut named: HashSet<(&str, &[u8])> = HashSet::new();
+    let mut limited: HashSet<&str> =
+        all.vhosts.iter().filter(|it| it.max_queues.is_some()).map(|it| it.name.as_str()).collect();
+    for change in changes.iter().filter_map(|it| it.change.as_ref()) {
+        match change {
+            Change::DeclareExchange(it) => _ = named.insert((it.vhost.as_str(), &it.name[..])),
+            Change::DeclareQueue(it) => _ = named.insert((it.vhost.as_str(), &it.name[..])),
+            Change::Bind(it) => named.extend([&it.source, &it.destination].map(|name| (it.vhost.as_str(), &name[..]))),
+            Change::SetLimit(it @ LimitChange { of: Some(Of::Vhost(vhost)), .. }) if it.limit() == Limit::MaxQueues => {
+                limited.insert(vhost.as_str());
+            }
+            _ => {}
+        }
+    }
+    let counted: HashSet<&str> = named.iter().map(|(vhost, _)| *vhost).filter(|it| limited.contains(it)).collect();
+    let is_named = |vhost: &str, name: &[u8]| named.contains(&(vhost, name));
+    all.exchanges.retain(|it| is_named(&it.vhost, &it.name));
+    all.queues.retain(|it| is_named(&it.vhost, &it.name) || counted.contains(it.vhost.as_str()));
+    all.bindings.retain(|it| is_named(&it.vhost, &it.source) && is_named(&it.vhost, &it.destination));
+}

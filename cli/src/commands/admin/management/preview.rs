@@ -1,0 +1,63 @@
+//! `understudy definitions import --dry-run`. The primary computes the preview.
+
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow, ensure};
+use http::Method;
+use serde_json::Value;
+use understudy_text::escape;
+
+use super::api::{Api, Refusal, Request, encode};
+use super::format::items;
+use super::grpc::Grpc;
+use crate::arguments::TargetOptions;
+use crate::commands::admin::wording;
+
+/// The management API's limit on a body.
+const MAX_BYTES: usize = 10 << 20;
+
+/// The outcomes with which an import fails, and the others.
+const FAILURES: [&str; 3] = ["invalid", "refused", "differs"];
+const OTHERS: [&str; 5] = ["deleted", "changed", "created", "ignored", "unchanged"];
+
+/// The exit code is the one that the import would have.
+pub(crate) async fn definitions(
+    file: &[u8],
+    vhost: &str,
+    json: bool,
+    target: TargetOptions,
+) -> anyhow::Result<ExitCode> {
+    let text = understudy_text::decode(file).map_err(|error| anyhow!("cannot read the file: {error}"))?;
+    ensure!(text.len() <= MAX_BYTES, "--dry-run takes a file of at most 10 MiB; split it");
+    let body: Value = serde_json::from_str(&text).context("the file is not a valid definitions file")?;
+    let path: String = format!("/api/understudy/definitions/preview?default_vhost={}", encode(vhost));
+    let request: Request = Request { method: Method::POST, path, body: Some(body) };
+    let explain = |error: anyhow::Error| match Refusal::is_not_found(&error) {
+        true => anyhow!("the primary cannot preview an import, and nothing was changed; upgrade the brokers"),
+        false => error,
+    };
+    let preview: Value = Api(Grpc::new(target.try_into()?)).send_repeatable(&request, || {}).await.map_err(explain)?;
+    super::print(json, &preview, || to_text(&preview))?;
+    Ok(if FAILURES.iter().all(|it| preview["counts"][it].is_null()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn to_text(preview: &Value) -> String {
+    let (mut lines, mut totals): (Vec<String>, Vec<String>) = Default::default();
+    for outcome in FAILURES.into_iter().chain(OTHERS) {
+        let Some(count) = preview["counts"][outcome].as_u64() else { continue };
+        totals.push(format!("{count} {outcome}"));
+        if outcome == "unchanged" {
+            continue;
+        }
+        let mut omitted: u64 = count;
+        for entry in items(&preview["entries"]).iter().filter(|entry| entry["outcome"] == outcome) {
+            let parts = ["outcome", "subject", "detail"].into_iter().filter_map(|field| entry[field].as_str());
+            lines.push(parts.filter(|part| !part.is_empty()).collect::<Vec<&str>>().join(": "));
+            omitted = omitted.saturating_sub(1);
+        }
+        lines.extend((omitted > 0).then(|| format!("{outcome}: {omitted} more, which are not listed")));
+    }
+    let totals: String = if totals.is_empty() { "the file has no entries".to_owned() } else { totals.join(", ") };
+    lines.push(format!("dry run, nothing was imported: {totals}"));
+    lines.iter().map(|line| format!("{}\n", escape(&wording::plain(line)))).collect()
+}
