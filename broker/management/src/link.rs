@@ -30,6 +30,49 @@ pub struct LinkReport {
     pub spec: Option<LinkSpec>,
 }
 
+/// Phrases in a link's problem, in lower case, and what to do. The first matching row counts.
+const REMEDIES: [(&[&str], &str); 11] = [
+    (&["link resume"], "Make sure that the original cluster no longer runs it, then run `understudy link resume`."),
+    (
+        &["tls handshake", ".crt", "tls.key"],
+        "Check the other broker's certificate, and the CA in the link's credentials.",
+    ),
+    (&["credentials", "cannot read"], "Give every broker the credentials that the link's URI names."),
+    (
+        &["cannot connect", "no handshake"],
+        "Check the host and port in the link's URI, and that the other broker is running and reachable from the primary.",
+    ),
+    (
+        &["access_refused", "not_allowed", "unauthorized", "sasl"],
+        "Check the user, password and virtual host in the link's URI, and that user's permissions.",
+    ),
+    (&["has no queue for"], "Bind a queue to the destination exchange, or change the link's routing key."),
+    (&["publishers are blocked"], "Clear the destination's memory or disk alarm."),
+    (&["may be full"], "Consume from the destination queue, or raise its length limit."),
+    (
+        &["not_found", "not-found", "been deleted"],
+        "Declare the missing queue or exchange, or correct its name in the link.",
+    ),
+    (&["inequivalent"], "Make the link's arguments match those of the existing queue or exchange."),
+    (&["and are held"], "Remove the cycle from the links."),
+];
+
+impl LinkReport {
+    /// What to do about a link that is failing or stopped.
+    pub(crate) fn remedy(&self) -> Option<&'static str> {
+        let general: &str = match self.state {
+            LinkState::Starting | LinkState::Running => return None,
+            LinkState::Failing => "Remove the cause at the source or destination, or edit the link.",
+            LinkState::Stopped => "Remove the cause, then edit or restart the link.",
+        };
+        // Quoted names say nothing about the cause.
+        let problem: String = self.problem.as_deref().unwrap_or_default().split('\'').step_by(2).collect();
+        let problem: String = problem.to_ascii_lowercase();
+        let known = REMEDIES.iter().find(|(phrases, _)| phrases.iter().any(|phrase| problem.contains(phrase)));
+        Some(known.map_or(general, |(_, remedy)| *remedy))
+    }
+}
+
 impl LinkState {
     pub const ALL: [Self; 4] = [Self::Starting, Self::Running, Self::Failing, Self::Stopped];
 

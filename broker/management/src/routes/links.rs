@@ -1,6 +1,7 @@
 //! The status of shovels and federation links, in RabbitMQ's two formats and in one for all kinds.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::UNIX_EPOCH;
 
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -24,7 +25,8 @@ pub(super) async fn all(call: Call) -> Result<Response> {
             "vhost": link.id.vhost.to_text(), "type": link.id.kind.name(), "name": link.id.name.to_text(), "upstream": upstream,
             "upstream_name": remote, "id": short_id(&link.id), "state": link.state.name(), "problem": link.problem,
             "source": link.source, "destination": link.destination, "forwarded": link.forwarded,
-            "unacknowledged": link.unacknowledged,
+            "unacknowledged": link.unacknowledged, "remedy": link.remedy(),
+            "started_at": link.since.duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64),
         })
     };
     list::respond(&call, matching(&call).iter().map(describe).collect()).await

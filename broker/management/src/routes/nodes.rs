@@ -72,7 +72,8 @@ fn describe(call: &Call, name: &str, report: Option<&NodeReport>) -> Value {
         if is_primary { (call.api().connections().len(), call.primary().backlog()) } else { (0, 0) };
     let max_connections = call.api().settings().max_connections;
     json!({
-        "name": name, "type": "disc", "running": true, "partitions": [], "product_version": report.version,
+        "name": name, "type": "disc", "running": true, "partitions": [], "primary": is_primary,
+        "product_version": report.version,
         "os_pid": report.process_id.to_string(), "uptime": report.uptime_ms, "processors": report.processors,
         "mem_used": report.memory_bytes, "mem_limit": report.memory_watermark_bytes, "mem_alarm": report.memory_alarm,
         "disk_free": report.disk_free_bytes, "disk_free_limit": report.disk_watermark_bytes,

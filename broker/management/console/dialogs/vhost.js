@@ -1,0 +1,70 @@
+// Creates or changes a virtual host, and sets its limits.
+
+import { FormDialog } from "../components/dialog.js";
+import { Checkbox, Field, Select } from "../components/form.js";
+import { path, request } from "../lib/api.js";
+import { requireUnused } from "../lib/names.js";
+import { navigate } from "../lib/route.js";
+import { html } from "../lib/vendor.js";
+
+/** @import { Values } from "../components/form.js" */
+
+/**
+ * @typedef {{name: string, description: string, tags: string[], default_queue_type: string, set?: string,
+ *   protected_from_deletion: boolean, messages: number, messages_ready: number, messages_unacknowledged: number,
+ *   message_stats?: Record<string, {rate: number} | undefined>}} Vhost
+ */
+
+/** Each limit's key and label. A negative value means no limit. */
+export const LIMITS = [
+  ["max-connections", "Connections"],
+  ["max-queues", "Queues"],
+];
+
+/**
+ * Without `vhost`, it creates one.
+ * @param {{vhost?: Vhost}} props
+ */
+export function VhostDialog({ vhost }) {
+  const shownTags = vhost?.tags.join(", ");
+  /** @param {Values} values */
+  async function onSubmit({ name = vhost?.name ?? "", description, tags, type, protect }) {
+    if (!vhost) await requireUnused("vhosts", "virtual host", name);
+    const body = {
+      description,
+      // A stored tag may contain a comma.
+      tags: tags === shownTags ? undefined : tags,
+      default_queue_type: type,
+      protected_from_deletion: Boolean(protect),
+    };
+    await request("PUT", path`vhosts/${name}`, { body });
+    if (!vhost) navigate("vhost", { vhost: name, name });
+    return `Saved the virtual host ${name}.`;
+  }
+  return html`<${FormDialog} title=${vhost ? `Edit ${vhost.name}` : "Create virtual host"} action="Save"
+    onSubmit=${onSubmit}>
+    ${!vhost && html`<${Field} label="Name" name="name" required />`}
+    <${Field} label="Description" name="description" rows=${2} initial=${vhost?.description} />
+    <${Field} label="Tags" name="tags" initial=${shownTags} hint="Separated by commas." />
+    <${Select} label="Default queue type" name="type" options=${["classic", "quorum"]}
+      initial=${vhost?.default_queue_type} />
+    <${Checkbox} label="Protect from deletion" name="protect" initial=${vhost?.protected_from_deletion} />
+  <//>`;
+}
+
+/** @param {{name: string, limits: Record<string, number>}} props */
+export function LimitsDialog({ name, limits }) {
+  /** @param {Values} values */
+  async function onSubmit(values) {
+    const value = Object.fromEntries(LIMITS.map(([key]) => [key, values[key] === "" ? null : Number(values[key])]));
+    await request("PUT", path`parameters/vhost-limits/${name}/limits`, { body: { value } });
+    return `Saved the limits of ${name}.`;
+  }
+  /** @param {string[]} limit */
+  const field = ([key, label]) =>
+    html`<${Field} label=${label} name=${key} type="number" min="0" initial=${limits[key] >= 0 ? `${limits[key]}` : ""} />`;
+  return html`<${FormDialog} title="Limits of ${name}" action="Save" onSubmit=${onSubmit}>
+    <p>An empty field means no limit, and 0 allows no new ones. Existing connections and queues stay.</p>
+    ${LIMITS.map(field)}
+  <//>`;
+}
