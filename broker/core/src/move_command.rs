@@ -41,6 +41,34 @@ pub enum MoveSelection {
     Cursor(MoveCursor),
 }
 
+impl MoveSelection {
+    /// Makes the request delete those of these messages that are ready, in one batch, instead of moving them. It needs
+    /// only read permission, ignores its target, and reports the messages as moved. The IDs were read from `queue` in
+    /// `epoch` or later, and are refused like a cursor of that epoch.
+    ///
+    /// # Errors
+    /// If there are more than [`MAX_MOVE_RANGES`] IDs.
+    pub fn deletion(queue: QueueId, epoch: Epoch, ids: Vec<Index>) -> Result<Self, MoveRefusal> {
+        let ranges: Vec<RangeInclusive<Index>> = distinct_ids(ids)?.into_iter().map(|id| id..=id).collect();
+        let total: u64 = ranges.len() as u64;
+        Ok(Self::Cursor(MoveCursor { deletes: true, ..MoveCursor::new(epoch, queue, total, total, ranges) }))
+    }
+
+    pub(crate) fn is_deletion(&self) -> bool {
+        matches!(self, Self::Cursor(cursor) if cursor.deletes)
+    }
+}
+
+/// Sorts the IDs of a selection, and checks their number.
+pub(crate) fn distinct_ids(mut ids: Vec<Index>) -> Result<Vec<Index>, MoveRefusal> {
+    if ids.len() > MAX_MOVE_RANGES {
+        return Err(MoveRefusal::Invalid(format!("at most {MAX_MOVE_RANGES} messages can be selected by ID")));
+    }
+    ids.sort_unstable();
+    ids.dedup();
+    Ok(ids)
+}
+
 /// The result of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveReport {
@@ -128,12 +156,24 @@ pub struct MoveCursor {
     pub(crate) remaining: u64,
     /// Ascending and disjoint. Every message of the queue in these ranges is selected.
     pub(crate) ranges: Vec<RangeInclusive<Index>>,
+    /// Each range is one message to delete. The text omits this, so a client's cursor never deletes.
+    deletes: bool,
 }
 
 /// The first number of a cursor's text.
 const CURSOR_FORMAT: u64 = 1;
 
 impl MoveCursor {
+    pub(crate) fn new(
+        epoch: Epoch,
+        queue: QueueId,
+        total: u64,
+        remaining: u64,
+        ranges: Vec<RangeInclusive<Index>>,
+    ) -> Self {
+        Self { epoch, queue, total, remaining, ranges, deletes: false }
+    }
+
     /// The cursor for the messages from `next` on, after `handled` others.
     pub(crate) fn advanced(&self, next: Index, handled: u64) -> Self {
         let left = self.ranges.iter().filter(|range| *range.end() >= next);
@@ -145,7 +185,7 @@ impl MoveCursor {
 /// Hexadecimal numbers, separated by dots. Each range is its distance from the previous one and its length.
 impl fmt::Display for MoveCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { epoch, queue, total, remaining, ranges } = self;
+        let Self { epoch, queue, total, remaining, ranges, .. } = self;
         write!(f, "{CURSOR_FORMAT:x}.{:x}.{:x}.{total:x}.{remaining:x}", epoch.0, queue.0.0)?;
         let mut previous = 0;
         for range in ranges {
@@ -176,7 +216,7 @@ fn parse_cursor(text: &str) -> Option<MoveCursor> {
         ranges.push(Index(first)..=Index(previous));
     }
     let is_valid = !ranges.is_empty() && (1..=total).contains(&remaining);
-    is_valid.then_some(MoveCursor { epoch: Epoch(epoch), queue: QueueId(Index(queue)), total, remaining, ranges })
+    is_valid.then_some(MoveCursor::new(Epoch(epoch), QueueId(Index(queue)), total, remaining, ranges))
 }
 
 #[cfg(test)]
@@ -187,7 +227,7 @@ mod tests {
     #[test]
     fn the_text_of_a_cursor_is_stable() {
         let ranges = vec![Index(16)..=Index(16), Index(20)..=Index(275)];
-        let cursor = MoveCursor { epoch: Epoch(3), queue: QueueId(Index(10)), total: 200, remaining: 17, ranges };
+        let cursor = MoveCursor::new(Epoch(3), QueueId(Index(10)), 200, 17, ranges);
         assert_eq!(cursor.to_string(), "1.3.a.c8.11.10.0.4.ff");
         assert_eq!(cursor.to_string().parse(), Ok(cursor.clone()));
         assert_eq!(cursor.advanced(Index(32), 7).to_string(), "1.3.a.c8.a.20.f3");

@@ -10,11 +10,12 @@ use understudy_core::BrowsedMessage;
 use understudy_definitions::{Entry, from_table, to_table};
 use understudy_journal::LogReader;
 use understudy_node::{read_messages, read_part};
-use understudy_protocol::{BasicProperties, Properties};
-use understudy_record::{Index, Message, ShortStr};
+use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Properties};
+use understudy_record::{Body, Index, Message, ShortStr};
 
 use crate::call::{Call, MAX_TABLE_BYTES, short};
 use crate::error::{ApiError, Result};
+use crate::readable::as_text;
 use crate::response::{self, Response};
 
 /// Payload bytes in one response. A list of messages ends early once it has this much.
@@ -30,19 +31,39 @@ const WRITE_POLL: Duration = Duration::from_millis(2);
 
 /// The start of the body, of `limit` bytes at most. The parts of a large message are read from the log.
 pub(crate) async fn read_payload(reader: &LogReader, message: &Message, limit: usize) -> Result<Vec<u8>> {
-    let mut payload = Vec::new();
+    read_payload_from(reader, message, 0, limit).await
+}
+
+/// The same after the first `skip` bytes.
+pub(crate) async fn read_payload_from(
+    reader: &LogReader,
+    message: &Message,
+    mut skip: usize,
+    limit: usize,
+) -> Result<Vec<u8>> {
+    let mut payload: Vec<u8> = Vec::new();
+    let append = |body: &Body, skip: &mut usize, payload: &mut Vec<u8>| {
+        for piece in body.pieces() {
+            let rest: &[u8] = &piece[piece.len().min(*skip)..];
+            *skip = skip.saturating_sub(piece.len());
+            payload.extend_from_slice(&rest[..rest.len().min(limit - payload.len())]);
+        }
+    };
     for part in message.parts.iter().flat_map(|parts| parts.iter()) {
         if payload.len() >= limit {
             break;
+        }
+        if let Some(rest) = skip.checked_sub(part.bytes as usize) {
+            skip = rest;
+            continue;
         }
         written(reader, part.index).await;
         let (mut reader, index) = (reader.clone(), part.index);
         let body = tokio::task::spawn_blocking(move || read_part(&mut reader, index)).await?;
         let gone = || ApiError::unavailable(format!("record {index}, a part of a large message, cannot be read now"));
-        body.ok().flatten().ok_or_else(gone)?.pieces().for_each(|piece| payload.extend_from_slice(piece));
+        append(&body.ok().flatten().ok_or_else(gone)?, &mut skip, &mut payload);
     }
-    message.body.pieces().for_each(|piece| payload.extend_from_slice(piece));
-    payload.truncate(limit);
+    append(&message.body, &mut skip, &mut payload);
     Ok(payload)
 }
 
@@ -61,9 +82,8 @@ pub(crate) async fn load(call: &Call, messages: &mut [BrowsedMessage]) -> Result
     Ok(())
 }
 
-/// A page of browsed messages, each of which is JSON already.
-pub(crate) fn page(call: &Call, items: &[String], next: Option<u64>) -> Response {
-    let mut rest = json!({"next": next.map(|id| id.to_string())});
+/// A page of browsed messages, each of which is JSON already. `rest` has the other fields, at least one.
+pub(crate) fn page(call: &Call, items: &[String], mut rest: Value) -> Response {
     call.name_set(&mut rest);
     response::json_body(format!("{{\"items\":[{}],{}", items.join(","), &rest.to_string()[1..]).into())
 }
@@ -78,23 +98,16 @@ pub(crate) async fn written(reader: &LogReader, index: Index) {
 /// `payload` may be only the start of the body. It is given as text if it is UTF-8, unless `as_base64` is set.
 pub(crate) fn to_json(message: &Message, payload: &[u8], as_base64: bool) -> Value {
     let is_truncated = (payload.len() as u64) < message.body_bytes();
-    let text = match std::str::from_utf8(payload) {
-        // The cut is inside a character.
-        Err(error) if is_truncated && error.error_len().is_none() => {
-            std::str::from_utf8(&payload[..error.valid_up_to()])
-        }
-        text => text,
-    };
     // JSON needs six bytes for most control characters.
     let escapes = payload.iter().filter(|byte| **byte < b' ' && !byte.is_ascii_whitespace()).count();
-    let (payload, encoding) = match text {
-        Ok(text) if !as_base64 && escapes <= MAX_ESCAPES => (text.to_owned(), "string"),
+    let (payload, encoding) = match as_text(payload, is_truncated) {
+        Some(text) if !as_base64 && escapes <= MAX_ESCAPES => (text.to_owned(), "string"),
         _ => (STANDARD.encode(payload), "base64"),
     };
     json!({
         "exchange": message.exchange.to_text(),
         "routing_key": message.routing_key.to_text(),
-        "properties": properties_to_json(Properties::from_raw(message.properties.clone()).decode()),
+        "properties": properties_to_json(message),
         "payload": payload,
         "payload_encoding": encoding,
         "payload_bytes": message.body_bytes(),
@@ -143,17 +156,36 @@ pub(crate) fn number<T: TryFrom<u64>>(fields: &mut Entry, name: &str) -> Result<
     number.map(Some).ok_or_else(|| format!("field '{name}' must be a non-negative integer in its range").into())
 }
 
-fn properties_to_json(mut properties: BasicProperties) -> Map<String, Value> {
+pub(crate) fn properties_to_json(message: &Message) -> Map<String, Value> {
+    let mut properties: BasicProperties = Properties::from_raw(message.properties.clone()).decode();
     let others = [
-        ("headers", json!(properties.headers.as_ref().map(from_table))),
+        ("headers", properties.headers.as_ref().map_or(Value::Null, table_to_json)),
         ("delivery_mode", json!(properties.delivery_mode)),
         ("priority", json!(properties.priority)),
         ("timestamp", json!(properties.timestamp)),
     ];
-    let texts =
-        text_properties(&mut properties).map(|(name, text)| (name, json!(text.as_ref().map(ShortStr::to_text))));
+    let texts = text_properties(&mut properties)
+        .map(|(name, text)| (name, Value::from(text.as_ref().map(|text| shown(text.as_bytes())))));
     let present = others.into_iter().chain(texts).filter(|(_, value)| !value.is_null());
     present.map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn table_to_json(table: &FieldTable) -> Value {
+    table.iter().map(|(name, value)| (shown(name.as_bytes()), field_to_json(value))).collect()
+}
+
+fn field_to_json(value: &FieldValue) -> Value {
+    match value {
+        FieldValue::Text(bytes) | FieldValue::Binary(bytes) => shown(bytes).into(),
+        FieldValue::Array(values) => values.iter().map(field_to_json).collect(),
+        FieldValue::Table(table) => table_to_json(table),
+        scalar => from_table(&FieldTable::new().with("", scalar.clone())).remove("").unwrap_or_default(),
+    }
+}
+
+/// Bytes that are not UTF-8 become Base64, because replacement characters would make different values look the same.
+fn shown(bytes: &[u8]) -> String {
+    as_text(bytes, false).map_or_else(|| format!("base64:{}", STANDARD.encode(bytes)), str::to_owned)
 }
 
 fn text_properties(properties: &mut BasicProperties) -> [(&'static str, &mut Option<ShortStr>); 10] {

@@ -443,3 +443,39 @@ fn a_move_waits_while_a_session_may_claim_messages() {
     next.wait(u64::try_from(RESUME_GRACE.as_millis()).unwrap() + 1000);
     assert_eq!(next.finish_move().unwrap().moved, 1);
 }
+
+/// Deletes the messages at these positions in queue `a`.
+fn deletion(story: &Story, positions: &[usize]) -> MoveRequest {
+    let (queue, messages) = (story.core.find_queue(&short("/"), &short("a")).unwrap(), story.messages("a"));
+    let ids = positions.iter().map(|position| messages[*position].0).collect();
+    MoveRequest { selection: MoveSelection::deletion(queue, EPOCH, ids).unwrap(), ..redrive("a") }
+}
+
+#[test]
+fn a_deletion_is_one_record_spares_delivered_messages_and_can_be_repeated_on_a_successor() {
+    let mut story = with_messages(&["held", "one", "kept", "two"]);
+    story.say(2, 1, [get("a", "")]).evict();
+    let (with_held, ready, records) = (deletion(&story, &[3, 0, 1, 1]), deletion(&story, &[1, 3]), story.log.len());
+    assert_eq!(story.run_move(&with_held), (2, vec![SkipReason::Unacknowledged]));
+    assert_eq!(story.log.len(), records + 1);
+    assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
+    let mut next = story.taken_over_by(story.replica());
+    assert_eq!(next.run_move(&ready), (0, vec![SkipReason::NotInQueue; 2]));
+    assert_eq!(next.bodies("a"), ["held", "kept"]);
+}
+
+#[test]
+fn a_deletion_needs_read_permission_and_current_ids_and_makes_no_dead_letter() {
+    let mut story = marked_story();
+    story.say(1, 1, [expiring("a", "b"), declare("b", ""), part("large"), publish("a", "m")]);
+    story.administer([add_user("anna"), permit("anna", "/", [".*", ".*", "^b$"])]);
+    let request = MoveRequest { user: "anna".into(), account: Account::Recorded, ..deletion(&story, &[0]) };
+    assert!(matches!(story.ask(&request), Err(MoveRefusal::Forbidden(_))));
+    story.administer([permit("anna", "/", ["", "", "^a$"])]);
+    story.core.begin_move(request.clone(), Epoch(6), Epoch(6), &mut Outputs::default());
+    assert!(matches!(story.finish_move(), Err(MoveRefusal::Invalid(_))));
+    assert_eq!(story.run_move(&request), (1, vec![]));
+    assert_eq!([story.bodies("a"), story.bodies("b")], [[""; 0]; 2]);
+    let outcome = story.say(1, 1, [delete("a", ""), declare("a", "")]).ask(&request);
+    assert!(matches!(outcome, Err(MoveRefusal::Invalid(_))));
+}

@@ -1,4 +1,4 @@
-// Moves or redrives messages, and shows the progress.
+// Moves, redrives or deletes messages, and shows the progress.
 
 import { Button } from "../components/button.js";
 import { closeDialog, Dialog, DialogForm } from "../components/dialog.js";
@@ -6,37 +6,57 @@ import { Field } from "../components/form.js";
 import { nameText } from "../components/values.js";
 import { errorText, inSet, path } from "../lib/api.js";
 import { count, plural } from "../lib/format.js";
+import { refresh } from "../lib/poll.js";
 import { NOT_STARTED, transfer } from "../lib/transfer.js";
 import { html, useLayoutEffect, useRef, useState } from "../lib/vendor.js";
 
-/** @import { Progress } from "../lib/transfer.js" */
+/** @import { Listed } from "../lib/search.js" */
+/** @import { Progress, Selection } from "../lib/transfer.js" */
 
 /** @typedef {{finished: boolean, error?: string}} Outcome */
+/** @typedef {"move" | "redrive" | "delete"} Kind */
 
-/** @type {(progress: Progress, outcome?: Outcome) => string} */
-function summary({ total, remaining, moved, skippedCount, reconnecting, answerLost }, outcome) {
+const KINDS = {
+  move: { action: "Move", route: "move", done: "Moved" },
+  redrive: { action: "Redrive", route: "redrive", done: "Moved" },
+  delete: { action: "Delete", route: "delete-messages", done: "Deleted" },
+};
+
+/**
+ * One selection for each fragment.
+ * @type {(messages: Listed[]) => Selection[]}
+ */
+const byNumbering = (messages) =>
+  [...new Set(messages.map(({ numbering }) => numbering))].map((numbering) => ({
+    numbering,
+    ids: messages.filter((message) => message.numbering === numbering).map(({ id }) => id),
+  }));
+
+/** @type {(kind: Kind, progress: Progress, outcome?: Outcome) => string} */
+function summary(kind, { total, remaining, moved, skippedCount, reconnecting, answerLost }, outcome) {
   if (!outcome) {
     const figures = `${count(total - remaining)} of ${plural(total, "message")} processed.`;
     return reconnecting ? `Reconnecting… ${figures} The transfer continues when a primary answers.` : figures;
   }
-  const uncertain = answerLost && moved + skippedCount < total;
+  const uncertain = answerLost && (kind === "delete" || moved + skippedCount < total);
   return [
     outcome.finished ? "Finished." : "Stopped.",
-    `Moved ${uncertain ? "at least " : ""}${count(moved)} of ${plural(total, "message")}.`,
+    `${KINDS[kind].done} ${uncertain ? "at least " : ""}${count(moved)} of ${plural(total, "message")}.`,
     skippedCount > 0 ? `Skipped ${count(skippedCount)}.` : "",
     uncertain ? "The answer to a batch was lost, so its messages are not in this count." : "",
   ].join(" ");
 }
 
-/** @param {{progress: Progress, outcome?: Outcome, onStop: () => void}} props */
-function ProgressView({ progress, outcome, onStop }) {
+/** @param {{kind: Kind, progress: Progress, outcome?: Outcome, onStop: () => void}} props */
+function ProgressView({ kind, progress, outcome, onStop }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
   useLayoutEffect(() => element.current?.querySelector("button")?.focus(), []);
   const skipped = progress.skipped.map(({ id, reason }) => html`<li><span class="muted">#${id} </span>${reason}</li>`);
   return html`<div class="stack" ref=${element}>
     <progress aria-label="Progress" value=${progress.total - progress.remaining}
       max=${Math.max(progress.total, 1)}></progress>
-    <p role="status">${summary(progress, outcome)}</p>
+    <p role="status">${summary(kind, progress, outcome)}</p>
+    ${progress.reconnecting && html`<p class="muted">${progress.obstacle}</p>`}
     ${skipped.length > 0 && html`<ul class="fields skipped" aria-label="Skipped messages">${skipped}</ul>`}
     ${outcome?.error && html`<p class="callout bad" role="alert">${outcome.error}</p>`}
     <div class="actions"><${Button} onClick=${outcome ? closeDialog : onStop}>${outcome ? "Close" : "Stop"}<//></div>
@@ -45,10 +65,12 @@ function ProgressView({ progress, outcome, onStop }) {
 
 /**
  * Closing the dialog stops the transfer.
- * @param {{kind: "move" | "redrive", vhost: string, name: string, ids?: string[], set?: string}} props
- *   `set` selects the fragment of a fragmented queue.
+ * @param {{kind: Kind, vhost: string, name: string, messages?: Listed[], set?: string, atOnce?: boolean,
+ *   onEnd?: (all: boolean) => void}} props `set` selects the fragment of a fragmented queue. `atOnce` skips the form.
+ *   `onEnd` is told whether all of the messages left the queue.
  */
-export function TransferDialog({ kind, vhost, name, ids, set }) {
+export function TransferDialog({ kind, vhost, name, messages, set, atOnce = false, onEnd }) {
+  const { action, route } = KINDS[kind];
   const [progress, setProgress] = useState(NOT_STARTED);
   const [outcome, setOutcome] = useState(/** @type {Outcome | undefined} */ (undefined));
   const [stop] = useState(() => new AbortController());
@@ -56,36 +78,46 @@ export function TransferDialog({ kind, vhost, name, ids, set }) {
 
   /** @param {import("../components/form.js").Values} values */
   async function onSubmit({ destination, limit }) {
-    const selection = { destination, ids, count: limit ? Number(limit) : undefined };
-    const target = path`queues/${vhost}/${name}/${kind}` + inSet(set);
-    let started = false;
+    const parts = messages ? byNumbering(messages) : [{ count: limit ? Number(limit) : undefined }];
+    const selections = parts.map((part) => ({ ...part, destination }));
+    // The IDs of a search name their fragments, and those of a browsed page are all in one.
+    const target = path`queues/${vhost}/${name}/${route}` + inSet(set ?? messages?.[0].set);
+    let latest = NOT_STARTED;
     try {
-      const finished = await transfer(target, selection, stop.signal, (next) => {
-        started = true;
+      const finished = await transfer(target, selections, stop.signal, (next) => {
+        latest = next;
         setProgress(next);
       });
       setOutcome({ finished });
     } catch (error) {
       // A refused first request leaves the form open for a correction.
-      if (!started) throw error;
+      if (latest === NOT_STARTED && !atOnce) throw error;
       setOutcome({ finished: false, error: errorText(error) });
     }
+    onEnd?.(latest.moved === messages?.length);
   }
+  useLayoutEffect(() => {
+    if (atOnce) onSubmit({}).then(refresh);
+  }, []);
 
-  const action = kind === "move" ? "Move" : "Redrive";
-  const which = ids ? plural(ids.length, "selected message") : "ready messages";
+  const which = messages ? plural(messages.length, "message") : "ready messages";
+  const source = html`${which} from ${nameText(name)}${set && html` in ${nameText(set)}`}`;
   const where =
     kind === "move" ? "to another queue in the same virtual host" : "back to the queues that dead-lettered them";
-  const form = html`<${DialogForm} action=${action} onSubmit=${onSubmit}>
-    <p>Move ${which} from ${nameText(name)}${set && html` in ${nameText(set)}`} ${where}. Each message moves atomically.
-      Keep this dialog open until it finishes.</p>
+  const text =
+    kind === "delete"
+      ? html`Permanently delete ${source}? Deleted messages are not dead-lettered.`
+      : html`Move ${source} ${where}. Each message moves atomically. Keep this dialog open until it finishes.`;
+  const form = html`<${DialogForm} action=${action} danger=${kind === "delete"} onSubmit=${onSubmit}>
+    <p>${text}</p>
     ${kind === "move" && html`<${Field} label="Destination queue" name="destination" required />`}
     ${
-      !ids &&
+      !messages &&
       html`<${Field} label="Number of messages" name="limit" type="number" min="1"
       placeholder="All" hint="The oldest go first." />`
     }
   <//>`;
-  const view = html`<${ProgressView} progress=${progress} outcome=${outcome} onStop=${() => stop.abort()} />`;
-  return html`<${Dialog} title="${action} messages">${progress === NOT_STARTED ? form : view}<//>`;
+  const view = html`<${ProgressView} kind=${kind} progress=${progress} outcome=${outcome}
+    onStop=${() => stop.abort()} />`;
+  return html`<${Dialog} title="${action} messages">${progress === NOT_STARTED && !atOnce ? form : view}<//>`;
 }

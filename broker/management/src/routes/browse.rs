@@ -1,11 +1,14 @@
-//! The tools for stuck messages: browsing a queue, and moving or redriving its messages.
+//! The tools for stuck messages: browsing a queue, and downloading, moving, redriving or deleting its messages.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use understudy_core::{BrowsedMessage, MessageState, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget};
+use understudy_core::{BrowsePage, BrowsedMessage, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget};
 use understudy_definitions::Entry;
 use understudy_node::ControlEvent;
-use understudy_record::{Index, QueueId};
+use understudy_record::Index;
 
+use super::source::{self, Listed, Source};
 use super::streams;
 use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
@@ -19,29 +22,27 @@ const DEFAULT_TRUNCATE: usize = 50_000;
 /// The most that is read from the log for one message, apart from the parts of a large one.
 const MAX_READ_BYTES: usize = 1 << 20;
 
-pub(super) async fn list(call: Call) -> Result<Response> {
+/// One piece of a download. It is a multiple of 3, so that a client can join the pieces without decoding their Base64.
+const PIECE_BYTES: usize = 3 << 20;
+
+/// The query's `count` and `truncate`.
+pub(super) fn page_limits(call: &Call) -> Result<(usize, usize)> {
     let count = call.number("count")?.unwrap_or(DEFAULT_BROWSE_COUNT);
     let truncate = call.number("truncate")?.unwrap_or(DEFAULT_TRUNCATE);
     if !(1..=MAX_COUNT).contains(&count) || truncate > MAX_PAYLOAD_BYTES {
         return Err(format!("'count' must be from 1 to {MAX_COUNT}, and 'truncate' at most {MAX_PAYLOAD_BYTES}").into());
     }
-    let (info, queue) = (call.user().connection_info(call.name("vhost")?), call.name("name")?);
+    Ok((count, truncate))
+}
+
+pub(super) async fn list(call: Call) -> Result<Response> {
+    let (count, truncate): (usize, usize) = page_limits(&call)?;
     let after = Index(call.number("after")?.unwrap_or(0));
-    // Only committed messages are listed, and a new primary counts none as committed at first.
-    call.primary().await_commit().await?;
-    let is_administrator = call.user().is_administrator();
-    let page = call.primary().inspect(move |core| {
-        core.check_read(&info, &queue)?;
-        let id: QueueId = core.find_queue(&info.vhost, &queue).ok_or_else(ApiError::not_found)?;
-        if core.describe_queue(id).ok_or_else(ApiError::not_found)?.spec.exclusive && !is_administrator {
-            return Err(ApiError::unauthorised("only an administrator may browse an exclusive queue"));
-        }
-        Ok((core.stream_figures(id).map(|_| id), core.browse(&info.vhost, &queue, after, count)))
-    });
-    let page = match page.await?? {
-        (Some(stream), _) => return streams::browse(&call, stream, count, truncate).await,
-        (None, page) => page.ok_or_else(ApiError::not_found)?,
-    };
+    let source: Source = Source::open(&call).await?;
+    if source.is_stream() {
+        return streams::browse(&call, &source, count, truncate).await;
+    }
+    let page: BrowsePage = source::browse(&call, after, count).await?;
     if call.query("offset").or(call.query("time_ms")).is_some() {
         return Err(ApiError::bad_request("a start offset or time applies only to streams"));
     }
@@ -55,27 +56,55 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         next = Some(messages[last].index);
     }
     message::load(&call, &mut messages).await?;
-    let (mut items, mut encoded, reader) = (Vec::new(), 0, call.primary().reader());
-    // A message that is still missing has been consumed and compacted meanwhile.
-    for (browsed, message) in messages.iter().filter_map(|browsed| Some((browsed, browsed.message.as_ref()?))) {
-        let mut item = message::to_json(message, &message::read_payload(&reader, message, truncate).await?, false);
-        item["id"] = browsed.index.to_string().into();
-        item["state"] = match browsed.state {
-            MessageState::Ready => "ready",
-            MessageState::Unacknowledged => "unacknowledged",
-            MessageState::DeadLetter => "dead-letter",
-        }
-        .into();
-        (item["delivery_count"], item["redelivered"]) = (browsed.delivery_count.into(), browsed.redelivered.into());
-        items.push(item.to_string());
+    let (mut items, mut encoded): (Vec<String>, usize) = (Vec::new(), 0);
+    for listed in messages.into_iter().filter_map(Listed::of_queue) {
+        items.push(listed.describe(&call, truncate).await?);
         encoded += items.last().map_or(0, String::len);
         // Escapes and headers can make the JSON several times as large as the messages.
         if encoded > 2 * MAX_PAYLOAD_BYTES {
-            next = Some(browsed.index);
+            next = Some(Index(listed.id()));
             break;
         }
     }
-    Ok(message::page(&call, &items, next.map(|index| index.0)))
+    Ok(message::page(&call, &items, json!({"next": next.map(|id| id.to_string()), "numbering": source.numbering()})))
+}
+
+/// One message, with a piece of its body and the exact encoding of its properties.
+pub(super) async fn download(call: Call) -> Result<Response> {
+    let source: Source = Source::open(&call).await?;
+    let id: u64 = call.number("id")?.ok_or_else(|| ApiError::bad_request("parameter 'id' is missing"))?;
+    let from: usize = call.number("from")?.unwrap_or(0);
+    call.query("numbering").map_or(Ok(()), |given| source.check_numbering(given))?;
+    let (messages, _): (Vec<Listed>, Option<u64>) = source.read(&call, id, 1).await?;
+    let gone = || MoveRefusal::NotFound(format!("message {id} is not in the queue"));
+    let listed: &Listed = messages.first().filter(|first| first.id() == id).ok_or_else(gone)?;
+    let piece: Vec<u8> =
+        message::read_payload_from(&call.primary().reader(), listed.message(), from, PIECE_BYTES).await?;
+    let next: Option<usize> = from.checked_add(piece.len()).filter(|end| (*end as u64) < listed.message().body_bytes());
+    let mut item: Value = listed.to_json(&piece, from > 0 || next.is_some());
+    (item["next"], item["properties_base64"]) = (next.into(), STANDARD.encode(&listed.message().properties).into());
+    if let Some(envelope) = listed.envelope() {
+        item["amqp10_base64"] = STANDARD.encode(envelope).into();
+    }
+    call.name_set(&mut item);
+    Ok(response::json(&item))
+}
+
+pub(super) async fn delete(call: Call) -> Result<Response> {
+    let source: Source = Source::open(&call).await?;
+    let mut fields: Fields = call.fields()?;
+    if source.is_stream() {
+        return Err(ApiError::bad_request("single messages cannot be deleted from a stream"));
+    }
+    let MoveSelection::Ids(ids) = selection(&mut fields)? else {
+        return Err(ApiError::bad_request("field 'ids' must list the messages to delete"));
+    };
+    source.check_numbering(&fields.text("numbering")?)?;
+    let selection: MoveSelection = MoveSelection::deletion(source.id(), source.continuous_since(), ids)?;
+    let report: MoveReport = submit(&call, MoveTarget::Redrive, selection).await?;
+    let (vhost, queue): (String, String) = (call.name("vhost")?.to_string(), call.name("name")?.to_string());
+    tracing::info!(user = ?call.user().name(), ?vhost, ?queue, count = report.moved, "deleted messages");
+    Ok(respond(&call, report, "deleted"))
 }
 
 pub(super) async fn move_to_queue(call: Call) -> Result<Response> {
@@ -89,23 +118,35 @@ pub(super) async fn redrive(call: Call) -> Result<Response> {
 }
 
 async fn move_batch(call: &Call, target: MoveTarget, mut fields: Fields) -> Result<Response> {
+    if let Some(numbering) = fields.optional_text("numbering")? {
+        Source::open(call).await?.check_numbering(&numbering)?;
+    }
+    Ok(respond(call, submit(call, target, selection(&mut fields)?).await?, "moved"))
+}
+
+/// Returns once the batch is committed.
+async fn submit(call: &Call, target: MoveTarget, selection: MoveSelection) -> Result<MoveReport> {
     let request = Box::new(MoveRequest {
         user: call.user().name().to_owned(),
         account: call.user().account(),
         vhost: call.name("vhost")?,
         source: call.name("name")?,
         target,
-        selection: selection(&mut fields)?,
+        selection,
     });
-    let report = call.primary().ask(|reply| ControlEvent::Move(request, reply)).await?;
-    let MoveReport { moved, skipped, total, remaining, cursor } = report?;
+    Ok(call.primary().ask(|reply| ControlEvent::Move(request, reply)).await??)
+}
+
+/// `verb` names the field with the number of messages that left the queue.
+fn respond(call: &Call, report: MoveReport, verb: &str) -> Response {
+    let MoveReport { moved, skipped, total, remaining, cursor } = report;
     let skipped = skipped.iter().map(|(id, reason)| json!({"id": id.to_string(), "reason": reason.to_string()}));
     let mut answer = json!({
-        "moved": moved, "skipped": skipped.collect::<Value>(), "total": total, "remaining": remaining,
+        verb: moved, "skipped": skipped.collect::<Value>(), "total": total, "remaining": remaining,
         "cursor": cursor.map(|cursor| cursor.to_string()),
     });
     call.name_set(&mut answer);
-    Ok(response::json(&answer))
+    response::json(&answer)
 }
 
 fn selection(fields: &mut Entry) -> Result<MoveSelection> {

@@ -5,6 +5,7 @@ use understudy_core::{BrowsedBlock, Core, StreamMessage};
 use understudy_protocol::stream::StreamStart;
 use understudy_record::{Epoch, QueueId, ShortStr};
 
+use super::source::{Listed, Source};
 use crate::call::Call;
 use crate::error::{ApiError, Result};
 use crate::message::{self, MAX_PAYLOAD_BYTES};
@@ -26,29 +27,41 @@ pub(super) async fn add_stored_offsets(call: &Call, id: QueueId, stream: &mut Va
 }
 
 /// The caller checks the permission. Only one block is read from the log at a time.
-pub(super) async fn browse(call: &Call, id: QueueId, count: usize, truncate: usize) -> Result<Response> {
-    let (blocks, end): (Vec<BrowsedBlock>, u64) = committed_blocks(call, id, count).await?;
+pub(super) async fn browse(call: &Call, source: &Source, count: usize, truncate: usize) -> Result<Response> {
+    let (blocks, end): (Vec<BrowsedBlock>, u64) = committed_blocks(call, source.id(), start(call)?, count).await?;
     let (mut items, mut bytes, mut last): (Vec<String>, usize, Option<u64>) = (Vec::new(), 0, None);
-    'page: for mut block in blocks {
-        message::load(call, std::slice::from_mut(&mut block.stored)).await?;
-        // The block may have been packed or removed, and then compacted. Skipping it could hide messages.
-        let gone = || ApiError::unavailable("a part of the stream cannot be read now; try again");
-        let wanted: usize = count - items.len();
-        for message in tokio::task::spawn_blocking(move || block.unpack(wanted)).await?.ok_or_else(gone)? {
-            let item: String = describe(call, &message, truncate).await?.to_string();
-            (bytes, last) = (bytes + item.len(), Some(message.offset));
+    'page: for block in blocks {
+        for listed in unpack(call, block, count - items.len()).await? {
+            let item: String = listed.describe(call, truncate).await?;
+            (bytes, last) = (bytes + item.len(), Some(listed.id()));
             items.push(item);
             if items.len() == count || bytes >= MAX_PAYLOAD_BYTES {
                 break 'page;
             }
         }
     }
-    Ok(message::page(call, &items, last.filter(|last| last + 1 < end)))
+    let next: Option<String> = last.filter(|last| last + 1 < end).map(|last| last.to_string());
+    Ok(message::page(call, &items, json!({"next": next, "numbering": source.numbering()})))
+}
+
+/// Reads up to `count` of the block's messages.
+pub(super) async fn unpack(call: &Call, mut block: BrowsedBlock, count: usize) -> Result<Vec<Listed>> {
+    message::load(call, std::slice::from_mut(&mut block.stored)).await?;
+    // The block may have been packed or removed, and then compacted. Skipping it could hide messages.
+    let gone = || ApiError::unavailable("a part of the stream cannot be read now; try again");
+    let messages: Vec<StreamMessage> =
+        tokio::task::spawn_blocking(move || block.unpack(count)).await?.ok_or_else(gone)?;
+    Ok(messages.into_iter().map(Listed::of_stream).collect())
 }
 
 /// Also returns the stream's next offset.
-async fn committed_blocks(call: &Call, id: QueueId, count: usize) -> Result<(Vec<BrowsedBlock>, u64)> {
-    let (start, now, epoch): (StreamStart, u64, Epoch) = (start(call)?, unix_millis(), call.primary().status().epoch);
+pub(super) async fn committed_blocks(
+    call: &Call,
+    id: QueueId,
+    start: StreamStart,
+    count: usize,
+) -> Result<(Vec<BrowsedBlock>, u64)> {
+    let (now, epoch): (u64, Epoch) = (unix_millis(), call.primary().status().epoch);
     let read =
         move |core: &Core| Some((core.browse_stream(id, start, now, count)?, core.stream_figures(id)?.next_offset));
     let found: Option<(Vec<BrowsedBlock>, u64)> = call.primary().inspect(read).await?;
@@ -68,14 +81,4 @@ fn start(call: &Call) -> Result<StreamStart> {
         (None, None, Some(time_ms)) => Ok(StreamStart::Time(time_ms)),
         _ => Err(ApiError::bad_request("give only one of 'after', 'offset' and 'time_ms'")),
     }
-}
-
-/// It has the fields of a queue's message too, so that one client can read both.
-async fn describe(call: &Call, browsed: &StreamMessage, truncate: usize) -> Result<Value> {
-    let payload: Vec<u8> = message::read_payload(&call.primary().reader(), &browsed.message, truncate).await?;
-    let mut item: Value = message::to_json(&browsed.message, &payload, false);
-    (item["id"], item["state"]) = (browsed.offset.to_string().into(), "ready".into());
-    (item["delivery_count"], item["redelivered"]) = (0.into(), false.into());
-    (item["offset"], item["time_ms"]) = (browsed.offset.into(), browsed.time_ms.into());
-    Ok(item)
 }

@@ -1,8 +1,9 @@
-//! Gets and browses the messages of all fragments of a queue, one set after another.
+//! Gets, browses and searches the messages of all fragments of a queue, one set after another.
 //!
 //! Each set numbers its messages itself, so an answer for the whole queue has *qualified* IDs, which include the position of
 //! the set. A request with a plain ID is for one fragment.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,9 +42,11 @@ impl Routed<'_> {
     pub(super) async fn in_fragments(&self, tool: Tool) -> Result<Response> {
         let chosen = self.chosen_set()?;
         let for_all = match tool {
-            Tool::Get if chosen.is_some() => None,
+            Tool::Get | Tool::Search if chosen.is_some() => None,
             Tool::Get => self.get_from_all().await?,
             Tool::Browse => self.browse_all(chosen.is_some()).await?,
+            Tool::Search => self.search_all().await?,
+            Tool::Download => self.download_qualified().await?,
             Tool::Move => self.move_in_all(chosen.is_some()).await?,
         };
         match for_all {
@@ -135,7 +138,8 @@ impl Routed<'_> {
                 rest.iter_mut().for_each(|rest: &mut Value| rest["next"] = qualified(position, 0).into());
                 break;
             }
-            let request = self.browsing(count - items.len(), if position == first { after } else { 0 })?;
+            let after: String = if position == first { after } else { 0 }.to_string();
+            let request = self.with_query(&[("count", &(count - items.len()).to_string()), ("after", &after)])?;
             let text = match self.ask_fragment(set, request, SET_TIMEOUT).await {
                 Answer::Text(text) => text,
                 Answer::Missing(_) => continue,
@@ -153,10 +157,65 @@ impl Routed<'_> {
         Ok(rest.map(|rest| response::json_body(page(rest).into())))
     }
 
-    fn browsing(&self, count: usize, after: u64) -> Result<Request<Bytes>> {
-        let truncate = self.call.number::<usize>("truncate")?.map(|bytes| format!("&truncate={bytes}"));
-        let mut request = self.call.request().clone();
-        let target = format!("{}?count={count}&after={after}{}", request.uri().path(), truncate.unwrap_or_default());
+    /// Searches one slice of one fragment. The cursor is the set's name, a tilde, and that set's cursor.
+    /// `None`: no set has the queue.
+    async fn search_all(&self) -> Result<Option<Response>> {
+        let (positions, sets): (Vec<u64>, Vec<&str>) = self.fragment_sets().into_iter().unzip();
+        let (first, cursor): (usize, &str) = match self.call.query("cursor") {
+            None => (0, ""),
+            Some(cursor) => cursor
+                .split_once('~')
+                .and_then(|(set, cursor)| Some((sets.iter().position(|own| *own == set)?, cursor)))
+                .ok_or_else(|| ApiError::bad_request("the cursor is of no current fragment; search again"))?,
+        };
+        for (place, set) in sets.iter().enumerate().skip(first) {
+            let text: String = match self.ask_fragment(set, self.with_query(&[("cursor", cursor)])?, SET_TIMEOUT).await
+            {
+                Answer::Text(text) => text,
+                Answer::Missing(response) if !cursor.is_empty() => return Ok(Some(response)),
+                // A set whose release has no search also answers 404, and its fragment must not pass for empty.
+                Answer::Missing(_) if self.lacks_queue(set).await? => continue,
+                Answer::Missing(_) => return Err(format!("set '{set}' cannot search; upgrade it first").into()),
+                Answer::Refused(response) => return Ok(Some(response)),
+                Answer::Failed(problem) => return Err(ApiError::unavailable(problem)),
+            };
+            let page: Option<String> = qualify_slice(&text, positions[place], set, sets.get(place + 1).copied());
+            return Ok(Some(response::json_body(page.ok_or_else(|| ApiError::unavailable(unreadable(set)))?.into())));
+        }
+        Ok((first > 0).then(|| response::json(&json!({"items": [], "scanned": 0, "partial": 0, "cursor": null}))))
+    }
+
+    /// `None`: the ID is plain.
+    async fn download_qualified(&self) -> Result<Option<Response>> {
+        let Some((position, id)) = self.call.number("id")?.and_then(unqualified) else { return Ok(None) };
+        let (_, set): (u64, &str) =
+            self.fragment_sets().into_iter().find(|(own, _)| *own == position).ok_or_else(ApiError::not_found)?;
+        let request: Request<Bytes> = self.with_query(&[("id", &id.to_string())])?;
+        Routed { call: self.call.with_request(request), ..*self }.relay(set).await.map(Some)
+    }
+
+    /// Asks a set that has answered a search with 404 whether it cannot browse the queue either.
+    async fn lacks_queue(&self, set: &str) -> Result<bool> {
+        if set == self.members.own {
+            return Ok(true);
+        }
+        let mut request: Request<Bytes> = self.call.request().clone();
+        let queue: &str = request.uri().path().trim_end_matches('/').trim_end_matches("search");
+        *request.uri_mut() = format!("{queue}messages?count=1&truncate=0").parse().map_err(ApiError::internal)?;
+        match self.ask_fragment(set, request, SET_TIMEOUT).await {
+            Answer::Failed(problem) => Err(ApiError::unavailable(problem)),
+            answer => Ok(matches!(answer, Answer::Missing(_))),
+        }
+    }
+
+    /// The same request with these parameters replaced.
+    fn with_query(&self, changes: &[(&str, &str)]) -> Result<Request<Bytes>> {
+        let mut request: Request<Bytes> = self.call.request().clone();
+        let given = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+        let kept = given.filter(|(name, _)| changes.iter().all(|(changed, _)| name != changed));
+        let query: String =
+            form_urlencoded::Serializer::new(String::new()).extend_pairs(kept).extend_pairs(changes).finish();
+        let target: String = format!("{}?{query}", request.uri().path());
         *request.uri_mut() = target.parse().map_err(ApiError::internal)?;
         Ok(request)
     }
@@ -166,15 +225,32 @@ impl Routed<'_> {
 fn add_page(items: &mut Vec<String>, page: &str, position: u64, set: &str) -> Option<Value> {
     let fields = members(page).ok()?;
     let field = |wanted: &str| fields.get(wanted).map(|value| value.get());
+    add_items(items, field("items")?, position, set)?;
+    let next: Value = serde_json::from_str(field("next")?).ok()?;
+    Some(whole(&next).map(|next| qualified(position, next)).into())
+}
+
+fn add_items(items: &mut Vec<String>, list: &str, position: u64, set: &str) -> Option<()> {
     // One at a time, because parsed JSON is many times as large.
-    for item in serde_json::from_str::<Vec<&RawValue>>(field("items")?).ok()? {
+    for item in serde_json::from_str::<Vec<&RawValue>>(list).ok()? {
         let mut item: Map<String, Value> = serde_json::from_str(item.get()).ok()?;
         let id = qualified(position, whole(item.get("id")?)?);
         item.extend([("id".to_owned(), id.into()), ("set".to_owned(), set.into())]);
         items.push(Value::Object(item).to_string());
     }
-    let next: Value = serde_json::from_str(field("next")?).ok()?;
-    Some(whole(&next).map(|next| qualified(position, next)).into())
+    Some(())
+}
+
+/// One set's answer to a search, with IDs and a cursor for the whole queue. `None` if the answer is malformed.
+fn qualify_slice(page: &str, position: u64, set: &str, next_set: Option<&str>) -> Option<String> {
+    let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_str(page).ok()?;
+    let own: Option<String> = serde_json::from_str(fields.get("cursor")?.get()).ok()?;
+    let cursor: Option<String> = own.map(|own| format!("{set}~{own}")).or_else(|| Some(format!("{}~", next_set?)));
+    fields.insert("cursor".to_owned(), serde_json::value::to_raw_value(&cursor).ok()?);
+    let mut items: Vec<String> = Vec::new();
+    add_items(&mut items, fields.get("items")?.get(), position, set)?;
+    fields.insert("items".to_owned(), RawValue::from_string(format!("[{}]", items.join(","))).ok()?);
+    serde_json::to_string(&fields).ok()
 }
 
 fn is_full(messages: &[String]) -> bool {

@@ -22,6 +22,8 @@ const SEPARATOR: char = '~';
 struct Progress {
     total: u64,
     moved: u64,
+    /// Takes the place of `moved` in a deletion.
+    deleted: Option<u64>,
     skipped: Vec<Value>,
     unfinished: Vec<Part>,
 }
@@ -45,6 +47,9 @@ impl Routed<'_> {
                 self.continue_move(&fields, progress).await.map(Some)
             }
             (None, Some(ids)) => match self.ids_by_set(ids)? {
+                Some(ids) if ids.len() > 1 && given("numbering").is_some() => {
+                    Err(ApiError::bad_request("a numbering belongs to one fragment; send one request for each"))
+                }
                 Some(ids) => self.select(&fields, Some(ids)).await,
                 None => Ok(None),
             },
@@ -70,13 +75,14 @@ impl Routed<'_> {
         Ok(Some(by_set))
     }
 
-    /// Moves nothing, so a failure leaves nothing half done.
+    /// Moves nothing, so a failure leaves nothing half done. A deletion has a numbering, so it reaches only one set.
     async fn select(
         &self,
         fields: &Map<String, Value>,
         ids: Option<BTreeMap<u64, Vec<u64>>>,
     ) -> Result<Option<Response>> {
         let (count, mut progress, mut last) = (fields.get("count").and_then(whole), Progress::default(), None);
+        let may_delete: bool = fields.contains_key("numbering");
         for (position, set) in self.fragment_sets() {
             let mut fields = fields.clone();
             if let Some(ids) = &ids {
@@ -92,6 +98,7 @@ impl Routed<'_> {
                 Answer::Text(text) => text,
                 Answer::Missing(_) if ids.is_none() => continue,
                 Answer::Missing(response) | Answer::Refused(response) => return Ok(Some(response)),
+                Answer::Failed(problem) if may_delete => return Err(ApiError::unavailable(problem)),
                 Answer::Failed(problem) => return Err(self.not_done(&problem)),
             };
             let (total, part) = progress.add(&text, position, set)?;
@@ -149,6 +156,7 @@ impl Progress {
         let answer: Value = serde_json::from_str(answer).map_err(|_| ApiError::unavailable(unreadable(set)))?;
         let number = |name: &str| answer[name].as_u64().unwrap_or(0);
         self.moved = self.moved.saturating_add(number("moved"));
+        self.deleted = answer["deleted"].as_u64();
         for skip in answer["skipped"].as_array().into_iter().flatten() {
             let id = whole(&skip["id"]).map(|id| qualified(position, id));
             self.skipped.push(json!({"id": id, "reason": skip["reason"]}));
@@ -160,8 +168,9 @@ impl Progress {
 
     fn respond(&self, set: &str) -> Response {
         let remaining = self.unfinished.iter().fold(0, |sum: u64, part| sum.saturating_add(part.remaining));
+        let (verb, count): (&str, u64) = self.deleted.map_or(("moved", self.moved), |deleted| ("deleted", deleted));
         response::json(&json!({
-            "moved": self.moved, "skipped": self.skipped, "total": self.total, "remaining": remaining,
+            verb: count, "skipped": self.skipped, "total": self.total, "remaining": remaining,
             "cursor": self.cursor(), "set": set,
         }))
     }

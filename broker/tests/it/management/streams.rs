@@ -24,7 +24,8 @@ fn offsets(api: &Api, query: &str) -> Value {
 fn chunks_and_single_messages_are_browsed_by_offset_and_time() {
     let (mut broker, api) = single();
     declare(&api);
-    assert_eq!(api.get(&format!("{LOG}/messages")), json!({"items": [], "next": null}));
+    let empty = api.get(&format!("{LOG}/messages"));
+    assert_eq!(empty, json!({"items": [], "next": null, "numbering": empty["numbering"].as_str().unwrap()}));
     let bodies = Vec::from_iter((0..200).map(|at| format!("{at:08}").repeat(if at == 90 { 300_000 } else { 1 })));
     let mut client = broker.client();
     client.select_confirms();

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use understudy_protocol::envelope::ENVELOPE_HEADER;
 use understudy_protocol::stream::{ReaderPosition, StreamStart};
+use understudy_protocol::{FieldValue, Properties};
 use understudy_record::stream::{ChunkReader, StreamBlock};
 use understudy_record::{Index, Message, PartRef, QueueId, ShortStr};
 
@@ -36,6 +38,8 @@ pub struct BrowsedMessage {
     pub message: Option<Arc<Message>>,
     /// Holding this list keeps a large message's parts in the log.
     parts: Option<Arc<[PartRef]>>,
+    /// As stored, with the private ones.
+    properties: Option<Bytes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,15 +66,18 @@ pub struct StreamMessage {
     /// When it arrived, in Unix milliseconds.
     pub time_ms: u64,
     pub message: Arc<Message>,
+    /// See [`BrowsedMessage::envelope`].
+    pub envelope: Option<Bytes>,
 }
 
 impl BrowsedBlock {
     /// Decodes up to `count` messages from the requested start on. Do not call it on the core thread. `None` if
     /// [`Self::stored`] is not filled, or is a malformed chunk.
     pub fn unpack(self, count: usize) -> Option<Vec<StreamMessage>> {
+        let envelope: Option<Bytes> = if self.block.is_chunk() { None } else { self.stored.envelope() };
         let (message, StreamBlock { offset, time_ms, .. }) = (self.stored.message?, self.block);
         if !self.block.is_chunk() {
-            return Some(Vec::from_iter((count > 0).then_some(StreamMessage { offset, time_ms, message })));
+            return Some(Vec::from_iter((count > 0).then_some(StreamMessage { offset, time_ms, message, envelope })));
         }
         let body: Bytes = message.body.to_contiguous();
         if ChunkReader::new(&body).count() != self.block.count as usize {
@@ -81,16 +88,23 @@ impl BrowsedBlock {
             .skip_while(|(offset, packed)| *offset < self.start.offset || packed.time_ms() < self.start.time_ms)
             .take(count)
             .map(|(offset, packed)| {
-                let message: Arc<Message> = for_client(Arc::new(packed.decode().ok()?));
-                Some(StreamMessage { offset, time_ms: packed.time_ms(), message })
+                let message: Arc<Message> = Arc::new(packed.decode().ok()?);
+                let envelope: Option<Bytes> = envelope_in(&message.properties);
+                Some(StreamMessage { offset, time_ms: packed.time_ms(), message: for_client(message), envelope })
             })
             .collect()
     }
 }
 
 impl BrowsedMessage {
+    /// The encoded sections that an AMQP 1.0 publisher sent besides the body. [`Self::message`] omits them.
+    pub fn envelope(&self) -> Option<Bytes> {
+        envelope_in(self.properties.as_ref()?)
+    }
+
     /// Sets [`Self::message`] to the message that was read from the log at [`Self::index`], without its `BCC` keys.
     pub fn fill(&mut self, message: Message) {
+        self.properties = Some(message.properties.clone());
         self.message = Some(for_client(Arc::new(Message { parts: self.parts.clone(), ..message })));
     }
 }
@@ -149,7 +163,15 @@ impl Primary {
             bytes: entry.bytes(),
             message: entry.message().cloned().map(for_client),
             parts: self.state.parts().of(index).cloned(),
+            properties: entry.message().map(|message| message.properties.clone()),
         }
+    }
+}
+
+fn envelope_in(properties: &Bytes) -> Option<Bytes> {
+    match Properties::from_raw(properties.clone()).decode().headers?.remove(ENVELOPE_HEADER)? {
+        FieldValue::Binary(bytes) | FieldValue::Text(bytes) => Some(bytes),
+        _ => None,
     }
 }
 

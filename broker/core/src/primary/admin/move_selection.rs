@@ -5,7 +5,7 @@
 use understudy_record::{Epoch, Index};
 
 use crate::bounds::{MAX_MOVE_RANGES, SELECTED_PER_SLICE};
-use crate::move_command::{MoveCursor, MoveOutcome, MoveRefusal, MoveReport, SkipReason};
+use crate::move_command::{MoveCursor, MoveOutcome, MoveRefusal, MoveReport, SkipReason, distinct_ids};
 use crate::primary::Primary;
 use crate::primary::admin::browse::MessageState;
 use crate::primary::features::moves::SelectionScan;
@@ -26,12 +26,7 @@ impl Primary {
     }
 
     pub(super) fn select_ids(&self, queue: &Queue, ids: &[Index], epoch: Epoch) -> MoveOutcome {
-        if ids.len() > MAX_MOVE_RANGES {
-            return Err(MoveRefusal::Invalid(format!("at most {MAX_MOVE_RANGES} messages can be selected by ID")));
-        }
-        let mut ids = ids.to_vec();
-        ids.sort_unstable();
-        ids.dedup();
+        let ids: Vec<Index> = distinct_ids(ids.to_vec())?;
         let (total, mut ranges, mut skipped) = (ids.len() as u64, Vec::new(), Vec::new());
         for index in ids {
             match self.check_ready(queue, index) {
@@ -40,7 +35,7 @@ impl Primary {
             }
         }
         let remaining = ranges.len() as u64;
-        Ok(first_report(MoveCursor { epoch, queue: queue.id, total, remaining, ranges }, skipped))
+        Ok(first_report(MoveCursor::new(epoch, queue.id, total, remaining, ranges), skipped))
     }
 
     /// Does one slice of selecting the oldest `count` ready messages. `None`: more slices are needed.
@@ -83,7 +78,7 @@ impl Primary {
             }
         }
         let (total, ranges) = (scan.total, std::mem::take(&mut scan.ranges));
-        Ok(Some(first_report(MoveCursor { epoch, queue: queue.id, total, remaining: total, ranges }, Vec::new())))
+        Ok(Some(first_report(MoveCursor::new(epoch, queue.id, total, total, ranges), Vec::new())))
     }
 }
 

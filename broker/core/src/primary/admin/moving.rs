@@ -1,4 +1,4 @@
-//! Moves and redrives messages. A batch is one transaction, so a failover leaves each message in exactly one queue.
+//! Moves, redrives and deletes messages. A batch is one transaction, so a failover leaves each message in exactly one queue.
 //!
 //! A request first reads its messages from the log, and copies the parts of a large one. Every decision is made again in the step
 //! that writes the transaction, because queues, permissions and messages may have changed meanwhile.
@@ -104,6 +104,13 @@ impl Primary {
             MoveSelection::Cursor(cursor) if reaches_beyond(cursor, self.cx.committed) => {
                 return Ok(MoveProgress::Waiting);
             }
+            MoveSelection::Cursor(cursor) if selection.is_deletion() => {
+                let (settled, report): (Settled, MoveReport) = self.judge_deletion(source, cursor);
+                if report.moved > 0 {
+                    self.write_transaction(Vec::new(), vec![settled], Vec::new(), Vec::new(), out);
+                }
+                Some(report)
+            }
             MoveSelection::Cursor(cursor) => {
                 let batch = batch.get_or_insert_with(|| self.plan_batch(source, cursor, target));
                 if !self.authorize_redrive(request, source, batch)? {
@@ -123,7 +130,8 @@ impl Primary {
         self.check_served(id).map_err(|failure| MoveRefusal::Invalid(failure.text()))?;
         let info = ConnectionInfo { user: user.clone(), account: *account, ..ConnectionInfo::default() };
         let needs = [(Need::Read, Kind::Queue, source), (Need::Write, Kind::Exchange, &ShortStr::EMPTY)];
-        admission::check_names(&info, id, &needs, &self.state).map_err(|failure| MoveRefusal::Forbidden(failure.text()))
+        let needs: &[(Need, Kind, &ShortStr)] = if request.selection.is_deletion() { &needs[..1] } else { &needs };
+        admission::check_names(&info, id, needs, &self.state).map_err(|failure| MoveRefusal::Forbidden(failure.text()))
     }
 
     /// A redriven message appears to come from the exchange in its `x-death`, which a publisher may have written. Checks one
@@ -268,6 +276,20 @@ impl Primary {
         self.write_moved(batch.queue, moved, out);
         let remaining = rest.as_ref().map_or(0, |rest| rest.remaining);
         Some(MoveReport { moved: count, skipped, total: cursor.total, remaining, cursor: rest })
+    }
+
+    /// A deletion reads no message, so one batch holds all of it.
+    fn judge_deletion(&self, source: &Queue, cursor: &MoveCursor) -> (Settled, MoveReport) {
+        let mut settled: Settled = Settled { queue: source.id, dequeued: Vec::new(), requeued: Vec::new() };
+        let mut skipped: Vec<(Index, SkipReason)> = Vec::new();
+        for index in cursor.ranges.iter().map(|range| *range.start()) {
+            match self.check_ready(source, index) {
+                Ok(()) => settled.dequeued.push(index),
+                Err(reason) => skipped.push((index, reason)),
+            }
+        }
+        let moved: u64 = settled.dequeued.len() as u64;
+        (settled, MoveReport { moved, skipped, total: cursor.total, remaining: 0, cursor: None })
     }
 
     fn judge_batch(&self, source: &Queue, batch: &Batch, target: &MoveTarget) -> Verdicts {

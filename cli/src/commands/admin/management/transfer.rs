@@ -6,7 +6,7 @@
 use anyhow::Context;
 use http::Method;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use understudy_text::escape;
 
 use super::api::{Api, QueueName, Request, Transport};
@@ -28,6 +28,9 @@ pub(super) struct Report {
     total: u64,
     /// Excludes the messages of a batch whose response was lost.
     moved: u64,
+    /// Takes the place of `moved` in a deletion.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<u64>,
     skipped: u64,
     /// The first [`MAX_LISTED_SKIPS`].
     skipped_messages: Vec<Skip>,
@@ -43,6 +46,7 @@ struct Skip {
 
 #[derive(Deserialize)]
 struct Batch {
+    #[serde(alias = "deleted")]
     moved: u64,
     skipped: Vec<Skip>,
     total: u64,
@@ -56,63 +60,80 @@ impl Transfer {
         &self,
         api: &Api<impl Transport>,
         queue: &QueueName,
-        mut on_progress: impl FnMut(u64, u64),
+        on_progress: impl FnMut(u64, u64),
     ) -> anyhow::Result<Report> {
         // The API's 404 could be about either queue.
         let destination = self.destination.clone().map(|name| QueueName { vhost: queue.vhost.clone(), name });
         for queue in std::iter::once(queue).chain(&destination) {
             api.read(&queue.path()).await.map_err(|error| queue.explain(error))?;
         }
-        let mut report = Report::default();
-        let mut batch = self.request_batch(api, queue, None, &mut report).await?;
-        loop {
-            report.total = batch.total;
-            report.moved += batch.moved;
-            report.skipped += batch.skipped.len() as u64;
-            report.skipped_messages.append(&mut batch.skipped);
-            report.skipped_messages.truncate(MAX_LISTED_SKIPS);
-            on_progress(batch.total.saturating_sub(batch.remaining), batch.total);
-            let Some(cursor) = batch.cursor else { return Ok(report) };
-            batch = self.request_batch(api, queue, Some(cursor), &mut report).await.with_context(|| {
-                format!(
-                    "stopped after moving at least {} of {}; the rest stay in {queue}",
-                    report.moved,
-                    count(report.total, "message")
-                )
-            })?;
-        }
-    }
-
-    async fn request_batch(
-        &self,
-        api: &Api<impl Transport>,
-        queue: &QueueName,
-        cursor: Option<String>,
-        report: &mut Report,
-    ) -> anyhow::Result<Batch> {
         let ids = Vec::from_iter(self.selection.ids.iter().map(u64::to_string));
         let fields = [
             ("count", json!(self.selection.count)),
-            ("cursor", json!(cursor)),
             ("destination", json!(self.destination)),
             ("ids", json!((!ids.is_empty()).then_some(ids))),
         ];
         let body = fields.into_iter().filter(|(_, value)| !value.is_null()).collect();
         let action = if self.destination.is_some() { "move" } else { "redrive" };
         let request = Request { method: Method::POST, path: format!("{}/{action}", queue.path()), body: Some(body) };
-        let response = api.send_repeatable(&request, || report.retries += 1).await?;
-        serde_json::from_value(response).context("cannot understand the broker's response")
+        let mut report: Report = Report::default();
+        report.follow(api, queue, request, on_progress).await?;
+        Ok(report)
     }
 }
 
 impl Report {
+    pub(super) fn new(is_deletion: bool) -> Self {
+        Self { deleted: is_deletion.then_some(0), ..Self::default() }
+    }
+
+    /// Sends the request, and again with each cursor. Adds the batches to this report.
+    pub(super) async fn follow(
+        &mut self,
+        api: &Api<impl Transport>,
+        queue: &QueueName,
+        mut request: Request,
+        mut on_progress: impl FnMut(u64, u64),
+    ) -> anyhow::Result<()> {
+        let earlier: u64 = self.total;
+        loop {
+            let response: anyhow::Result<Value> = api.send_repeatable(&request, || self.retries += 1).await;
+            let response: Value = response.map_err(|error| self.explain(error, queue))?;
+            let mut batch: Batch =
+                serde_json::from_value(response).context("cannot understand the broker's response")?;
+            self.total = earlier + batch.total;
+            *self.deleted.as_mut().unwrap_or(&mut self.moved) += batch.moved;
+            self.skipped += batch.skipped.len() as u64;
+            self.skipped_messages.append(&mut batch.skipped);
+            self.skipped_messages.truncate(MAX_LISTED_SKIPS);
+            on_progress(self.total.saturating_sub(batch.remaining), self.total);
+            let Some(cursor) = batch.cursor else { return Ok(()) };
+            let body: &mut Value = request.body.get_or_insert_default();
+            body["cursor"] = cursor.into();
+            body.sort_all_objects();
+        }
+    }
+
+    fn explain(&self, error: anyhow::Error, queue: &QueueName) -> anyhow::Error {
+        if self.total == 0 {
+            return error;
+        }
+        let (verb, done): (&str, u64) = self.deleted.map_or(("moving", self.moved), |deleted| ("deleting", deleted));
+        let total: String = count(self.total, "message");
+        error.context(format!("stopped after {verb} at least {done} of {total}; the rest stay in {queue}"))
+    }
+
     pub(super) fn is_clean(&self) -> bool {
         self.skipped == 0
     }
 
     pub(super) fn to_text(&self) -> String {
-        let mut lines = vec![format!("moved {} of {}", self.moved, count(self.total, "message"))];
-        let others = self.total.saturating_sub(self.moved + self.skipped);
+        let (verb, done): (&str, u64) = self.deleted.map_or(("moved", self.moved), |deleted| ("deleted", deleted));
+        let mut lines = vec![format!("{verb} {done} of {}", count(self.total, "message"))];
+        if self.deleted.is_some() && self.retries > 0 && self.skipped > 0 {
+            lines.push("a response was lost, so this command may have deleted some of the skipped messages".into());
+        }
+        let others = self.total.saturating_sub(done + self.skipped);
         if others > 0 {
             let or_moved = if self.retries > 0 { ", or were moved by a batch whose response was lost" } else { "" };
             lines.push(format!("{others} were consumed or removed in the meantime{or_moved}"));
@@ -129,7 +150,6 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use serde_json::Value;
 
     use super::super::script::{answer, lost, ok, orders, scripted};
     use super::*;

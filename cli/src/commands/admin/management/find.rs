@@ -1,0 +1,190 @@
+//! `queue find`: requests one slice of a search after another, then downloads, moves, redrives or deletes the matches.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow, ensure};
+use http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+use understudy_text::escape;
+
+use super::api::{Api, QueueName, Refusal, Request, encode};
+use super::format::{count, items};
+use super::grpc::Grpc;
+use super::transfer::Report;
+use super::{details, open, print};
+use crate::arguments::{FindOptions, OneQueue};
+use crate::progress::Progress;
+use crate::{output, prompt};
+
+/// The most matches that the API returns at once.
+const PAGE_SIZE: u64 = 500;
+
+/// One answer of the API. Its IDs are valid only in its numbering.
+#[derive(Deserialize)]
+struct Slice {
+    items: Vec<Value>,
+    scanned: u64,
+    partial: u64,
+    cursor: Option<String>,
+    #[serde(default)]
+    numbering: String,
+}
+
+struct Search {
+    api: Api<Grpc>,
+    queue: QueueName,
+    /// Those with matches.
+    slices: Vec<Slice>,
+    matches: u64,
+    scanned: u64,
+    partial: u64,
+    is_complete: bool,
+}
+
+pub(super) async fn run(queue: OneQueue, options: FindOptions) -> anyhow::Result<ExitCode> {
+    if let Some(file) = &options.download {
+        ensure!(!file.exists(), "{} exists already; choose another name", file.display());
+    }
+    let (api, queue, as_json): (Api<Grpc>, QueueName, bool) = open(queue)?;
+    let mut search: Search =
+        Search { api, queue, slices: Vec::new(), matches: 0, scanned: 0, partial: 0, is_complete: false };
+    search.scan(&options).await?;
+    let mut result: Value = search.to_json();
+    if !as_json {
+        let listing: String = if search.matches > 0 { readable(&result) + "\n" } else { String::new() };
+        output::print(&(listing + &search.summary()))?;
+    }
+    if let Some(file) = &options.download {
+        search.download(file).await.with_context(|| format!("cannot save {}; nothing was changed", file.display()))?;
+        eprintln!("saved {} in {}", count(search.matches, "message"), file.display());
+    }
+    let report: Option<Report> = search.act(&options).await?;
+    result["action"] = serde_json::to_value(&report)?;
+    print(as_json, &result, || report.as_ref().map(Report::to_text).unwrap_or_default())?;
+    Ok(if report.as_ref().is_none_or(Report::is_clean) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// A page of messages as text, with their decoded bodies.
+pub(super) fn readable(page: &Value) -> String {
+    let decoded = |item: &Value| {
+        let (mut shown, decoded): (Value, &Value) = (item.clone(), &item["decoded"]);
+        if decoded.is_object() {
+            (shown["payload"], shown["truncated"]) = (decoded["text"].clone(), decoded["truncated"].clone());
+            shown["payload_encoding"] = "string".into();
+        }
+        shown
+    };
+    details::messages(
+        &json!({"items": Value::from_iter(items(&page["items"]).iter().map(decoded)), "next": page["next"]}),
+    )
+}
+
+impl Search {
+    async fn scan(&mut self, options: &FindOptions) -> anyhow::Result<()> {
+        let FindOptions { text, place, limit, truncate, .. } = options;
+        let queue: Value = self.api.read(&self.queue.path()).await.map_err(|error| self.queue.explain(error))?;
+        let path: String =
+            format!("{}/search?text={}&in={place}&truncate={truncate}&decode=true", self.queue.path(), encode(text));
+        let (mut progress, mut cursor): (Progress, String) = (Progress::new(), String::new());
+        while !self.is_complete && self.matches < *limit {
+            let path: String =
+                format!("{path}&count={}&cursor={}", PAGE_SIZE.min(limit - self.matches), encode(&cursor));
+            let answer: Value = self.api.read(&path).await.map_err(|error| match Refusal::is_not_found(&error) {
+                true => anyhow!("the queue has been deleted, or the broker's release cannot search"),
+                false => error,
+            })?;
+            let mut slice: Slice = serde_json::from_value(answer).context("cannot understand the broker's response")?;
+            self.matches += slice.items.len() as u64;
+            self.scanned += slice.scanned;
+            self.partial += slice.partial;
+            self.is_complete = slice.cursor.is_none();
+            cursor = slice.cursor.take().unwrap_or_default();
+            self.slices.extend((!slice.items.is_empty()).then_some(slice));
+            progress.show(&format!("searching: {} of {}, {} found", self.scanned, queue["messages"], self.matches));
+        }
+        progress.finish();
+        Ok(())
+    }
+
+    fn each_match(&self) -> impl Iterator<Item = (&Slice, &Value)> {
+        self.slices.iter().flat_map(|slice| slice.items.iter().map(move |item| (slice, item)))
+    }
+
+    fn to_json(&self) -> Value {
+        let items: Value = self.each_match().map(|(_, item)| item.clone()).collect();
+        json!({"items": items, "scanned": self.scanned, "partial": self.partial, "complete": self.is_complete})
+    }
+
+    fn summary(&self) -> String {
+        let mut text: String = format!("found {} among {}\n", self.matches, count(self.scanned, "message"));
+        if self.partial > 0 {
+            text += &format!("searched only in part, as too large or damaged: {}\n", count(self.partial, "message"));
+        }
+        if !self.is_complete {
+            text += "stopped at --limit; more messages may match\n";
+        }
+        text
+    }
+
+    /// The file appears only once it is complete and on disk, because the messages may be deleted next.
+    async fn download(&self, path: &Path) -> anyhow::Result<()> {
+        let directory: &Path = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+        let (mut file, mut progress): (NamedTempFile, Progress) = (NamedTempFile::new_in(directory)?, Progress::new());
+        for (done, (slice, item)) in self.each_match().enumerate() {
+            progress.show(&format!("downloading: {done} of {}", self.matches));
+            file.write_all(format!("{}\n", self.fetch(slice, item).await?).as_bytes())?;
+        }
+        progress.finish();
+        file.as_file().sync_all()?;
+        file.persist_noclobber(path)?;
+        Ok(std::fs::File::open(directory)?.sync_all()?)
+    }
+
+    /// Joins the pieces of one message.
+    async fn fetch(&self, slice: &Slice, item: &Value) -> anyhow::Result<Value> {
+        let [id, numbering]: [String; 2] =
+            [item["id"].as_str().unwrap_or_default(), slice.numbering.as_str()].map(encode);
+        let (mut payload, mut from): (String, u64) = (String::new(), 0);
+        loop {
+            let path: String = format!("{}/message?id={id}&numbering={numbering}&from={from}", self.queue.path());
+            let mut piece: Value = self.api.read(&path).await?;
+            payload.push_str(piece["payload"].as_str().context("the broker's response has no body")?);
+            let Some(next) = piece.as_object_mut().and_then(|fields| fields.remove("next")?.as_u64()) else {
+                (piece["payload"], piece["truncated"]) = (payload.into(), false.into());
+                return Ok(piece);
+            };
+            from = next;
+        }
+    }
+
+    async fn act(&self, options: &FindOptions) -> anyhow::Result<Option<Report>> {
+        let (route, mut body): (&str, Value) = match &options.move_to {
+            Some(destination) => ("move", json!({"destination": destination})),
+            None if options.redrive => ("redrive", json!({})),
+            None if options.delete => ("delete-messages", json!({})),
+            None => return Ok(None),
+        };
+        if options.delete && !options.yes && self.matches > 0 {
+            let what: String = format!("{} from {}", count(self.matches, "message"), escape(&self.queue.to_string()));
+            prompt::confirm(
+                &format!("Permanently delete {what}?"),
+                &format!("nothing was changed: pass --yes to delete {what}"),
+            )?;
+        }
+        let (mut report, mut progress): (Report, Progress) = (Report::new(options.delete), Progress::new());
+        for slice in &self.slices {
+            body["ids"] = slice.items.iter().map(|item| item["id"].clone()).collect();
+            body["numbering"] = slice.numbering.as_str().into();
+            let path: String = format!("{}/{route}", self.queue.path());
+            let request: Request = Request { method: Method::POST, path, body: Some(body.clone()) };
+            let show = |done: u64, _: u64| progress.show(&format!("processing: {done} of {}", self.matches));
+            report.follow(&self.api, &self.queue, request, show).await?;
+        }
+        progress.finish();
+        Ok(Some(report))
+    }
+}
