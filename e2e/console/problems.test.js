@@ -38,7 +38,8 @@ browserTest("the overview says why the last failover happened and how long it to
     const latest = ui.page.getByRole("table", { name: "Changes of primary" }).locator("tbody tr").first();
     await latest.getByText(/^[\d.]+ m?s$/).waitFor();
     const [, reason, from, to] = await latest.locator("td").allTextContents();
-    assert.equal(reason, "The primary's process ended without a switchover.");
+    // The elector may see the broken connections before it sees the exit.
+    assert.match(reason, /process ended without a switchover|stopped answering both/);
     assert.deepEqual([from, to], [before.primary, after.primary]);
   });
 });
