@@ -16,7 +16,8 @@ import { badge, flagBadges, nameText } from "./values.js";
 
 /**
  * @typedef {Consumer & Holder & {messages_unacknowledged: number, deliver_rate?: number, ack_rate?: number,
- *   stalled_seconds?: number, limited_by?: keyof LIMITS, has_selector?: boolean, stuck?: boolean, lag?: number}} Progress
+ *   stalled_seconds?: number, limited_by?: keyof typeof LIMITS, has_selector?: boolean, stuck?: boolean,
+ *   lag?: number}} Progress
  */
 
 /** @typedef {Holder & {id: string, consumer_tag?: string, delivery_tag: number, unacked_for_seconds: number}} Held */

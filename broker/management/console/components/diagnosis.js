@@ -2,7 +2,7 @@
 
 import { html } from "../lib/vendor.js";
 
-/** @typedef {{reason: string, severity: keyof TONES, message: string, remedy?: string}} Finding */
+/** @typedef {{reason: string, severity: keyof typeof TONES, message: string, remedy?: string}} Finding */
 
 const TONES = { ok: "good", info: "", warning: "warn" };
 
