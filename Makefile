@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-console bench-backup bench-standby bench-streams need clean made-up
-.PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery statistics-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)

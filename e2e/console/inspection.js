@@ -12,7 +12,7 @@ const SCREENS = { wide: { width: 1360, height: 860 }, narrow: { width: 390, heig
 function layoutFaults() {
   const root = document.querySelector("dialog") ?? document.documentElement;
   /** @param {Element} element */
-  const describe = (element) => element.outerHTML.slice(0, 140);
+  const describe = (element) => element.outerHTML.replace(/\s+/g, " ").slice(0, 140);
   const boxes = [root, ...root.querySelectorAll(".card, .scroll, .callout, .sidebar, .figures div")];
   const outside = [...root.querySelectorAll("a, button, input, select, textarea")].filter((control) => {
     const { left, right } = control.getBoundingClientRect();

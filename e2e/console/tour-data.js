@@ -34,13 +34,14 @@ async function addSettings(group) {
 
 /** @param {import("amqplib").ConfirmChannel} channel */
 async function addMessages(channel) {
+  const deadLetters = { deadLetterExchange: "", deadLetterRoutingKey: "orders.failed" };
   await channel.assertExchange("shop", "topic");
   await channel.assertExchange(LONG, "headers", { alternateExchange: "shop" });
   await channel.assertQueue("orders");
   await channel.assertQueue("orders.failed");
-  await channel.assertQueue("emails", { maxLength: 8, deadLetterExchange: "", deadLetterRoutingKey: "orders.failed" });
+  await channel.assertQueue("emails", { ...deadLetters, maxLength: 8 });
   await channel.assertQueue("audit", { arguments: { "x-queue-type": "stream" } });
-  await channel.assertQueue(LONG, { arguments: { [LONG]: LONG } });
+  await channel.assertQueue(LONG, { ...deadLetters, maxLength: 3, arguments: { [LONG]: LONG } });
   for (const queue of ["orders", "emails", "audit"]) await channel.bindQueue(queue, "shop", "order.#");
   await channel.bindQueue(LONG, LONG, LONG, { [LONG]: LONG });
   await channel.bindExchange(LONG, "shop", LONG);
@@ -119,4 +120,23 @@ function simulateBranches(page) {
   return page.route(/api\/understudy\/transactions\?page/, (route) => route.fulfill({ json }));
 }
 
-module.exports = { LONG, populate, simulateBranches };
+/**
+ * A local group has no operator and no standby, so this report is simulated.
+ * @param {import("playwright-core").Page} page
+ */
+function simulateStandbys(page) {
+  const standby = { connected: true, catching_up: false, lag_seconds: 0.4, lag_records: 120, lag_bytes: 90_000 };
+  const backup = { user: "nightly", started_at: Date.now(), duration_ms: 8200, bytes: 5e8, outcome: "sent" };
+  const json = {
+    standbys: [
+      { ...standby, name: "frankfurt" },
+      { ...standby, name: LONG, connected: false },
+    ],
+    backups: [backup, { ...backup, user: LONG, outcome: "failed", error: LONG }],
+    schedules: [{ last_success: null, last_scheduled: new Date().toISOString(), running: false, problem: LONG }],
+    incomplete: [],
+  };
+  return page.route(/api\/understudy\/standbys/, (route) => route.fulfill({ json }));
+}
+
+module.exports = { LONG, populate, simulateBranches, simulateStandbys };

@@ -7,7 +7,7 @@ const { join } = require("node:path");
 const { Cluster, eventually, queuePath } = require("./cluster.js");
 const { browserTest } = require("./harness.js");
 const { inspect, MARKUP, painted, SCREENS } = require("./inspection.js");
-const { LONG, populate, simulateBranches } = require("./tour-data.js");
+const { LONG, populate, simulateBranches, simulateStandbys } = require("./tour-data.js");
 
 /** @typedef {InstanceType<typeof import("./browser.js").ConsolePage>} ConsolePage */
 
@@ -29,8 +29,8 @@ async function search(ui, text) {
  * @type {Record<string, (ui: ConsolePage) => Promise<void>>}
  */
 const INPUTS = {
-  "queue long": (ui) => search(ui, MARKUP),
-  "queue dead letters": (ui) => search(ui, "order-1040"),
+  queue: (ui) => search(ui, "Ada Byron"),
+  "queue dead letters": (ui) => search(ui, MARKUP),
   async exchange(ui) {
     await ui.button("Trace a route").click();
     await ui.submit("Show route", { "Routing key": LONG, Headers: JSON.stringify({ [LONG]: LONG }) });
@@ -114,6 +114,7 @@ class Tour {
     if (name in INPUTS) {
       await INPUTS[name](this.#ui);
       await this.look(`${name} result`);
+      if (name === "definitions") await this.#openDialogs(name);
     }
   }
 
@@ -173,6 +174,7 @@ async function tourOf(ui, group) {
   const { page } = ui;
   const tour = new Tour(ui);
   await simulateBranches(page);
+  await simulateStandbys(page);
   ui.url = group.url;
   await page.goto(`${ui.url}#/`);
   await ui.button("Log in").waitFor();
@@ -189,11 +191,11 @@ async function tourOf(ui, group) {
   await page.getByRole("button", { name: "Menu", expanded: false }).click();
   await tour.look("menu");
 
-  console.log(`inspected ${tour.views} views, each in two themes and two sizes`);
   const seen = await rendered.evaluate((names) => [...names]);
-  const missed = CONSOLE_TOUR ? [] : exportedViews().filter((name) => !seen.includes(name));
-  const faults = [...tour.faults, ...missed.map((name) => `the tour does not reach ${name}`)];
-  assert(faults.length === 0, faults.join("\n"));
+  const missed = exportedViews().filter((name) => !seen.includes(name));
+  console.log(`inspected ${tour.views} views in two themes and two sizes; not reached: ${missed.join(" ") || "none"}`);
+  assert.deepEqual(tour.faults, []);
+  if (!CONSOLE_TOUR) assert.deepEqual(missed, []);
 }
 
 browserTest("the inspection reports overflow, parsed markup and an unlabelled field", async (ui) => {

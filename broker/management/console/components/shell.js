@@ -87,9 +87,6 @@ export function Shell() {
   const cluster = usePoll(`understudy/cluster${inSet(id === "overview" ? params.get("set") : null)}`);
   /** @type {Polled<import("./problems.js").Report>} */
   const report = usePoll("understudy/problems");
-  /** @type {Polled<Pick<Cluster, "problems">>} */
-  const ofAllSets = usePoll("understudy/problems", 10_000);
-  const problems = ((cluster.data?.group && ofAllSets.data) || cluster.data)?.problems;
   const pages = PAGES.filter(({ allowed }) => allowed?.(cluster.data) ?? true);
   const page = pages.find((candidate) => candidate.id === id);
   // Whether there is a cluster map is not known before the first answer.
