@@ -22,7 +22,9 @@ pub(crate) struct LogView<'a> {
     pub(crate) history: &'a History,
     pub(crate) first: Index,
     pub(crate) durable: Index,
+    /// On a backup this includes its snapshot's position, which may be ahead of the commit.
     pub(crate) committed: Index,
+    pub(crate) known_committed: Index,
     pub(crate) cluster_version: ClusterVersion,
 }
 
@@ -44,6 +46,7 @@ impl Role {
                     first: primary.log_first(),
                     durable: primary.own_durable(),
                     committed: primary.committed(),
+                    known_committed: primary.committed(),
                     cluster_version: primary.cluster_version(),
                 })
             }
@@ -52,6 +55,7 @@ impl Role {
                 first: backup.first(),
                 durable: backup.durable(),
                 committed: backup.committed(),
+                known_committed: backup.known_committed(),
                 cluster_version: backup.cluster_version(),
             }),
             Self::Restarting(_) | Self::Recovering => None,

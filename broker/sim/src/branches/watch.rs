@@ -38,7 +38,7 @@ impl Watch {
         let replicas = set.machines.iter().filter_map(|machine| machine.process.as_ref());
         for process in replicas.chain(set.standby.as_ref().and_then(|standby| standby.process())) {
             let core = process.node.core();
-            if has_committed_state(process, &set.witness)
+            if has_committed_state(process)
                 && let Some((_, expected)) = self.tables.range(..=core.last_index()).next_back()
                 && table_of(core) != *expected
             {

@@ -72,13 +72,12 @@ impl Reference {
     }
 }
 
-/// Whether the process certainly has a state of the committed log. Its status counts any snapshot as committed, even that of a
-/// deposed primary.
-pub(crate) fn has_committed_state(process: &Process, witness: &Witness) -> bool {
+/// Whether the process certainly has a state of the committed log. 
+pub(crate) fn has_committed_state(process: &Process) -> bool {
     let (core, status) = (process.node.core(), process.shared.status.borrow());
     core.base_complete()
         && core.last_index() <= status.committed
-        && witness.committed_epoch_from(core.last_index()) == Some(status.last.epoch)
+        
 }
 
 /// `None` also if the core has only a copy of the virtual host.

@@ -142,7 +142,7 @@ impl World {
             // A snapshot can lack blocks that its last records remove, so the whole log must be applied.
             let is_applied = process.shared.status.borrow().last.index == core.last_index();
             if !is_applied
-                || !has_committed_state(process, &self.witness)
+                || !has_committed_state(process)
                 || core.last_index() != reference.core().last_index()
             {
                 continue;
