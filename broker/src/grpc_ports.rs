@@ -14,6 +14,7 @@ use understudy_proto::relays_server::RelaysServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_proto::set_backups_server::SetBackupsServer;
 use understudy_proto::spread_commands_server::SpreadCommandsServer;
+use understudy_proto::statistics_server::StatisticsServer;
 
 use crate::control::{ControlService, DisasterRecoveryService, HibernationService, SetBackupService};
 use crate::group::{CatalogService, TransferService};
@@ -42,6 +43,7 @@ pub(crate) fn serve_cluster(
         .add_service(SetBackupsServer::new(SetBackupService::new(recovery.clone())))
         .add_service(DisasterRecoveryServer::new(recovery))
         .add_service(HibernationServer::new(HibernationService(control.core.clone())))
+        .add_service(StatisticsServer::from_arc(management.clone()))
         .add_service(management.into_service())
         .add_service(ControlServer::new(control));
     let incoming = tls.incoming_with(listener, packets);

@@ -14,6 +14,7 @@ mod local;
 mod object_storage;
 mod output;
 mod private_file;
+mod progress;
 mod prompt;
 mod summary;
 
@@ -37,20 +38,30 @@ fn main() -> ExitCode {
 }
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
-    tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
-        .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
-        .init();
+    // A log line would garble the screen of `top`.
+    if !matches!(command, Command::Top(_)) {
+        tracing_subscriber::fmt()
+            .with_writer(std::io::stderr)
+            .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
+            .init();
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     match command {
         Command::Dev(options) => runtime.block_on(dev::run(options)),
         Command::Status(options) => runtime.block_on(status::run(options)),
+        Command::Problems(options) => runtime.block_on(management::health::problems(options)),
+        Command::Failovers(options) => runtime.block_on(management::health::failovers(options)),
+        Command::Standbys(options) => runtime.block_on(management::health::standbys(options)),
         Command::Switchover(options) => runtime.block_on(switchover::switchover(options)),
         Command::Force(options) => runtime.block_on(switchover::force(options)),
         Command::Queue(options) => runtime.block_on(management::queue(options)),
-        Command::Exchange(options) => runtime.block_on(management::list(Kind::Exchanges, options)),
-        Command::Binding(options) => runtime.block_on(management::list(Kind::Bindings, options)),
-        Command::Connection(options) => runtime.block_on(management::list(Kind::Connections, options)),
+        Command::Exchange(command) => runtime.block_on(management::topology::exchange(command)),
+        Command::Binding(command) => runtime.block_on(management::topology::binding(command)),
+        Command::Connection(command) => runtime.block_on(management::clients::connection(command)),
+        Command::Channel(options) => runtime.block_on(management::list(Kind::Channels, options)),
+        Command::Session(options) => runtime.block_on(management::list(Kind::Sessions, options)),
+        Command::Node(command) => runtime.block_on(management::node(command)),
+        Command::Top(options) => runtime.block_on(management::top::run(options)),
         Command::Consumer(options) => runtime.block_on(management::list(Kind::Consumers, options)),
         Command::Transaction(options) => runtime.block_on(management::transactions::run(options)),
         Command::Vhost(options) => runtime.block_on(admin::vhost(options)),

@@ -320,3 +320,7 @@ pub const DEFAULT_BRANCH_TIMEOUT: std::time::Duration = std::time::Duration::fro
 
 /// A move refuses new branches while it waits for those that are prepared, but only until one has reached this age.
 pub const MAX_BRANCH_AGE_IN_MOVE: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// The cluster version from which every replica honours a queue's pause.
+pub const PAUSES_SINCE: u32 = 5;
+pub const MAX_PAUSED_QUEUES: usize = MAX_INTERNAL_PARAMETERS;

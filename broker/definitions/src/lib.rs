@@ -10,6 +10,7 @@ pub mod links;
 mod outline;
 mod passwords;
 mod plan;
+mod preview;
 mod rabbitmq;
 mod report;
 mod sections;
@@ -23,6 +24,7 @@ pub use json::{from_arguments, from_table, to_arguments, to_table};
 pub use outline::{members, parse_part};
 pub use passwords::{HashedPassword, PlainPassword, PlainPasswords};
 pub use plan::{Plan, Reading, plan, plan_sections, plan_unhashed};
+pub use preview::Preview;
 pub use rabbitmq::export_for_rabbitmq;
 pub use report::Report;
 

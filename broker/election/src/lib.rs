@@ -45,6 +45,7 @@
 //! lets the recovery proceed. A new cluster, whose logs are all empty, starts in the same way at epoch 1.
 
 mod candidate;
+mod cause;
 mod decide;
 mod force;
 mod lease;
@@ -54,6 +55,7 @@ mod stored;
 mod tracker;
 mod view;
 
+pub use cause::Cause;
 pub use decide::{Decision, decide};
 pub use lease::{
     Continuity, Lease, LeaseParts, MAX_LEASE_DURATION, MAX_MEMBERS, MalformedLease, NotElectable, NotHolder,

@@ -18,10 +18,12 @@ use crate::budget::{Budget, Reservation};
 use crate::call::Call;
 use crate::connections::Connections;
 use crate::error::{ApiError, Result};
+use crate::events::EventLog;
 use crate::host::{Client, Host, NodeReport};
 use crate::load::{Growth, Load};
 use crate::logins::Logins;
 use crate::primary::Primary;
+use crate::problems::Monitor;
 use crate::response::Response;
 use crate::routes::Routes;
 use crate::sets::{Asked, Routed, Sets};
@@ -85,6 +87,7 @@ pub struct Api {
     settings: Settings,
     connections: Arc<Connections>,
     statistics: Statistics,
+    monitor: Monitor,
     logins: Logins,
     routes: Routes,
     options: Options,
@@ -120,10 +123,13 @@ impl Api {
             connections,
             statistics,
             logins,
+            monitor: Monitor::default(),
             routes: Routes::new(),
             options,
             budget: Budget::new(options.memory_limit),
         });
+        let checker: Arc<Self> = api.clone();
+        tokio::spawn(async move { checker.monitor.keep_up(&checker).await });
         let sampler = api.clone();
         tokio::spawn(async move { sampler.statistics.keep_up(&sampler.primary).await });
         api
@@ -169,6 +175,24 @@ impl Api {
     pub async fn reserve_upload(&self, user: &str, bytes: usize) -> std::result::Result<Reservation, ApiError> {
         let _waiting = self.budget.admit(user)?;
         Ok(self.budget.reserve_upload(user, bytes).await)
+    }
+
+    /// This process's problems and events, for another replica's [`Host::peer_health`].
+    pub fn health(&self) -> serde_json::Value {
+        serde_json::json!(self.monitor.health(self))
+    }
+
+    /// Takes the operator's report on this cluster. Returns whether it is valid.
+    pub fn note_operator_report(&self, json: &[u8]) -> bool {
+        self.monitor.note_operator(self.primary.status().epoch, json)
+    }
+
+    pub fn event_log(&self) -> Arc<EventLog> {
+        self.monitor.event_log().clone()
+    }
+
+    pub(crate) fn monitor(&self) -> &Monitor {
+        &self.monitor
     }
 
     pub(crate) fn budget(&self) -> &Budget {

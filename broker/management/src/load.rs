@@ -10,6 +10,9 @@ use crate::message::MAX_PAYLOAD_BYTES;
 const ROW_BYTES: usize = 768;
 const TREE_BYTES: usize = 2048;
 
+/// A hundred problems. This fits a slot, so the report never waits behind a large list.
+const REPORT_BYTES: usize = 128 << 10;
+
 /// The size of parsed JSON relative to its text, at worst.
 const PARSED_FACTOR: usize = 90;
 
@@ -40,7 +43,7 @@ impl Growth {
         match self {
             Self::Known(load) => load.bytes,
             Self::WithObjects(bytes) => bytes(&core.object_counts()),
-            Self::WithConsumers => core.consumer_count() * TREE_BYTES,
+            Self::WithConsumers => core.consumer_count() * 2 * TREE_BYTES,
             Self::WithBranches => {
                 let BranchFigures { in_doubt, heuristic, .. } = core.branch_figures();
                 (in_doubt + heuristic) * TREE_BYTES
@@ -54,9 +57,14 @@ impl Growth {
         let parsed = body_bytes.min(MAX_OBJECT_BYTES) * PARSED_FACTOR;
         let segments: Vec<_> = path.split('/').collect();
         Self::WithObjects(match (method.is_safe(), &segments[..]) {
-            (_, ["queues", _, _, "get" | "messages"]) => return change(PAYLOAD_FACTOR * MAX_PAYLOAD_BYTES),
+            (_, ["queues", _, _, "get" | "messages" | "message" | "search"]) => return change(PAYLOAD_FACTOR * MAX_PAYLOAD_BYTES),
+            (false, ["exchanges", _, _, "trace"]) => {
+                return Self::Known(Load { bytes: parsed + (1 << 20), waits_for_commit: false });
+            }
             (false, ["exchanges", _, _, "publish"]) => return change(parsed + PAYLOAD_FACTOR * body_bytes),
             (false, ["definitions", ..]) => return change(parsed + IMPORT_FACTOR * body_bytes),
+            // A preview reads all definitions, so it takes the user's whole share.
+            (false, ["understudy", "definitions", ..]) => return change(usize::MAX),
             (false, _) => return change(parsed),
 
             (_, ["definitions", ..]) => {
@@ -64,8 +72,15 @@ impl Growth {
             }
             (_, ["overview"]) => |it| (it.queues + it.clients) * ROW_BYTES,
             (_, ["vhosts"] | ["vhosts", _]) => |it| it.queues * ROW_BYTES + it.exchanges * TREE_BYTES,
+            (_, [.., "history"]) => return Self::Known(Load { bytes: 720 * ROW_BYTES, waits_for_commit: false }),
+            (_, ["queues", _, _, "unacked"]) => |it| (10_000 + it.clients) * ROW_BYTES,
             (_, ["queues"] | ["queues", _]) => |it| it.queues * ROW_BYTES,
-            (_, ["queues", _, _] | ["channels", _] | ["consumers", ..]) => return Self::WithConsumers,
+            (_, ["queues", _, _] | ["channels" | "connections", _] | ["consumers", ..]) => {
+                return Self::WithConsumers;
+            }
+            (_, ["understudy", "problems" | "failovers" | "standbys"]) => {
+                return Self::Known(Load { bytes: REPORT_BYTES, waits_for_commit: false });
+            }
             (_, ["understudy", "transactions", ..]) => return Self::WithBranches,
             (_, ["exchanges"] | ["exchanges", _]) => |it| it.exchanges * ROW_BYTES,
             (_, ["bindings", ..] | [_, _, _, "bindings", ..]) => |it| (it.queues + it.bindings) * ROW_BYTES,
@@ -74,6 +89,7 @@ impl Growth {
             (_, ["shovels" | "federation-links", ..] | ["understudy", "links" | "group", ..]) => {
                 |it| (it.clients + it.settings) * TREE_BYTES
             }
+            (_, ["whoami", "permissions"]) => |it| it.settings * TREE_BYTES,
             (_, [subject, ..]) if is_list_of_settings(subject, &segments) => |it| it.settings * TREE_BYTES,
             _ => return Self::Known(Load { bytes: 0, waits_for_commit: false }),
         })
@@ -102,8 +118,9 @@ mod tests {
         });
         assert_eq!(
             unreserved.collect::<Vec<_>>().join(" "),
-            "whoami version auth/hash_password/{password} cluster-name nodes nodes/{node} nodes/{node}/memory \
-             understudy/cluster aliveness-test/{vhost} exchanges/{vhost}/{name} connections/{connection} users/{user} \
+            "whoami queues/{vhost}/{name}/permissions exchanges/{vhost}/{name}/permissions \
+             version auth/hash_password/{password} cluster-name nodes nodes/{node} nodes/{node}/memory \
+             understudy/cluster aliveness-test/{vhost} exchanges/{vhost}/{name} users/{user} \
              permissions/{vhost}/{user} topic-permissions/{vhost}/{user} \
              topic-permissions/{vhost}/{user}/{exchange} policies/{vhost}/{name} \
              operator-policies/{vhost}/{name} user-limits/{user} parameters/{component}/{vhost}/{name} \

@@ -5,13 +5,14 @@ use http::Method;
 use crate::call::Call;
 
 /// A read applies those of these that suit its answer.
-const OF_READS: [&str; 20] = [
+const OF_READS: [&str; 21] = [
     "after",
     "columns",
     "count",
     "download",
     "lengths_age",
     "lengths_incr",
+    "match_client",
     "memory",
     "msg_rates_age",
     "msg_rates_incr",
@@ -32,9 +33,13 @@ const OF_READS: [&str; 20] = [
 pub(crate) fn warn(call: &Call, path: &str) {
     let method = call.request().method();
     let (parameters, reads_body): (&[&str], _) = match (method, path) {
+        (_, "queues/{vhost}/{name}/messages") => (&["after", "count", "decode", "offset", "set", "time_ms", "truncate"], false),
+        (_, "queues/{vhost}/{name}/search") => (&["count", "cursor", "decode", "in", "set", "text", "truncate"], false),
+        (_, "queues/{vhost}/{name}/message") => (&["from", "id", "numbering", "set"], false),
         _ if method.is_safe() => (&OF_READS, false),
         (&Method::DELETE, "queues/{vhost}/{name}") => (&["if-empty", "if_empty", "if-unused", "if_unused"], true),
         (&Method::DELETE, "exchanges/{vhost}/{name}") => (&["if-unused", "if_unused"], true),
+        (_, "understudy/definitions/preview") => (&["default_vhost"], true),
         (&Method::DELETE, _) => (&[], false),
         _ if path.starts_with("understudy/transactions/") => (&[], false),
         _ => (

@@ -24,6 +24,7 @@ mod shutdown;
 mod standby;
 mod status;
 mod storage;
+mod terms;
 mod upstream;
 
 pub mod wire;
@@ -47,6 +48,7 @@ pub use storage::log_reads::{ChunkToSend, read_log, read_messages, read_part};
 pub use storage::recorded_sets::RecordedSets;
 pub use storage::recovery::{Inconsistency, Rebuild, Recovered};
 pub use storage::transfer_reads::TransferReader;
+pub use terms::TermStart;
 
 // The names that versions 0.1.0 and 0.1.1 exported.
 pub use self::{

@@ -68,6 +68,10 @@ fn describe(command: &AdminCommand) -> Option<String> {
         ClearPolicy { vhost, operator, name } => format!("clear {} '{name}' in '{vhost}'", policy_kind(operator)),
         SetDefaultQueueType { vhost, .. } => format!("set the default queue type of '{vhost}'"),
         SetGlobalParameter { name, .. } => format!("change global parameter '{name}'"),
+        SetParameter { vhost, parameter } if command.as_queue_pause().is_some() => {
+            let verb = if parameter.value.is_empty() { "resume" } else { "pause" };
+            format!("{verb} queue '{}' in '{vhost}'", parameter.name)
+        }
         SetParameter { vhost, parameter } if command.resolves_branch() => {
             format!("XA branch of '{}' in '{vhost}': {}", parameter.name, parameter.value)
         }

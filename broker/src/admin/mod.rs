@@ -7,6 +7,7 @@ mod audit;
 mod convert;
 mod definitions;
 mod parameters;
+mod preview;
 mod validation;
 
 use std::net::SocketAddr;
@@ -83,11 +84,7 @@ impl LocalNode {
         substitute: impl Fn(AdminCommand) -> AdminCommand,
     ) -> Result<Vec<wire::AdminOutcome>, Status> {
         convert::check_change_count(&changes)?;
-        let mut changes = validation::check_costs(&caller.user, changes.into_iter().map(convert::command)).await;
-        if changes.iter().flatten().any(validation::concerns_vhost) {
-            changes = self.inspect(move |core| validation::apply_protection(core, changes)).await?;
-        }
-        self.complete_parameters(&mut changes).await?;
+        let changes: validation::Changes = self.prepare(&caller.user, changes).await?;
         let checked = changes.iter().map(|change| change.as_ref().map(convert::warning).map_err(String::clone));
         let checked = checked.collect();
         let commands: Vec<_> = changes.into_iter().flatten().collect();
@@ -96,8 +93,8 @@ impl LocalNode {
         Ok(convert::outcomes(checked, outcomes).outcomes)
     }
 
-    /// Applies and logs a decision on a branch, which [`Self::administer`] refuses. Returns the reason for a refusal.
-    pub(crate) async fn resolve_branch(&self, caller: Caller, command: AdminCommand) -> Result<Option<String>, Status> {
+    /// Applies and logs an XA decision or a pause, which [`Self::administer`] refuses. Returns the reason for a refusal.
+    pub(crate) async fn apply_locally(&self, caller: Caller, command: AdminCommand) -> Result<Option<String>, Status> {
         let audit: Audit = Audit::new(caller.user, caller.client, std::slice::from_ref(&command));
         Ok(self.run_audited(audit, vec![command]).await?.pop().and_then(|outcome| Some(outcome.err()?.to_string())))
     }
@@ -172,6 +169,16 @@ impl LocalNode {
             // Send an empty request to get a refusal that names the primary.
             None => self.await_earlier_changes().await.and_then(|()| Err(RequestError::PrimaryChanged.into())),
         }
+    }
+
+    /// Converts, validates and completes the changes.
+    async fn prepare(&self, user: &str, changes: Vec<wire::AdminChange>) -> Result<validation::Changes, Status> {
+        let mut changes = validation::check_costs(user, changes.into_iter().map(convert::command)).await;
+        if changes.iter().flatten().any(validation::concerns_vhost) {
+            changes = self.inspect(move |core| validation::apply_protection(core, changes)).await?;
+        }
+        self.complete_parameters(&mut changes).await?;
+        Ok(changes)
     }
 
     async fn complete_parameters(&self, changes: &mut [Result<AdminCommand, String>]) -> Result<(), Status> {

@@ -18,6 +18,7 @@ mod exchange;
 mod member;
 mod metrics;
 mod policies;
+mod preview;
 mod requests;
 mod routing;
 mod service;

@@ -11,10 +11,11 @@ mod queue_metrics;
 mod rabbitmq_metrics;
 mod service;
 mod sets;
+mod statistics;
 
 use std::sync::Arc;
 
-use understudy_management::{Api, Connections, Options, Replica, Settings};
+use understudy_management::{Api, Connections, EventLog, Options, Replica, Settings};
 
 pub(crate) use self::host::Process;
 pub(crate) use self::queue_metrics::QueueMetrics;
@@ -49,6 +50,10 @@ impl Management {
         options.redacts_link_passwords = config.management.redact_link_passwords;
         let api = Api::start_with(Box::new(host), Box::new(sets), replica, settings, connections, options);
         Arc::new(Self { api, config, core, dialer })
+    }
+
+    pub(crate) fn event_log(&self) -> Arc<EventLog> {
+        self.api.event_log()
     }
 
     pub(crate) fn queue_metrics(&self) -> QueueMetrics {

@@ -21,7 +21,7 @@ const GAUGES: [Metric; 4] = [
     ("queue_consumers", "Consumers of the queue", |queue| queue.figures.consumers),
     (
         "queue_oldest_message_age_seconds",
-        "Seconds since the queue's oldest message arrived, at most the broker's uptime except in streams; 0 if the queue is empty",
+        "Seconds since the queue's oldest message arrived, or a lower bound after a restore, promotion or move; 0 if the queue is empty",
         |queue| queue.oldest_age.unwrap_or_default().as_secs(),
     ),
 ];

@@ -3,15 +3,21 @@
 mod access;
 mod cluster;
 mod costs;
+mod diagnosis;
 pub(crate) mod http;
 mod input;
 mod limits;
 mod messages;
 mod monitoring;
 mod objects;
+mod preview;
+mod own_permissions;
+mod problems;
 mod revocation;
+mod search;
 mod streams;
 mod tokens;
+mod trace;
 
 use crate::harness::{Settings, Single, free_ports, loopback};
 use http::Api;

@@ -48,6 +48,8 @@ pub(crate) enum VhostCommand {
         #[command(flatten)]
         target: TargetOptions,
     },
+    /// Change a virtual host's description, tags or protection from deletion
+    Update(super::topology::VhostUpdate),
     /// Set the type of durable queues that are declared without x-queue-type; existing queues keep their type
     DefaultQueueType {
         /// Name of the virtual host
@@ -80,6 +82,9 @@ pub(crate) enum VhostCommand {
     },
     /// List virtual hosts
     List {
+        /// List only names that contain this text, ignoring case
+        #[arg(long, value_name = "TEXT")]
+        name: Option<String>,
         /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
@@ -138,6 +143,9 @@ pub(crate) enum UserCommand {
     },
     /// List users, except those in the brokers' users file
     List {
+        /// List only names that contain this text, ignoring case
+        #[arg(long, value_name = "TEXT")]
+        name: Option<String>,
         /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
@@ -325,6 +333,9 @@ pub(crate) enum PolicyCommand {
     },
     /// List policies in order of precedence
     List {
+        /// List only names that contain this text, ignoring case
+        #[arg(long, value_name = "TEXT")]
+        name: Option<String>,
         /// List only policies in this virtual host
         #[arg(long, value_name = "VHOST")]
         vhost: Option<String>,
@@ -381,6 +392,9 @@ pub(crate) enum DefinitionsCommand {
         /// Virtual host for entries that name none, as in an export of a single virtual host
         #[arg(long, value_name = "VHOST", default_value = "/")]
         vhost: String,
+        /// Show what would be created, changed or refused, and change nothing
+        #[arg(long)]
+        dry_run: bool,
         /// Print the import report as JSON
         #[arg(long)]
         json: bool,

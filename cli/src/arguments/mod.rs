@@ -5,21 +5,29 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 
 mod administration;
+mod clients;
+mod find;
 mod group;
 mod kubernetes;
 mod links;
 mod local;
+mod problems;
 mod queues;
 mod recovery;
+mod topology;
 mod transactions;
 
 pub(crate) use administration::*;
+pub(crate) use clients::*;
+pub(crate) use find::*;
 pub(crate) use group::*;
 pub(crate) use kubernetes::*;
 pub(crate) use links::*;
 pub(crate) use local::*;
+pub(crate) use problems::*;
 pub(crate) use queues::*;
 pub(crate) use recovery::*;
+pub(crate) use topology::*;
 pub(crate) use transactions::*;
 
 #[derive(Debug, Parser)]
@@ -35,6 +43,14 @@ pub(crate) enum Command {
     Dev(DevOptions),
     /// Show the primary, the in-sync set and each replica's position
     Status(StatusOptions),
+    /// List what is wrong, with remedies; exits with 0 (nothing), 1 (warnings), 2 (critical) or 3 (unknown)
+    Problems(HealthOptions),
+    /// List recent failovers and switchovers with their reason and duration
+    Failovers(HealthOptions),
+    /// List remote standbys with their lag, and running, recent and scheduled backups
+    Standbys(HealthOptions),
+    /// Watch problems, replicas, rates, queues and connections in a live terminal view
+    Top(TopOptions),
     /// Move the primary role to an in-sync backup gracefully; each client is disconnected once
     Switchover(SwitchoverOptions),
     /// Force a replica to become primary as a last resort; confirmed messages that it lacks are lost
@@ -59,14 +75,24 @@ pub(crate) enum Command {
     Report(ReportOptions),
     /// Run a load test against a cluster's Service, as a Job in its namespace
     Perf(PerfOptions),
-    /// Inspect queues; peek at, move, redrive or purge their messages
+    /// Create, inspect and pause queues; publish, find, move, redrive or purge their messages
     Queue(QueueOptions),
-    /// List exchanges
-    Exchange(ListOnlyOptions),
-    /// List bindings
-    Binding(ListOnlyOptions),
-    /// List client connections
-    Connection(ListOnlyOptions),
+    /// List, create and delete exchanges; publish a message or trace its route
+    #[command(subcommand)]
+    Exchange(ExchangeCommand),
+    /// List, create and delete bindings
+    #[command(subcommand)]
+    Binding(BindingCommand),
+    /// List, show and close client connections
+    #[command(subcommand)]
+    Connection(ConnectionCommand),
+    /// List channels
+    Channel(ListOnlyOptions),
+    /// List the sessions of clients that survive a failover
+    Session(ListOnlyOptions),
+    /// List the brokers with their memory and disk space
+    #[command(subcommand)]
+    Node(NodeCommand),
     /// List consumers
     Consumer(ListOnlyOptions),
     /// List the prepared branches of distributed (XA) transactions, and decide them by hand
@@ -85,7 +111,7 @@ pub(crate) enum Command {
     Policy(PolicyOptions),
     /// Manage shovels and federation upstreams
     Parameter(ParameterOptions),
-    /// Show and resume shovels and federation links
+    /// Show, restart and resume shovels and federation links
     Link(LinkOptions),
     /// Export or import users, virtual hosts, policies and topology in RabbitMQ's definitions format
     Definitions(DefinitionsOptions),

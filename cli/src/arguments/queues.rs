@@ -6,6 +6,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::administration::TargetOptions;
+use super::topology::{Declaration, NewMessage};
 
 #[derive(Debug, Args)]
 pub(crate) struct QueueOptions {
@@ -28,6 +29,19 @@ pub(crate) enum QueueCommand {
         #[command(flatten)]
         queue: OneQueue,
     },
+    /// Explain why a queue is growing, with its consumers and its last hour
+    Diagnose {
+        #[command(flatten)]
+        queue: OneQueue,
+    },
+    /// List a queue's unacknowledged messages and the clients that hold them, longest held first
+    Unacked {
+        #[command(flatten)]
+        queue: OneQueue,
+        /// Maximum number of messages, from 1 to 500
+        #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u16).range(1..=500))]
+        count: u16,
+    },
     /// Print a queue's oldest messages without changing their order or delivery counts
     Peek {
         #[command(flatten)]
@@ -48,6 +62,13 @@ pub(crate) enum QueueCommand {
         #[arg(long, value_name = "BYTES", default_value_t = 4096)]
         truncate: u32,
     },
+    /// Search a queue or stream by ID, header or text; optionally download, move, redrive or delete the matches
+    Find {
+        #[command(flatten)]
+        queue: OneQueue,
+        #[command(flatten)]
+        options: super::FindOptions,
+    },
     /// Move ready messages to another queue; each message moves atomically, also across a failover
     Move {
         #[command(flatten)]
@@ -65,6 +86,27 @@ pub(crate) enum QueueCommand {
         #[command(flatten)]
         selection: Selection,
     },
+    /// Create a queue, unless it exists with the same settings
+    Create {
+        #[command(flatten)]
+        queue: OneQueue,
+        /// Type of the queue (default: the virtual host's default type)
+        #[arg(long = "type", value_name = "TYPE", value_parser = ["classic", "quorum", "stream"])]
+        kind: Option<String>,
+        #[command(flatten)]
+        declaration: Declaration,
+    },
+    /// Publish one message to a queue and wait for its confirm
+    Publish {
+        #[command(flatten)]
+        queue: OneQueue,
+        #[command(flatten)]
+        message: NewMessage,
+    },
+    /// Stop a queue's deliveries; it still accepts messages
+    Pause(OneQueue),
+    /// Let a paused queue deliver again
+    Resume(OneQueue),
     /// Delete a queue's ready messages; unacknowledged messages stay
     Purge {
         #[command(flatten)]
@@ -141,6 +183,9 @@ pub(crate) enum ListCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
+    /// List only entries with this text in a name, ignoring case
+    #[arg(long = "name", value_name = "TEXT")]
+    pub(crate) filter: Option<String>,
     /// List only this virtual host (default: all)
     #[arg(long, value_name = "VHOST", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) vhost: Option<String>,

@@ -7,14 +7,14 @@ use crate::imports::{imported_modules, violations};
 // Each list has all modules of one folder. A module may import only those listed before it.
 const CORE: &str = "bounds work context command effect error arguments definitions inspection collections policy \
                     routing unenforced transfer admin_command group_repair spread move_command branch_command \
-                    queue state primary core";
+                    pause_command queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.
 const PRIMARY: &str = "records session consumers features Primary flows methods resume group admin";
 const BROKER: &str = "parent process_memory inspect config resources shared_store seal_mark open_log kubernetes metrics handle \
                       event_loop journal_thread checkpoint_thread core_thread lease_requests auth peers elector node_io admin group links \
                       control inactive amqp management http grpc_ports runtimes run";
 const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology group controller http leader";
-const CLI: &str = "output prompt private_file object_storage backup_file arguments control kubernetes fake_api local summary commands";
+const CLI: &str = "progress output prompt private_file object_storage backup_file arguments control kubernetes fake_api local summary commands";
 
 fn check(src: &str, folder: Option<&str>, layers: &str) -> Vec<String> {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(src);

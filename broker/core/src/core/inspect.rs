@@ -8,7 +8,8 @@ use std::time::Duration;
 use understudy_protocol::MethodId;
 use understudy_record::{Binding, Destination, QueueId, SessionId, ShortStr};
 
-use crate::command::{Account, Command, ConnectionId, ConnectionInfo};
+use crate::primary::admin::trace::RouteTrace;
+use crate::command::{Publish, Account, Command, ConnectionId, ConnectionInfo};
 use crate::core::Core;
 use crate::effect::AmqpError;
 use crate::error;
@@ -142,6 +143,10 @@ impl Core {
         offsets.map(|(name, stored)| (name.clone(), stored.next)).collect()
     }
 
+    pub fn is_queue_paused(&self, id: QueueId) -> bool {
+        self.state().is_paused(id)
+    }
+
     pub fn queue_deliveries(&self, id: QueueId) -> Option<DeliveryCounts> {
         Some(self.visible_queue(id)?.traffic.deliveries())
     }
@@ -194,6 +199,13 @@ impl Core {
     /// In no particular order.
     pub fn bindings_to(&self, vhost: &ShortStr, destination: &Destination) -> Vec<Binding> {
         self.vhosts_named(Some(vhost)).flat_map(|vhost| vhost.bindings_to(destination)).cloned().collect()
+    }
+
+    /// Where the message would go now, or why it would be refused. Checks no permission. `None`: there is no such exchange.
+    pub fn trace_route(&self, vhost: &ShortStr, publish: &Publish) -> Option<Result<RouteTrace, String>> {
+        let (primary, here) = (self.primary()?, self.state().vhosts().named(vhost)?);
+        let exists: bool = publish.exchange.is_empty() || self.describe_exchange(vhost, &publish.exchange).is_some();
+        exists.then(|| primary.trace(here, publish))
     }
 
     // ---- clients

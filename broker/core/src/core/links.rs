@@ -33,7 +33,7 @@ impl Core {
     /// How many messages the queue's consumers could take now, up to [`MAX_LOOK_AHEAD`](crate::MAX_LOOK_AHEAD).
     pub fn consumer_credit(&self, queue: QueueId) -> u64 {
         let credit = self.primary().and_then(|it| it.consumers().client_credit(queue, it.sessions()));
-        credit.unwrap_or_default() as u64
+        credit.filter(|_| !self.state().is_paused(queue)).unwrap_or_default() as u64
     }
 
     /// Each with its virtual host. The values include passwords.

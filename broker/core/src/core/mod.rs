@@ -2,6 +2,7 @@
 //! the modules below have the other methods.
 
 mod branches;
+pub(crate) mod consumption;
 pub(crate) mod delayed;
 mod group;
 pub(crate) mod inspect;

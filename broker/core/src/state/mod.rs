@@ -205,6 +205,10 @@ impl State {
         &self.global_parameters
     }
 
+    pub(crate) fn is_paused(&self, queue: QueueId) -> bool {
+        self.parameters.paused().contains(&queue)
+    }
+
     pub(crate) fn parameters(&self) -> &parameters::Parameters {
         &self.parameters
     }

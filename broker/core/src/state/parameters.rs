@@ -3,30 +3,36 @@
 //! *Internal* parameters are state that the broker keeps for itself. They belong to the default virtual host, which cannot be
 //! deleted, and are replicated like the others, but are not part of the definitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use understudy_record::{ParameterSpec, ShortStr, VhostId};
+use understudy_record::{ParameterSpec, QueueId, ShortStr, VhostId};
+
+use crate::pause_command::QueuePause;
 
 /// Whether parameters of this component are internal.
 pub fn is_internal_component(component: &ShortStr) -> bool {
     component.as_bytes().starts_with(b"understudy.")
 }
 
-/// By virtual host, component and name.
 #[derive(Debug, Default)]
-pub(crate) struct Parameters(BTreeMap<(VhostId, ShortStr, ShortStr), ParameterSpec>);
+pub(crate) struct Parameters {
+    /// By virtual host, component and name.
+    all: BTreeMap<(VhostId, ShortStr, ShortStr), ParameterSpec>,
+    /// An index of the parameters that pause queues, because every delivery consults it.
+    paused: BTreeSet<QueueId>,
+}
 
 impl Parameters {
     pub(crate) fn get(&self, vhost: VhostId, component: &ShortStr, name: &ShortStr) -> Option<&ParameterSpec> {
-        self.0.get(&(vhost, component.clone(), name.clone()))
+        self.all.get(&(vhost, component.clone(), name.clone()))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.all.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty()
     }
 
     /// Those that administrators have set.
@@ -35,26 +41,34 @@ impl Parameters {
     }
 
     pub(crate) fn internal(&self, component: ShortStr) -> impl Iterator<Item = &ParameterSpec> {
-        let rest = self.0.range((VhostId::DEFAULT, component.clone(), ShortStr::EMPTY)..);
+        let rest = self.all.range((VhostId::DEFAULT, component.clone(), ShortStr::EMPTY)..);
         rest.take_while(move |((vhost, of, _), _)| *vhost == VhostId::DEFAULT && *of == component).map(|(_, it)| it)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (VhostId, &ParameterSpec)> {
-        self.0.iter().map(|((vhost, ..), parameter)| (*vhost, parameter))
+        self.all.iter().map(|((vhost, ..), parameter)| (*vhost, parameter))
+    }
+
+    /// It may include deleted queues.
+    pub(crate) fn paused(&self) -> &BTreeSet<QueueId> {
+        &self.paused
     }
 
     /// An empty value removes the parameter.
     pub(super) fn set(&mut self, vhost: VhostId, parameter: &ParameterSpec) {
         let (component, name) = (parameter.component.detached(), parameter.name.detached());
         let key = (vhost, component.clone(), name.clone());
+        if let Some(QueuePause { queue, is_paused }) = QueuePause::of(parameter) {
+            _ = if is_paused { self.paused.insert(queue) } else { self.paused.remove(&queue) };
+        }
         if parameter.value.is_empty() {
-            self.0.remove(&key);
+            self.all.remove(&key);
         } else {
-            self.0.insert(key, ParameterSpec { component, name, ..parameter.clone() });
+            self.all.insert(key, ParameterSpec { component, name, ..parameter.clone() });
         }
     }
 
     pub(super) fn forget_vhost(&mut self, vhost: VhostId) {
-        self.0.retain(|(of, ..), _| *of != vhost);
+        self.all.retain(|(of, ..), _| *of != vhost);
     }
 }

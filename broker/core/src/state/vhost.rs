@@ -259,15 +259,20 @@ impl Vhost {
         if exchange.is_empty() && message.has_one_key() {
             return self.names.get(message.routing_key).copied().into_iter().collect();
         }
+        self.route_observed(exchange, message, work, |_, _| ())
+    }
+
+    /// Also reports what each exchange does with the message.
+    pub(crate) fn route_observed(&self, exchange: &ShortStr, message: &Routed<'_>, work: &Work, mut observe: impl FnMut(&ShortStr, Hop<'_>)) -> Vec<QueueId> {
         // Each binding adds at most one target, however many routing keys match.
         let mut targets = Vec::new();
         let mut onward = NextExchanges::default();
-        let mut steps = self.collect_matches(exchange, message, &mut targets, &mut onward);
+        let mut steps = self.collect_matches(exchange, message, &mut targets, &mut onward, &mut observe);
         let mut visited = 0;
         while let Some(next) = onward.order.get(visited).copied() {
             visited += 1;
             if next != exchange {
-                steps += self.collect_matches(next, message, &mut targets, &mut onward);
+                steps += self.collect_matches(next, message, &mut targets, &mut onward, &mut observe);
             }
         }
         work.add(visited + (steps + message.selector_steps() + targets.len()) / ROUTING_STEPS_PER_UNIT);
@@ -285,24 +290,25 @@ impl Vhost {
         message: &Routed<'_>,
         targets: &mut Vec<QueueId>,
         onward: &mut NextExchanges<'a>,
+ observe: &mut impl FnMut(&ShortStr, Hop<'_>),
     ) -> usize {
         if name.is_empty() {
-            targets.extend(message.keys().filter_map(|key| self.names.get(key)));
+            let named = message.keys().filter_map(|key| self.names.get(key));
+targets.extend(named.inspect(|id| observe(name, Hop::Named(**id))));
             return message.keys().count();
         }
-        let Some(exchange) = self.exchanges.get(name) else { return 0 };
-        if let Some(queue) = exchange.delays(message) {
+        let Some(exchange) = self.exchanges.get(name) else { observe(name, Hop::Missing); return 0; }; if let Some(queue) = exchange.delays(message) { observe(name, Hop::Delayed);
             targets.push(queue);
             return 0;
         }
         let (mut taken, mut steps) = (false, 0);
-        if !exchange.drops(self.id, message) {
+        if exchange.drops(self.id, message) { observe(name, Hop::Duplicate); } else {
             let is_live = |bound: &Bound| self.bindings.is_live(bound);
             steps = exchange.for_each_match(message, is_live, |binding| {
                 if !is_live(binding) || !message.is_selected_by(binding) {
                     return;
                 }
-                taken = true;
+                taken = true; observe(name, Hop::Binding(binding));
                 match &binding.destination {
                     Destination::Queue(queue) => targets.push(*queue),
                     Destination::Exchange(next) => onward.add(next),
@@ -310,10 +316,23 @@ impl Vhost {
             });
         }
         if let Some(alternate) = exchange.alternate().filter(|_| !taken) {
-            onward.add(alternate);
-        }
+            observe(name, Hop::Alternate(alternate)); onward.add(alternate);
+        } else if !taken { observe(name, Hop::Nowhere); }
         steps
     }
+}
+
+/// What one exchange does with a message.
+#[derive(Clone, Copy)]
+pub(crate) enum Hop<'a> {
+    /// The default exchange finds this queue by its name.
+    Named(QueueId),
+    Binding(&'a Bound),
+    Alternate(&'a ShortStr),
+    Nowhere,
+    Missing,
+    Duplicate,
+    Delayed,
 }
 
 /// The further exchanges that a message is routed to, in order of discovery and without duplicates.

@@ -32,6 +32,7 @@ mod long_waits;
 mod memory;
 mod memory_confirms;
 mod moves;
+mod pauses;
 mod permissions;
 mod policies;
 mod priorities;

@@ -9,18 +9,25 @@ mod exchanges;
 mod features;
 mod group;
 mod health;
+mod history;
 mod limits;
 mod links;
 mod messages;
 mod nodes;
 mod overview;
+mod own_permissions;
 mod parameters;
+mod pausing;
 mod permissions;
 mod policies;
 mod queues;
+mod search;
+mod source;
 mod stored;
 mod streams;
+mod trace;
 mod transactions;
+mod unacked;
 mod users;
 mod vhosts;
 
@@ -54,6 +61,9 @@ fn table() -> Vec<Route> {
     routes! {
         GET "overview" Viewer overview::get;
         GET "whoami" Viewer users::whoami;
+        GET "whoami/permissions" Viewer own_permissions::in_vhosts;
+        GET "queues/{vhost}/{name}/permissions" Viewer own_permissions::on_queue;
+        GET "exchanges/{vhost}/{name}/permissions" Viewer own_permissions::on_exchange;
         GET "version" Viewer overview::version;
         GET "auth/hash_password/{password}" Administrator users::hash_password;
         GET "cluster-name" Viewer parameters::cluster_name;
@@ -62,6 +72,10 @@ fn table() -> Vec<Route> {
         GET "nodes/{node}" Monitor nodes::get;
         GET "nodes/{node}/memory" Monitor nodes::memory;
         GET "understudy/cluster" Viewer cluster::get;
+        GET "understudy/history" Monitor history::of_cluster;
+        GET "understudy/problems" Viewer cluster::problems;
+        GET "understudy/failovers" Viewer cluster::failovers;
+        GET "understudy/standbys" Monitor cluster::standbys;
         POST "understudy/switchover" Administrator cluster::switch_over;
         GET "understudy/sessions" Viewer clients::sessions;
 
@@ -108,11 +122,18 @@ fn table() -> Vec<Route> {
         PUT "queues/{vhost}/{name}" Member queues::put;
         DELETE "queues/{vhost}/{name}" Member queues::delete;
         DELETE "queues/{vhost}/{name}/contents" Member queues::purge;
+        PUT "queues/{vhost}/{name}/pause" Member pausing::set::<true>;
+        PUT "queues/{vhost}/{name}/resume" Member pausing::set::<false>;
         GET "queues/{vhost}/{name}/bindings" Viewer bindings::of_queue;
+        GET "queues/{vhost}/{name}/history" Viewer history::of_queue;
+        GET "queues/{vhost}/{name}/unacked" Viewer unacked::list;
         POST "queues/{vhost}/{name}/get" Member messages::get;
         GET "queues/{vhost}/{name}/messages" Member browse::list;
         POST "queues/{vhost}/{name}/move" Member browse::move_to_queue;
         POST "queues/{vhost}/{name}/redrive" Member browse::redrive;
+        GET "queues/{vhost}/{name}/search" Member search::search;
+        GET "queues/{vhost}/{name}/message" Member browse::download;
+        POST "queues/{vhost}/{name}/delete-messages" Member browse::delete;
 
         GET "exchanges" Viewer exchanges::list;
         GET "exchanges/{vhost}" Viewer exchanges::list;
@@ -122,6 +143,7 @@ fn table() -> Vec<Route> {
         GET "exchanges/{vhost}/{name}/bindings/source" Viewer bindings::from_exchange;
         GET "exchanges/{vhost}/{name}/bindings/destination" Viewer bindings::to_exchange;
         POST "exchanges/{vhost}/{name}/publish" Member messages::publish;
+        POST "exchanges/{vhost}/{name}/trace" Member trace::trace;
 
         GET "bindings" Viewer bindings::list;
         GET "bindings/{vhost}" Viewer bindings::list;
@@ -208,6 +230,8 @@ fn table() -> Vec<Route> {
         POST "definitions" Administrator definitions::import;
         GET "definitions/{vhost}" Administrator definitions::export;
         POST "definitions/{vhost}" Administrator definitions::import;
+        POST "understudy/definitions/preview" Administrator definitions::preview;
+        POST "understudy/definitions/preview/{vhost}" Administrator definitions::preview;
 
         GET "feature-flags" Viewer features::flags;
         PUT "feature-flags/{name}/enable" Administrator features::enable;

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use super::scope::Kind;
 
 /// The fields of queues, exchanges and virtual hosts that are sums over the sets.
-const SUMMED: [&str; 13] = [
+const SUMMED: [&str; 14] = [
     "messages",
     "messages_ready",
     "messages_unacknowledged",
@@ -18,6 +18,7 @@ const SUMMED: [&str; 13] = [
     "dead_letters_waiting",
     "consumers",
     "consumer_details",
+    "recent_rates",
     "cluster_state",
 ];
 
@@ -40,7 +41,16 @@ pub(super) fn add_fragment(kind: Kind, whole: &mut Value, set: &str, fragment: V
     } else {
         let oldest = whole[AGE].as_u64().max(fragment.get(AGE).and_then(Value::as_u64));
         oldest.into_iter().for_each(|age| whole[AGE] = age.into());
+        // One fragment is enough for these.
+        for (field, value) in [("state", json!("paused")), ("oldest_message_age_is_lower_bound", json!(true))] {
+            if fragment.get(field) == Some(&value) {
+                whole[field] = value;
+            }
+        }
         add_fields(whole, fragment, &SUMMED);
+        if whole.get("diagnosis").is_some() {
+            crate::diagnosis::add(whole);
+        }
     }
     if kind == Kind::Queues {
         add(&mut whole["fragments"], json!([summary]));
@@ -48,6 +58,9 @@ pub(super) fn add_fragment(kind: Kind, whole: &mut Value, set: &str, fragment: V
 }
 
 pub(super) fn add_overview(whole: &mut Value, other: Value) {
+    if let (Some(Value::Array(sum)), Value::Array(other)) = (whole.get_mut("points"), &other["points"]) {
+        add_points(sum, other);
+    }
     if let Value::Object(other) = other {
         add_fields(whole, other, &SUMMED_IN_OVERVIEW);
     }
@@ -95,9 +108,41 @@ fn add_samples(sum: &mut Vec<Value>, other: Vec<Value>) {
     }
 }
 
+/// The points of a history start with their time, and are ordered by it. A gap in one set is a gap in the sum.
+fn add_points(sum: &mut Vec<Value>, other: &[Value]) {
+    sum.retain_mut(|point| {
+        let Ok(place) = other.binary_search_by_key(&point[0].as_u64(), |it| it[0].as_u64()) else { return false };
+        for (field, figure) in point.as_array_mut().into_iter().flatten().enumerate().skip(1) {
+            add(figure, other[place][field].clone());
+        }
+        true
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn histories_add_up_where_every_set_has_a_point() {
+        let mut whole = json!({"points": [[5, 1, 0.5], [10, 2, 0.5], [15, 3, 0.5]]});
+        add_overview(&mut whole, json!({"points": [[5, 10, 1.0], [15, 30, 2.0], [20, 40, 3.0]]}));
+        assert_eq!(whole, json!({"points": [[5, 11, 1.5], [15, 33, 2.5]]}));
+    }
+
+    #[test]
+    fn a_fragmented_queue_is_diagnosed_as_a_whole() {
+        let mut queue = Value::Null;
+        for (mut fragment, reason) in [
+            (json!({"messages_ready": 900}), "NoConsumers"),
+            (json!({"consumers": 1, "consumer_details": [{}], "recent_rates": {"ack": 9}}), "Draining"),
+            (json!({"state": "paused"}), "Paused"),
+        ] {
+            crate::diagnosis::add(&mut fragment);
+            add_fragment(Kind::Queues, &mut queue, "set", fragment);
+            assert_eq!(queue["diagnosis"]["reason"], reason);
+        }
+    }
 
     #[test]
     fn figures_add_up() {

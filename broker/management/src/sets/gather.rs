@@ -43,6 +43,7 @@ impl Routed<'_> {
             Merge::Check => self.check().await,
             Merge::Overview => self.overview().await,
             Merge::Nodes => self.nodes().await,
+            Merge::Reports => Ok(self.reports().await),
         }
     }
 
@@ -193,7 +194,7 @@ impl Routed<'_> {
     }
 
     /// In the group's order.
-    async fn ask_all(&self, asked: Asked, timeout: Duration) -> Vec<(&str, Answer)> {
+    pub(super) async fn ask_all(&self, asked: Asked, timeout: Duration) -> Vec<(&str, Answer)> {
         join_all(self.questions(asked, timeout, None)).await.into_iter().flatten().collect()
     }
 
@@ -221,7 +222,7 @@ impl Routed<'_> {
     }
 }
 
-async fn read_json(set: &str, response: Response) -> Answer<Value> {
+pub(super) async fn read_json(set: &str, response: Response) -> Answer<Value> {
     if !response.status().is_success() {
         return Err(failure(set, response).await);
     }

@@ -10,6 +10,7 @@ mod messages;
 mod moves;
 mod owner;
 mod placement;
+mod reports;
 mod scope;
 mod spread;
 

@@ -34,7 +34,9 @@ pub(super) enum InSpread {
 pub(super) enum Tool {
     Get,
     Browse,
-    /// Also a redrive.
+    Search,
+    Download,
+    /// Also a redrive or a deletion.
     Move,
 }
 
@@ -52,6 +54,8 @@ pub(super) enum Merge {
     Check,
     Overview,
     Nodes,
+    /// The lists of the sets that answer, and a note for each other set.
+    Reports,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,12 +87,17 @@ pub(super) fn of(method: &Method, path: &str) -> Option<Scope> {
         ) => Local,
         (_, ["feature-flags", ..]) => Local,
         (_, ["understudy", "cluster" | "switchover"]) => Chosen,
-        (_, ["understudy", "group", ..]) => First,
+        ("GET", ["understudy", "problems" | "failovers" | "standbys"]) => All(Merge::Reports),
+        (_, ["understudy", "group" | "definitions", ..]) => First,
         ("GET", ["aliveness-test", _]) => Vhost(Publish),
 
         ("GET", ["queues"] | ["queues", "detailed"]) => All(List(Queues)),
         ("GET", ["queues", _]) => summed(List(Queues)),
         ("GET", ["queues", _, _]) => summed(Object(Queues)),
+        ("PUT", ["queues", _, _, "pause" | "resume"]) => summed(Each),
+        ("GET", ["queues", _, _, "history"]) => summed(Overview),
+        ("GET", ["understudy", "history"]) => All(Overview),
+        ("GET", ["queues", _, _, "unacked"]) => summed(List(Clients)),
         ("GET", ["exchanges"]) => All(List(Exchanges)),
         ("GET", ["exchanges", _]) => summed(List(Exchanges)),
         ("GET", ["exchanges", _, _]) => summed(Object(Exchanges)),
@@ -96,7 +105,9 @@ pub(super) fn of(method: &Method, path: &str) -> Option<Scope> {
         ("POST", ["exchanges", _, _, "publish"]) => Vhost(Publish),
         ("POST", ["queues", _, _, "get"]) => Vhost(Messages(Tool::Get)),
         ("GET", ["queues", _, _, "messages"]) => Vhost(Messages(Tool::Browse)),
-        ("POST", ["queues", _, _, "move" | "redrive"]) => Vhost(Messages(Tool::Move)),
+        ("GET", ["queues", _, _, "search"]) => Vhost(Messages(Tool::Search)),
+        ("GET", ["queues", _, _, "message"]) => Vhost(Messages(Tool::Download)),
+        ("POST", ["queues", _, _, "move" | "redrive" | "delete-messages"]) => Vhost(Messages(Tool::Move)),
         ("DELETE", ["queues" | "exchanges" | "bindings", "{vhost}", ..]) => Vhost(Removal),
         // Every set has the same topology, and any set passes a declaration to the catalog.
         (_, ["queues" | "exchanges" | "bindings", "{vhost}", ..]) => anywhere,

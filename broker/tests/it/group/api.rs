@@ -207,6 +207,23 @@ fn the_message_tools_cover_all_fragments_also_of_a_later_set() {
     second.expect(400, "GET", &format!("{work}/messages?count=0"), NONE);
     second.expect(404, "GET", "/api/queues/jobs/none/messages", NONE);
 
+    let mut slices = vec![second.get(&format!("{work}/search?text=work&count=1"))];
+    while let Some(cursor) = slices.last().unwrap()["cursor"].as_str() {
+        slices.push(second.get(&format!("{work}/search?text=work&count=1&cursor={cursor}")));
+    }
+    assert_eq!(Value::from_iter(slices.iter().map(payloads)), json!([["a"], ["b"], [], ["c"], ["d"]]));
+    second.expect(404, "GET", "/api/queues/jobs/none/search?text=work", NONE);
+    publish(&third, "jobs", "work", "extra");
+    let found = second.get(&format!("{work}/search?text=extra&cursor=shop-2~"));
+    let id = found["items"][0]["id"].as_str().unwrap();
+    assert_eq!(second.get(&format!("{work}/message?id={id}"))["payload"], "extra");
+    let delete = |status, slice: &Value| {
+        let selection = json!({"ids": [id], "numbering": slice["numbering"]});
+        second.expect(status, "POST", &format!("{work}/delete-messages"), selection)
+    };
+    delete(409, &slices[0]);
+    assert_eq!(delete(200, &found)["deleted"], 1);
+
     let (park, back) = (format!("{work}/move"), format!("{parked}/move"));
     let ids = [&all["items"][1]["id"], &all["items"][2]["id"]];
     assert_eq!(move_all(&second, &park, json!({"destination": "parked", "ids": ids})), (json!(2), 2));
@@ -319,6 +336,19 @@ fn requests_follow_moves_and_failovers() {
     group.sets[1].brokers_mut()[primary].freeze();
     assert_eq!(last.get("/api/queues?columns=set,messages"), json!([{"set": "shop-1", "messages": 5}]));
     publish(&first, "b", "q", "after");
+}
+
+#[test]
+fn the_problems_of_another_set_and_its_absence_are_listed() {
+    let (mut group, apis) = start([1, 1]);
+    let problems = || apis[0].get("/api/understudy/problems")["problems"].clone();
+    let report = json!({"reconcile_error": "the quota is exceeded"});
+    group.sets[1].expect(204, "PUT", "/operator/report", &report);
+    let problem = await_some("the operator's report is listed", || problems().get(0).cloned());
+    assert_eq!([&problem["reason"], &problem["set"]], ["ReconciliationFails", "shop-1"]);
+    group.sets[1].brokers_mut()[0].kill();
+    let problem = &problems()[0];
+    assert_eq!([&problem["reason"], &problem["severity"], &problem["set"]], ["SetUnreachable", "critical", "shop-1"]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod branches;
 mod catalog;
 mod fragments;
 mod moves;
+mod pauses;
 mod pulls;
 mod recovery;
 mod sessions;

@@ -8,7 +8,7 @@ use super::http::{Api, column};
 use super::listen;
 use crate::harness::{Cluster, await_some, drain_numbers};
 
-fn start() -> (Cluster, Vec<Api>) {
+pub(super) fn start() -> (Cluster, Vec<Api>) {
     let apis = RefCell::new(Vec::new());
     (Cluster::start_with(|settings| apis.borrow_mut().push(listen(settings))), apis.into_inner())
 }

@@ -12,6 +12,7 @@ pub(crate) mod management;
 mod port_forward;
 pub(crate) mod promotion;
 mod retry;
+mod wording;
 
 use std::collections::HashMap;
 use std::io::{IsTerminal, Read};
@@ -27,6 +28,7 @@ use crate::arguments::{
     DefinitionsCommand, DefinitionsOptions, LimitCommand, LimitOptions, PermissionCommand, PermissionOptions,
     PolicyCommand, PolicyOptions, TargetOptions, UserCommand, UserOptions, VhostCommand, VhostOptions,
 };
+use crate::progress::Progress;
 use crate::{output, private_file, prompt};
 use client::{BatchResult, Target};
 
@@ -58,11 +60,12 @@ pub(crate) async fn vhost(options: VhostOptions) -> anyhow::Result<ExitCode> {
             let done = format!("deleted virtual host '{name}' with its queues, messages, exchanges and bindings");
             apply(target, Change::DeleteVhost(name), &done, &done).await
         }
+        VhostCommand::Update(update) => management::topology::update_vhost(update).await,
         VhostCommand::Move(options) => management::group::move_vhost(options).await,
         VhostCommand::Spread { name, target } => management::group::spread(&name, target).await,
-        VhostCommand::List { json, target } => {
+        VhostCommand::List { name, json, target } => {
             let definitions = Target::try_from(target)?.definitions(false).await?;
-            lists::print(json, &lists::vhosts(&definitions))
+            lists::print(json, &lists::vhosts(&definitions).named(name))
         }
     }
 }
@@ -71,6 +74,7 @@ pub(crate) async fn user(options: UserOptions) -> anyhow::Result<ExitCode> {
     match options.command {
         UserCommand::Add { name, password, no_password, tags, target } => {
             let done = format!("created user '{name}'; it has no access until you run `understudy permission set`");
+            wording::warn_of_mistyped_tags(&tags);
             let user = match no_password {
                 true => changes::user_without_password(name, tags),
                 false => changes::user(name, &read_password(password)?, tags)?,
@@ -90,11 +94,12 @@ pub(crate) async fn user(options: UserOptions) -> anyhow::Result<ExitCode> {
         }
         UserCommand::Tags { name, tags, target } => {
             let done = format!("set the tags of user '{name}' to [{}]", tags.join(", "));
+            wording::warn_of_mistyped_tags(&tags);
             apply(target, changes::set_tags(name, tags), &done, &done).await
         }
-        UserCommand::List { json, target } => {
+        UserCommand::List { name, json, target } => {
             let definitions = Target::try_from(target)?.definitions(false).await?;
-            lists::print(json, &lists::users(&definitions))
+            lists::print(json, &lists::users(&definitions).named(name))
         }
     }
 }
@@ -153,10 +158,10 @@ pub(crate) async fn policy(options: PolicyOptions) -> anyhow::Result<ExitCode> {
             let done = format!("cleared {}", scope.describe(&name));
             apply(target, changes::clear_policy(scope, name), &done, &done).await
         }
-        PolicyCommand::List { vhost, operator, json, target } => {
+        PolicyCommand::List { name, vhost, operator, json, target } => {
             let definitions = Target::try_from(target)?.definitions(false).await?;
             lists::require(&definitions, vhost.as_deref(), None)?;
-            lists::print(json, &lists::policies(&definitions, vhost.as_deref(), operator))
+            lists::print(json, &lists::policies(&definitions, vhost.as_deref(), operator).named(name))
         }
     }
 }
@@ -180,19 +185,25 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
             }
             Ok(ExitCode::SUCCESS)
         }
-        DefinitionsCommand::Import { file, vhost, json, target } => {
+        DefinitionsCommand::Import { file, vhost, dry_run, json, target } => {
             let text = read_file(&file)?;
+            if dry_run {
+                return management::preview::definitions(&text, &vhost, json, target).await;
+            }
             let target = Target::try_from(target)?;
             let current = target.definitions(false).await?;
+            let progress: Progress = Progress::on_terminal("checking the file");
             let plan = understudy_definitions::plan_unhashed(&text, Reading::new(&vhost, current.open_guest));
+            progress.finish();
             let mut plan = plan.with_context(|| format!("{} is not a valid definitions file", file.display()))?;
             hash_passwords(&mut plan, &current)?;
             let changes = plan.changes();
             let BatchResult { outcomes, sent, failure } = target.administer(&changes).await;
-            let report = plan.report_of(outcomes, sent);
+            let mut report = plan.report_of(outcomes, sent);
             if json {
                 output::print_line(serde_json::to_string_pretty(&report)?)?;
             } else {
+                report.refused.iter_mut().for_each(|reason| *reason = wording::plain(reason));
                 output::print(&report.to_string())?;
             }
             if let Some(failure) = failure {
@@ -207,9 +218,13 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
 fn hash_passwords(plan: &mut Plan, current: &Definitions) -> anyhow::Result<()> {
     let stored: HashMap<_, _> = current.users.iter().map(|it| (it.name.as_str(), it.password_hash.as_str())).collect();
     let passwords = plan.take_passwords();
+    let mut progress: Progress = Progress::new();
     for (done, password) in passwords.iter().enumerate() {
+        let text: String = format!("hashed {done} of {} passwords", passwords.len());
         if done > 0 && done % PASSWORDS_PER_REPORT == 0 {
-            eprintln!("hashed {done} of {} passwords", passwords.len());
+            progress.report(&text);
+        } else {
+            progress.describe(&text);
         }
         plan.set_password(password.hash(stored.get(password.user()).copied())?);
     }
@@ -237,7 +252,7 @@ async fn apply(target: TargetOptions, change: Change, done: &str, unchanged: &st
     match Kind::try_from(kind) {
         Ok(Kind::Changed) => output::print_line(escape(done))?,
         Ok(Kind::Unchanged) => output::print_line(escape(unchanged))?,
-        _ => bail!("{why}"),
+        _ => bail!("{}", wording::plain(&why)),
     }
     if !why.is_empty() {
         eprintln!("warning: {}", escape(&why));

@@ -45,6 +45,10 @@ impl Primary {
             return Ok(());
         }
         let planner = Planner { state: &self.state, cluster_version: self.cx.cluster_version };
+        if let Some((vhost, queue, pauses)) = command.as_queue_pause() {
+            let vhost = self.served(planner.writable_vhost(vhost)?)?;
+            return self.pause_queue(vhost, queue, pauses, out).map_err(Refusal::Refused);
+        }
         match command {
             AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments } => {
                 let vhost = self.served(planner.writable_vhost(&vhost)?)?;

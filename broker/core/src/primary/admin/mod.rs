@@ -4,5 +4,7 @@ pub(crate) mod administer;
 pub(crate) mod browse;
 pub(crate) mod move_selection;
 pub(crate) mod moving;
+mod pausing;
 pub(crate) mod plan;
 mod revocation;
+pub(crate) mod trace;

@@ -2,6 +2,7 @@
 
 pub(crate) mod dispatch;
 pub(crate) mod marks;
+mod meter;
 pub(crate) mod pace;
 pub(crate) mod reader;
 pub(crate) mod search;

@@ -16,6 +16,7 @@ use understudy_record::{
     Binding, Destination, HeldKey, Index, QueueId, Record, SeenKey, SessionChange, ShortStr, VhostId,
 };
 
+use crate::pause_command::QueuePause;
 use crate::bounds::{
     MARKS_PER_RECORD, MAX_MESSAGES_PER_RECORD, MAX_MOVED_DELIVERY_COUNT, SEEN_PER_RECORD, TRANSFER_BATCH_BYTES,
     TRANSFER_BATCH_MESSAGES,
@@ -37,6 +38,7 @@ pub(crate) struct Export {
     /// With whether each is internal.
     queues: BTreeMap<QueueId, bool>,
     bindings: Vec<Binding>,
+    paused: BTreeSet<QueueId>,
     bytes_copied: u64,
 }
 
@@ -50,8 +52,8 @@ struct Batch {
 
 impl Export {
     pub(crate) fn new(vhost: VhostId, carries_sessions: bool) -> Self {
-        let (exchanges, queues, bindings) = Default::default();
-        Self { vhost, carries_sessions, topology_index: None, exchanges, queues, bindings, bytes_copied: 0 }
+        let (exchanges, queues, bindings, paused) = Default::default();
+        Self { vhost, carries_sessions, topology_index: None, exchanges, queues, bindings, paused, bytes_copied: 0 }
     }
 
     pub(crate) fn carries_sessions(&self) -> bool {
@@ -68,6 +70,7 @@ impl Export {
         if self.topology_index.replace(state.topology_index()) != Some(state.topology_index()) {
             self.add_topology(state, &mut batch.items);
         }
+        self.add_pauses(state, &mut batch.items);
         let mut is_complete = true;
         for id in self.queues.keys() {
             let Some(mut changes) = state.queue_mut(*id).map(Queue::take_copied_changes) else { continue };
@@ -120,6 +123,13 @@ impl Export {
     /// Stops tracking changes.
     pub(crate) fn end(self, state: &mut State) {
         self.queues.keys().for_each(|id| state.queue_mut(*id).into_iter().for_each(Queue::forget_copied));
+    }
+
+    fn add_pauses(&mut self, state: &State, items: &mut Vec<TransferItem>) {
+        let paused: &BTreeSet<QueueId> = state.parameters().paused();
+        let changed = paused.symmetric_difference(&self.paused).filter(|id| self.queues.contains_key(id));
+        items.extend(changed.map(|&queue| QueuePause { queue, is_paused: paused.contains(&queue) }.record().into()));
+        self.paused.clone_from(paused);
     }
 
     fn add_topology(&mut self, state: &State, items: &mut Vec<TransferItem>) {

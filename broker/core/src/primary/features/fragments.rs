@@ -111,7 +111,7 @@ impl Fragments {
         let describe = |(id, fragment): (&QueueId, &Fragment)| {
             let get = fragment.last_get.filter(|get| now < get.at + GET_DEMAND_PERIOD);
             let credit = consumers.client_credit(*id, sessions).or(get.map(|_| 0))?;
-            let queue = state.queue(*id)?;
+            let queue = state.queue(*id).filter(|_| !state.is_paused(*id))?;
             Some(FragmentDemand {
                 queue: *id,
                 ready: queue.ready() as u64,

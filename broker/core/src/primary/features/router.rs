@@ -231,7 +231,8 @@ impl<'a> Router<'a> {
             return false;
         };
         let (messages, bytes) = batch.incoming(id);
-        let credit: usize = self.consumers.credits(id, self.sessions).take(MAX_COUNTED_CONSUMERS).sum();
+        let counted: usize = if self.state.is_paused(id) { 0 } else { MAX_COUNTED_CONSUMERS };
+        let credit: usize = self.consumers.credits(id, self.sessions).take(counted).sum();
         queue.refuses_beyond(credit as u64, messages + 1, bytes + message.body_bytes())
     }
 

@@ -51,6 +51,7 @@ impl Primary {
         {
             let continues = consumers.is_runnable(*id)
                 || consumers.is_waiting(*id)
+                || state.is_paused(*id)
                 || loads.is_busy(*id)
                 || self.fragments.is_withholding(*id)
                 || self.marks.waits_for_switchover(*id)

@@ -34,7 +34,7 @@ enum TurnEnd {
     Unmarked,
     /// Its next message is not in memory.
     Stored,
-    /// It has no message, or no consumer that can take one.
+    /// It is paused, has no message, or has no consumer that can take one.
     Idle,
 }
 
@@ -165,7 +165,7 @@ impl Primary {
 
     /// Delivers or expires the queue's next message. Returns the bytes delivered.
     fn deliver_next(&mut self, id: QueueId, searched: &mut Searched, out: &mut Outputs) -> Result<u32, TurnEnd> {
-        let queue = self.state.queue(id).ok_or(TurnEnd::Idle)?;
+        let queue = self.state.queue(id).filter(|_| !self.state.is_paused(id)).ok_or(TurnEnd::Idle)?;
         if queue.is_stream() {
             return self.run_readers(id, searched, out).ok_or(TurnEnd::Idle);
         }
@@ -230,7 +230,7 @@ impl Primary {
         let queue = self.state.queue(id).ok_or(TurnEnd::Idle)?;
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, requeues);
         let Subscription { origin, tag, no_ack, in_session, .. } =
-            self.consumers.note_delivered(consumer).ok_or(TurnEnd::Idle)?;
+            self.consumers.note_delivered(consumer, self.cx.time.steady).ok_or(TurnEnd::Idle)?;
         let kind = if *no_ack { Handout::DeliverNoAck } else { Handout::Deliver };
         queue.traffic.note_handout(kind, redelivered);
         self.traffic.note_handout(kind, redelivered);

@@ -134,7 +134,8 @@ impl Primary {
             *properties = stamped.as_bytes().clone();
         }
 
-        let &Subscription { origin, ref tag, queue, in_session, .. } = self.consumers.note_delivered(consumer)?;
+        let &Subscription { origin, ref tag, queue, in_session, .. } =
+            self.consumers.note_delivered(consumer, self.cx.time.steady)?;
         self.state.queue(queue)?.traffic.note_handout(Handout::Deliver, false);
         self.traffic.note_handout(Handout::Deliver, false);
         let is_named = self.offsets.note_delivered(consumer, offset);

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use understudy_record::stream::{StreamChange, StreamRecord};
-use understudy_record::{
+use understudy_record::{Admin, 
     Binding, DeliveryMark, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr, VhostId,
     VhostPlacement, VhostRole,
 };
 
+use crate::pause_command::QueuePause;
 use crate::arguments;
 use crate::bounds::STREAMS_SINCE;
 use crate::effect::Outputs;
@@ -179,6 +180,10 @@ impl Primary {
             }
             Record::Marks { marks } => self.import_marks(import, marks, out)?,
             Record::Stream(record) => self.import_stream_change(import, record, out)?,
+            Record::Admin(Admin::Parameter { parameter, .. }) => {
+                let pause = QueuePause::of(&parameter).ok_or_else(|| unexpected(FOREIGN_RECORD))?;
+                self.write_pause(QueuePause { queue: queue_of(import, pause.queue)?.id, ..pause }, out)?;
+            }
             Record::Consumed { queue } => {
                 _ = self.state.write(Record::Consumed { queue: queue_of(import, queue)?.id }, out)
             }

@@ -34,7 +34,8 @@ impl Primary {
             Some(Err(problem)) if problem.contains(FOREIGN_RECORD) => {
                 self.transfers.note_sessions_refused();
                 self.fail_attempt(format!(
-                    "the target's release takes no sessions, so the move closes them ({problem})"
+                    "the target's release takes no sessions, so the move closes them, and no paused queues, so resume \
+                     any ({problem})"
                 ));
                 return None;
             }

@@ -210,7 +210,7 @@ impl Primary {
         let channel = self.sessions.channel(origin);
         let Some(queue) = self.state.queue(id) else { return Ok(()) };
         let is_full = if no_ack { channel.deliveries.has_too_many_unreported() } else { channel.is_full() };
-        let Some((index, entry)) = queue.peek().filter(|_| !is_full) else {
+        let Some((index, entry)) = queue.peek().filter(|_| !is_full && !self.state.is_paused(id)) else {
             queue.traffic.note_handout(Handout::EmptyGet, false);
             self.traffic.note_handout(Handout::EmptyGet, false);
             self.reply_after(self.state.last_index(), origin, EffectKind::BasicGetEmpty, out);

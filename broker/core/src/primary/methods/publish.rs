@@ -185,7 +185,7 @@ impl Primary {
     /// Whether the queue's consumers have room for one more message than are ready or `promised` to them.
     pub(super) fn can_deliver_now(&self, id: QueueId, promised: usize) -> bool {
         let ahead = self.state.queue(id).filter(|queue| !queue.is_stream()).map_or(0, |queue| queue.ready() + promised);
-        self.consumers.client_credit(id, &self.sessions).is_some_and(|credit| credit > ahead)
+        self.consumers.client_credit(id, &self.sessions).is_some_and(|credit| credit > ahead) && !self.state.is_paused(id)
     }
 
     pub(super) fn check_publish(&self, caller: Caller, publish: &Publish) -> Result<Checked, Failure> {

@@ -68,7 +68,8 @@ impl Primary {
             self.count_acknowledgement(unacked.queue, settlement);
             self.note_settled(unacked.queue, unacked.index, settlement);
             self.note_read(unacked, settlement);
-            self.consumers.note_settled(origin, unacked, was_at_limit, &mut self.sessions);
+            let now = self.cx.time.steady;
+            self.consumers.note_settled(origin, unacked, settlement, was_at_limit, now, &mut self.sessions);
         }
         if was_at_limit {
             self.consumers.resume_channel(origin, false, &mut self.sessions);

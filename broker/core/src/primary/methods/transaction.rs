@@ -197,7 +197,8 @@ impl Primary {
         deliveries: impl Iterator<Item = (Unacked, Settlement)>,
     ) {
         for (unacked, settlement) in deliveries {
-            self.consumers.note_settled(origin, unacked, was_at_limit, &mut self.sessions);
+            let now = self.cx.time.steady;
+            self.consumers.note_settled(origin, unacked, settlement, was_at_limit, now, &mut self.sessions);
             self.note_read(unacked, settlement);
         }
         if was_at_limit {

@@ -150,7 +150,7 @@ impl Primary {
         let channel = self.sessions.channel(origin);
         unacked.consumer = match channel.consumers.get(consumer_tag).copied() {
             _ if no_ack || consumer_tag.is_empty() => None,
-            Some(id) => self.consumers.note_claimed(id, unacked.queue).then_some(id),
+            Some(id) => self.consumers.note_claimed(id, unacked.queue, self.cx.time.steady).then_some(id),
             None => Some(self.consumers.note_claimed_after_cancel(origin, self.state.queue(unacked.queue))),
         };
         unacked.consumer.into_iter().for_each(|id| channel.prefetch.note_delivered(id));

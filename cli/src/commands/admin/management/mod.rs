@@ -2,15 +2,23 @@
 //! API requests to the primary's gRPC port, so they need neither a password nor the HTTP listener.
 
 mod api;
+pub(crate) mod clients;
 mod details;
+mod diagnosis;
+mod find;
 mod format;
 pub(crate) mod group;
 mod grpc;
+pub(crate) mod health;
 mod listing;
-mod progress;
+pub(super) mod preview;
+mod object;
+mod publishing;
 mod removal;
 #[cfg(test)]
 mod script;
+pub(crate) mod top;
+pub(crate) mod topology;
 pub(crate) mod transactions;
 mod transfer;
 
@@ -18,12 +26,12 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
-use crate::arguments::{ListCommand, ListOnlyOptions, ListOptions, OneQueue, QueueCommand, QueueOptions, QueueSort};
+use crate::arguments::{ListCommand, ListOnlyOptions, ListOptions, NodeCommand, OneQueue, QueueCommand, QueueOptions, QueueSort};
 use crate::output;
+use crate::progress::Progress;
 use api::{Api, QueueName};
 use grpc::Grpc;
 pub(crate) use listing::Kind;
-use progress::Progress;
 use removal::Removal;
 use transfer::Transfer;
 
@@ -35,22 +43,29 @@ pub(crate) async fn queue(options: QueueOptions) -> anyhow::Result<ExitCode> {
             let found = api.read(&queue.path()).await.map_err(|error| queue.explain(error))?;
             print(json, &found, || details::queue(&found))
         }
+        QueueCommand::Diagnose { queue } => diagnosis::diagnose(queue).await,
+        QueueCommand::Unacked { queue, count } => diagnosis::unacked(queue, count).await,
         QueueCommand::Peek { queue, count, after, offset, since, truncate } => {
             let (api, queue, json) = open(queue)?;
             let start: String = [("after", after), ("offset", offset), ("time_ms", since)]
                 .into_iter()
                 .find_map(|(name, value)| Some(format!("&{name}={}", value?)))
                 .unwrap_or_default();
-            let path = format!("{}/messages?count={count}&truncate={truncate}{start}", queue.path());
+            let path = format!("{}/messages?count={count}&truncate={truncate}&decode={}{start}", queue.path(), !json);
             let page = api.read(&path).await.map_err(|error| queue.explain(error))?;
-            print(json, &page, || details::messages(&page))
+            print(json, &page, || find::readable(&page))
         }
+        QueueCommand::Find { queue, options } => find::run(queue, options).await,
         QueueCommand::Move { queue, destination, selection } => {
             move_messages(queue, Transfer { destination: Some(destination), selection }).await
         }
         QueueCommand::Redrive { queue, selection } => {
             move_messages(queue, Transfer { destination: None, selection }).await
         }
+        QueueCommand::Create { queue, kind, declaration } => topology::create_queue(queue, kind, declaration).await,
+        QueueCommand::Publish { queue, message } => publishing::publish_to_queue(queue, message).await,
+        QueueCommand::Pause(queue) => topology::set_paused(queue, true).await,
+        QueueCommand::Resume(queue) => topology::set_paused(queue, false).await,
         QueueCommand::Purge { queue, yes } => remove(queue, Removal::Purge, yes).await,
         QueueCommand::Delete { queue, if_empty, if_unused, yes } => {
             remove(queue, Removal::Delete { if_empty, if_unused }, yes).await
@@ -63,9 +78,13 @@ pub(crate) async fn list(kind: Kind, options: ListOnlyOptions) -> anyhow::Result
     print_list(kind, options, None).await
 }
 
+pub(crate) async fn node(NodeCommand::List { json, target }: NodeCommand) -> anyhow::Result<ExitCode> {
+    print_list(Kind::Nodes, ListOptions { filter: None, vhost: None, json, target }, None).await
+}
+
 pub(super) async fn print_list(kind: Kind, options: ListOptions, sort: Option<QueueSort>) -> anyhow::Result<ExitCode> {
     let api = Api(Grpc::new(options.target.try_into()?));
-    let mut items = kind.fetch(&api, options.vhost.as_deref()).await?;
+    let mut items = kind.fetch(&api, options.vhost.as_deref(), options.filter.as_deref()).await?;
     if let Some(sort) = sort {
         listing::sort_queues(&mut items, sort);
     }

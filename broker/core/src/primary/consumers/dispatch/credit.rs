@@ -34,7 +34,7 @@ impl Consumers {
             let Some(channel) = sessions.writable_channel(spec.origin) else { return true };
             let single_active = self.queues.get(&spec.queue).and_then(|queue| queue.single_active);
             let is_active = single_active.is_none_or(|it| it == SingleActive::Active(*id)) || consumer.is_browser();
-            let may_take = is_active && !channel.is_at_limit();
+            let may_take = is_active && !channel.is_at_limit() && !state.is_paused(queue.id);
             let has_message =
                 consumer.may_find(queue, committed.max(*asked_at)) && !ExtraVariant::DrainEarly.is_enabled();
             if consumer.turn == Turn::NotStarted || queue.is_held() || may_take && has_message {

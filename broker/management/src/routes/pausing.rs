@@ -1,0 +1,19 @@
+//! Pausing and resuming a queue's deliveries.
+
+use understudy_core::{AdminCommand, Command};
+
+use crate::call::Call;
+use crate::error::{ApiError, Result};
+use crate::response::{self, Response};
+
+/// Needs the same permission as deleting the queue. Answers once the change is committed.
+pub(super) async fn set<const PAUSES: bool>(call: Call) -> Result<Response> {
+    let (vhost, name) = (call.name("vhost")?, call.name("name")?);
+    let user = call.user().connection_info(vhost.clone());
+    let configure = Command::QueueDelete { queue: name.clone(), if_unused: false, if_empty: false, no_wait: false };
+    call.primary().inspect(move |core| core.check_command(&user, &configure)).await??;
+    super::queues::find(&call).await?.ok_or_else(ApiError::not_found)?;
+    let command: AdminCommand = AdminCommand::pause_queue(vhost, name, PAUSES);
+    call.api().host().apply_locally(call.user().name(), call.client_address(), command).await?;
+    Ok(response::no_content())
+}
