@@ -95,10 +95,10 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"programs PROGRAMS='--seed $$seed'" \
 		jms-comparison jms-xa "xa XA='--seed $$seed'" object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
 
-test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no Kubernetes. RELEASE=1 tests the clients against a release build
+test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no Kubernetes. RELEASE=1 tests a release build
 	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/clients/run
 	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/transparent/run $(TRANSPARENT)
-	@make --no-print-directory unit
+	@$(if $(filter 1,$(RELEASE)),TEST_BIN_DIR="$(COMMANDS_DIR)" )make --no-print-directory unit
 
 # Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
 TEST = $(CARGO) test --workspace --locked

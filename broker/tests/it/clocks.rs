@@ -38,6 +38,7 @@ fn an_hour_between_clocks_changes_nothing() {
     let cluster = Cluster::start_with(|settings: &mut Settings| {
         let at = settings.name.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap();
         let shift = format!("CLOCK_SHIFT_SECONDS={}", shift(at));
+        settings.program = crate::harness::debug_broker();
         settings.through = vec!["env".into(), format!("LD_PRELOAD={library}"), shift];
     });
     for (at, broker) in cluster.brokers.iter().enumerate() {

@@ -11,7 +11,11 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use crate::harness::{Broker, Cluster, Load, PATIENCE, drain_numbers, loopback, raw};
 
 fn start_with_io_threads(count: usize) -> Cluster {
-    Cluster::start_with(|settings| settings.extra.push(format!("--io-threads={count}")))
+    Cluster::start_with(|settings| {
+        // An optimised broker spends too little time on a flood to tell it from background work.
+        settings.program = crate::harness::debug_broker();
+        settings.extra.push(format!("--io-threads={count}"));
+    })
 }
 
 /// The contents of a file in `/proc` for each thread of this name.

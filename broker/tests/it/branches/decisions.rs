@@ -87,6 +87,7 @@ fn an_old_branch_is_a_problem_for_those_who_may_see_it() {
     assert_eq!(problems(&guest), json!([]));
 
     let preload = format!("LD_PRELOAD={}", shifted_clock(broker.root.path()));
+    broker.settings.program = crate::harness::debug_broker();
     broker.settings.through = vec!["env".into(), preload, "CLOCK_SHIFT_SECONDS=600".into()];
     broker.restart();
     broker.await_ready();

@@ -43,9 +43,14 @@ pub(super) fn command() -> Command {
     Command::new(program("understudy"))
 }
 
+/// The broker of this build, even with `TEST_BIN_DIR`. Unlike a static release, it honours `LD_PRELOAD`.
+pub(crate) fn debug_broker() -> PathBuf {
+    env!("CARGO_BIN_EXE_understudy-broker").into()
+}
+
 /// A program of this build, or of the build in `TEST_BIN_DIR`.
 pub(crate) fn program(name: &str) -> PathBuf {
-    let own = || PathBuf::from(env!("CARGO_BIN_EXE_understudy-broker")).with_file_name(name);
+    let own = || debug_broker().with_file_name(name);
     let program = std::env::var_os("TEST_BIN_DIR").map_or_else(own, |dir| PathBuf::from(dir).join(name));
     assert!(program.exists(), "{} does not exist: `cargo build --workspace` builds it", program.display());
     program

@@ -24,7 +24,7 @@ pub(crate) use broker::{Broker, Settings, Single, loopback};
 pub(crate) use bucket::Bucket;
 pub(crate) use client::{CHANNEL, Client, Refused, short};
 pub(crate) use cluster::Cluster;
-pub(crate) use command_line::{program, understudy};
+pub(crate) use command_line::{debug_broker, program, understudy};
 pub(crate) use control::call;
 pub(crate) use dev::Dev;
 pub(crate) use ledger::{Consumer, Load, drain_numbers, number_of};

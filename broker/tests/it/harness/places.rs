@@ -10,10 +10,14 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// Broker processes that may run at once. More would overload a small machine.
 const PLACES: usize = 6;
+/// The same for the optimised programs in `TEST_BIN_DIR`.
+const OPTIMISED_PLACES: usize = 9;
 
 /// A test that holds its places for longer is considered hung. Other tests wait for them, so the whole run is ended.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
 
+/// Held while waiting, so that tests with few brokers cannot keep overtaking one with many.
+static NEXT: Mutex<()> = Mutex::new(());
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static GIVEN_BACK: Condvar = Condvar::new();
 
@@ -33,9 +37,11 @@ impl Places {
     /// Waits for free places. A test that holds some already does not wait, because two such tests would deadlock.
     pub(crate) fn take(count: usize) -> Self {
         let is_first = HELD.replace(HELD.get() + count) == 0;
+        let places = if std::env::var_os("TEST_BIN_DIR").is_some() { OPTIMISED_PLACES } else { PLACES };
+        let _next = is_first.then(|| NEXT.lock().unwrap_or_else(PoisonError::into_inner));
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = GIVEN_BACK
-            .wait_while(taken, |taken| is_first && *taken + count > PLACES)
+            .wait_while(taken, |taken| is_first && *taken + count > places)
             .unwrap_or_else(PoisonError::into_inner);
         *taken += count;
         Self { count, _watched: start_watchdog() }
