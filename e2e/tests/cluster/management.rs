@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -24,9 +24,28 @@ async fn the_api_answers_through_the_services_across_a_failover() {
         let epoch = cluster.epoch().await?;
         kill_process(&cluster, &[cluster.primary().await?.name.to_string()])?;
         cluster.ready_after(epoch).await?;
-        await_api(&cluster).await
+        await_api(&cluster).await?;
+        await_explanation(&cluster).await
     })
     .await;
+}
+
+/// The checks are complete only once the operator has reported to the new primary.
+async fn await_explanation(cluster: &Cluster) -> Result<()> {
+    let target = cluster.target_at(|host, _| vec![host.to_owned()]).await?;
+    let read = async |path| request(&target.addresses[0], &target, "GET", path, &Value::Null).await;
+    eventually("all checks to pass", PATIENCE, async || {
+        let found = read("/api/understudy/problems").await?;
+        ensure!(found["problems"] == json!([]) && found["incomplete"] == json!([]), "{found}");
+        ensure!(!found["unchecked"].to_string().contains("operator"), "{found}");
+        Ok(())
+    })
+    .await?;
+    let last = &read("/api/understudy/cluster").await?["failovers"][0];
+    // The kubelet may restart the container before the election.
+    let has_ended = last["reason"] == "PrimaryGone" || last["reason"] == "PrimaryRestarted";
+    ensure!(has_ended && last["duration_ms"].is_u64(), "{last}");
+    Ok(())
 }
 
 /// Waits until the API names the current primary at `NAME` and at `NAME-any`.
