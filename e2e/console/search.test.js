@@ -103,3 +103,29 @@ browserTest("a reader downloads whole matches, cannot move them, and cannot dele
   assert.deepEqual(await cluster.drainBodies("haystack"), ["new"]);
   await cluster.api("DELETE", "users/finder");
 });
+
+browserTest("an exclusive queue offers no action that the broker refuses", (ui) =>
+  cluster.withChannel(async (channel) => {
+    await channel.assertQueue("private", { exclusive: true });
+    channel.sendToQueue("private", Buffer.from("needle"));
+    await channel.waitForConfirms();
+    await ui.logInAtQueue("private");
+    await ui.button("Messages").click();
+    const refused = ui.page.getByRole("button", { name: /^(Move|Redrive|Purge|Delete|Pause)/ });
+    await ui.button("Download selected").waitFor();
+    assert.equal(await refused.count(), 0);
+    await find(ui, "needle");
+    await ui.button("Download match").waitFor();
+    assert.equal(await refused.count(), 0);
+  }),
+);
+
+browserTest("a partly paused queue can be paused again or resumed", async (ui) => {
+  await cluster.fill("partly");
+  const fragments = ["paused", "running"].map((state, number) => ({ set: `set-${number}`, state }));
+  const json = { ...(await cluster.api("GET", queuePath("partly"))), state: "paused", fragments };
+  await ui.page.route(/api\/queues\/%2F\/partly$/, (route) => route.fulfill({ json }));
+  await ui.logInAtQueue("partly");
+  await ui.button("Resume").waitFor();
+  assert.equal(await ui.button("Pause").count(), 1);
+});

@@ -82,15 +82,15 @@ function MessageRow({ message, open, selected, onToggle }) {
 }
 
 /**
- * @param {{vhost: string, name: string, messages: Listed[], areMatches?: boolean,
+ * @param {{vhost: string, name: string, exclusive?: boolean, messages: Listed[], areMatches?: boolean,
  *   onChanged?: (removed?: Listed[]) => void}} props The actions on matches apply to all of them, unless some are
  *   selected. `onChanged` gets the messages that left the queue, if they are known.
  */
-export function MessageList({ vhost, name, messages, areMatches = false, onChanged }) {
+export function MessageList({ vhost, name, exclusive, messages, areMatches = false, onChanged }) {
   const [ticked, setTicked] = useState(/** @type {string[]} */ ([]));
   const [shown, setShown] = useState(ROWS_AT_ONCE);
   // Listing needs read permission, which also allows deleting and downloading.
-  const mayDelete = messages.every(({ time_ms }) => time_ms === undefined);
+  const mayDelete = !exclusive && messages.every(({ time_ms }) => time_ms === undefined);
   const mayMove = usePermissions(vhost, "exchange", "").write && mayDelete;
 
   const selected = messages.filter((message) => ticked.includes(keyOf(message)));

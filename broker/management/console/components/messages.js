@@ -12,7 +12,10 @@ import { Seek } from "./stream.js";
 
 /** @import { Message, Stream } from "../lib/types.js" */
 
-/** @typedef {{vhost: string, name: string, set?: string, stream?: Stream}} Props `set` is the fragment to browse. */
+/**
+ * `set` is the fragment to browse.
+ * @typedef {{vhost: string, name: string, set?: string, stream?: Stream, exclusive?: boolean}} Props
+ */
 
 const PAGE_SIZE = 20;
 
@@ -24,7 +27,7 @@ export function Messages(props) {
 }
 
 /** @param {Props} props */
-function Pages({ vhost, name, set, stream }) {
+function Pages({ vhost, name, set, stream, exclusive }) {
   // The query parameter that starts each page, up to the current one.
   const [trail, setTrail] = useState(/** @type {Record<string, string>[]} */ ([]));
   const query = new URLSearchParams({ count: String(PAGE_SIZE), truncate: String(MAX_BODY_BYTES), ...trail.at(-1) });
@@ -52,7 +55,7 @@ function Pages({ vhost, name, set, stream }) {
     ${stream && html`<${Button} onClick=${() => showBefore(stream.next_offset)}>Newest<//>`}`;
   const list =
     items.length > 0
-      ? html`<${MessageList} vhost=${vhost} name=${name} messages=${items} />`
+      ? html`<${MessageList} vhost=${vhost} name=${name} exclusive=${exclusive} messages=${items} />`
       : html`<p class="empty">There are no messages.</p>`;
   return html`<${Card} title="Messages" actions=${actions}>
     ${stream && html`<${Seek} onSeek=${seek} />`}

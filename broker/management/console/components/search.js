@@ -57,9 +57,9 @@ function summary({ state, matches, scanned, total }) {
 
 /**
  * Searches all fragments. Leaving the page cancels the search.
- * @param {{vhost: string, name: string, terms: Values, onSearch: (terms?: Values) => void}} props
+ * @param {{vhost: string, name: string, exclusive?: boolean, terms: Values, onSearch: (terms?: Values) => void}} props
  */
-export function Matches({ vhost, name, terms, onSearch }) {
+export function Matches({ vhost, name, exclusive, terms, onSearch }) {
   const [findings, setFindings] = useState(NOTHING_YET);
   const [removed, setRemoved] = useState(/** @type {Listed[]} */ ([]));
   const stop = useMemo(() => new AbortController(), [terms]);
@@ -80,7 +80,7 @@ export function Matches({ vhost, name, terms, onSearch }) {
   /** @param {Listed[]} [gone] */
   const onChanged = (gone) => (gone ? setRemoved((old) => [...old, ...gone]) : onSearch({ ...terms }));
 
-  const { state, scanned, total, partial, error } = findings;
+  const { state, scanned, total, partial, note, error } = findings;
   const running = state === "searching" || state === "reconnecting";
   const left = findings.matches.filter((message) => !removed.includes(message));
   const action = html`<${Button} onClick=${running ? cancel : () => onSearch()}>
@@ -88,7 +88,8 @@ export function Matches({ vhost, name, terms, onSearch }) {
   <//>`;
   const warning = html`<p class="callout warn">Only the start of ${plural(partial, "body", "bodies")} was searched,
     because of size or damaged gzip data.</p>`;
-  const list = html`<${MessageList} vhost=${vhost} name=${name} messages=${left} areMatches onChanged=${onChanged} />`;
+  const list = html`<${MessageList} vhost=${vhost} name=${name} exclusive=${exclusive} messages=${left} areMatches
+    onChanged=${onChanged} />`;
   return html`<${Card} title="Matches" actions=${action}>
     <div class="search-status">
       <p role="status" aria-busy=${running}>
@@ -96,6 +97,7 @@ export function Matches({ vhost, name, terms, onSearch }) {
       </p>
       ${running && html`<progress aria-label="Search progress" value=${scanned} max=${Math.max(total, 1)}></progress>`}
       ${partial > 0 && warning}
+      ${note && html`<p class="muted">${note}</p>`}
       ${error && html`<p class="callout bad" role="alert">${error}</p>`}
     </div>
     ${left.length > 0 && list}

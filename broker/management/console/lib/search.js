@@ -9,7 +9,10 @@ import { hasStatus, isTransient, request } from "./api.js";
  * @typedef {import("./types.js").Message & {numbering?: string, decoded?: Decoded | null, set?: string}} Listed
  */
 
-/** @typedef {{items: Listed[], scanned: number, partial: number, cursor: string | null, numbering: string}} Slice */
+/**
+ * @typedef {{items: Listed[], scanned: number, partial: number, cursor: string | null, numbering: string,
+ *   note?: string}} Slice
+ */
 
 /**
  * @typedef {object} Findings
@@ -18,6 +21,7 @@ import { hasStatus, isTransient, request } from "./api.js";
  * @property {number} scanned
  * @property {number} total
  * @property {number} partial Bodies that were searched only in part.
+ * @property {string} [note]
  * @property {string} [error]
  */
 
@@ -70,6 +74,7 @@ export async function search(queue, terms, stop, update) {
     matches = [...matches, ...slice.items.map((item) => ({ ...item, numbering: slice.numbering }))];
     scanned += slice.scanned;
     partial += slice.partial;
+    if (slice.note) update({ note: slice.note });
     if (slice.cursor === null) state = "finished";
     else if (matches.length >= MAX_MATCHES) state = "full";
     else query.set("cursor", slice.cursor);

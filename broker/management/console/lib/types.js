@@ -163,7 +163,7 @@
 
 /**
  * @typedef {{set: string, messages_ready: number, messages_unacknowledged: number, message_bytes: number,
- *   consumers: number}} Fragment
+ *   consumers: number, state?: string}} Fragment
  */
 
 /** @typedef {{name: string, catalog: string, sets: ResourceSet[], vhosts: PlacedVhost[]}} Group */

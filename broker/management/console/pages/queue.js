@@ -13,6 +13,7 @@ import { Table } from "../components/table.js";
 import { facts, fieldList, flagBadges, nameText } from "../components/values.js";
 import { PublishDialog } from "../dialogs/publish.js";
 import { TransferDialog } from "../dialogs/transfer.js";
+import { isAdministrator } from "../lib/account.js";
 import { hasStatus, path, request } from "../lib/api.js";
 import { bytes, count, duration, plural } from "../lib/format.js";
 import { usePermissions } from "../lib/permissions.js";
@@ -69,8 +70,8 @@ function FragmentSelector({ queue }) {
   </select>`;
 }
 
-/** @param {{queue: Queue}} props */
-function PauseButton({ queue: { vhost, name, state } }) {
+/** @param {{queue: Queue, state: string}} props */
+function PauseButton({ queue: { vhost, name }, state }) {
   const [action, effect] =
     state === "paused"
       ? ["Resume", "will deliver messages again."]
@@ -88,7 +89,10 @@ function Actions({ queue }) {
   const set = useFragment(queue);
   const { configure, read } = usePermissions(vhost, "queue", name);
   const { write } = usePermissions(vhost, "exchange", "");
-  const mayRemove = read && !queue.stream;
+  const mayRemove = read && !queue.stream && !queue.exclusive;
+  const mayChange = configure && !queue.exclusive;
+  // A partly paused queue gets both buttons.
+  const states = [...new Set([queue.state, ...(queue.fragments ?? []).flatMap(({ state }) => state ?? [])])];
   const purge = () =>
     confirmAction({
       title: "Purge queue",
@@ -118,9 +122,9 @@ function Actions({ queue }) {
   return html`${write && html`<${Button} onClick=${publish}>Publish<//>`}
     ${set && html`<${FragmentSelector} queue=${queue} />`}
     ${mayRemove && write && transfers}
-    ${configure && !queue.exclusive && html`<${PauseButton} queue=${queue} />`}
+    ${mayChange && states.map((state) => html`<${PauseButton} queue=${queue} state=${state} />`)}
     ${mayRemove && html`<${Button} kind="danger" onClick=${purge}>Purge<//>`}
-    ${configure && html`<${Button} kind="danger" onClick=${remove}>Delete<//>`}`;
+    ${mayChange && html`<${Button} kind="danger" onClick=${remove}>Delete<//>`}`;
 }
 
 /** @param {{queue: Queue}} props */
@@ -165,7 +169,10 @@ function Details({ queue }) {
     ...(stream && stream.overtaken_readers > 0 && { "Overtaken readers": count(stream.overtaken_readers) }),
     ...(queue.dead_letters_waiting > 0 && { "Dead letters waiting": count(queue.dead_letters_waiting) }),
   };
-  const offered = Object.entries(TABS).filter(([id]) => read || id !== "messages");
+  const mayBrowse = read && (!queue.exclusive || isAdministrator());
+  const messages = html`<${Messages} key=${set} vhost=${vhost} name=${name} set=${set} stream=${stream}
+    exclusive=${queue.exclusive} />`;
+  const offered = Object.entries(TABS).filter(([id]) => mayBrowse || id !== "messages");
   const tabs = offered.map(
     ([id, label]) =>
       html`<button key=${id} type="button" aria-current=${id === tab}
@@ -177,7 +184,7 @@ function Details({ queue }) {
     <${Figures} items=${figures} />
     <nav class="tabs" aria-label="Queue">${tabs}</nav>
     ${tab === "summary" && html`<div class="stack"><${Summary} queue=${queue} /></div>`}
-    ${tab === "messages" && html`<${Messages} key=${set} vhost=${vhost} name=${name} set=${set} stream=${stream} />`}
+    ${tab === "messages" && messages}
     ${tab === "consumers" && html`<${Consumers} consumers=${queue.consumer_details ?? []} />`}
     ${tab === "unacked" && html`<${Unacknowledged} queue=${queue} />`}
     ${tab === "bindings" && bindings}`;

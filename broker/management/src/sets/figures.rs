@@ -22,8 +22,8 @@ const SUMMED: [&str; 14] = [
     "cluster_state",
 ];
 
-const OF_FRAGMENT: [&str; 6] =
-    ["node", "messages", "messages_ready", "messages_unacknowledged", "message_bytes", "consumers"];
+const OF_FRAGMENT: [&str; 7] =
+    ["node", "state", "messages", "messages_ready", "messages_unacknowledged", "message_bytes", "consumers"];
 
 const AGE: &str = "oldest_message_age_seconds";
 
@@ -54,6 +54,17 @@ pub(super) fn add_fragment(kind: Kind, whole: &mut Value, set: &str, fragment: V
     }
     if kind == Kind::Queues {
         add(&mut whole["fragments"], json!([summary]));
+        explain_partial_pause(whole);
+    }
+}
+
+/// A set that was added later, or that missed the request, still delivers.
+fn explain_partial_pause(queue: &mut Value) {
+    let running = queue["fragments"].as_array().into_iter().flatten().filter(|it| it["state"] != "paused");
+    let sets: String = running.filter_map(|it| it["set"].as_str()).collect::<Vec<&str>>().join(", ");
+    if queue["diagnosis"]["reason"] == "Paused" && !sets.is_empty() {
+        queue["diagnosis"]["message"] = format!("The queue is only partly paused. It still delivers in {sets}.").into();
+        queue["diagnosis"]["remedy"] = "Pause it again to stop all fragments, or resume it.".into();
     }
 }
 
@@ -141,6 +152,17 @@ mod tests {
             crate::diagnosis::add(&mut fragment);
             add_fragment(Kind::Queues, &mut queue, "set", fragment);
             assert_eq!(queue["diagnosis"]["reason"], reason);
+        }
+    }
+
+    #[test]
+    fn a_partly_paused_queue_names_the_sets_that_deliver() {
+        let mut queue = Value::Null;
+        for (set, state, is_partial) in [("a", "paused", false), ("b", "running", true), ("c", "paused", true)] {
+            let mut fragment = json!({"state": state});
+            crate::diagnosis::add(&mut fragment);
+            add_fragment(Kind::Queues, &mut queue, set, fragment);
+            assert_eq!(queue["diagnosis"]["message"].as_str().unwrap().ends_with("delivers in b."), is_partial);
         }
     }
 

@@ -28,6 +28,9 @@ const IDS_PER_SET: u64 = 1_000_000_000_000_000;
 /// One set's answer. Its last message may have the largest payload, and JSON may need six bytes for each of that.
 const MAX_ANSWER_BYTES: usize = 9 * MAX_PAYLOAD_BYTES;
 
+const FRAGMENTS_NOTE: &str = "Fragments are searched in turn, so a message that moves between them can be missed or \
+                              found twice. A paused queue's messages do not move.";
+
 /// What one set has answered.
 pub(super) enum Answer {
     Text(String),
@@ -247,6 +250,7 @@ fn qualify_slice(page: &str, position: u64, set: &str, next_set: Option<&str>) -
     let own: Option<String> = serde_json::from_str(fields.get("cursor")?.get()).ok()?;
     let cursor: Option<String> = own.map(|own| format!("{set}~{own}")).or_else(|| Some(format!("{}~", next_set?)));
     fields.insert("cursor".to_owned(), serde_json::value::to_raw_value(&cursor).ok()?);
+    fields.insert("note".to_owned(), serde_json::value::to_raw_value(FRAGMENTS_NOTE).ok()?);
     let mut items: Vec<String> = Vec::new();
     add_items(&mut items, fields.get("items")?.get(), position, set)?;
     fields.insert("items".to_owned(), RawValue::from_string(format!("[{}]", items.join(","))).ok()?);

@@ -212,6 +212,7 @@ fn the_message_tools_cover_all_fragments_also_of_a_later_set() {
         slices.push(second.get(&format!("{work}/search?text=work&count=1&cursor={cursor}")));
     }
     assert_eq!(Value::from_iter(slices.iter().map(payloads)), json!([["a"], ["b"], [], ["c"], ["d"]]));
+    assert!(slices[0]["note"].as_str().unwrap().contains("can be missed"));
     second.expect(404, "GET", "/api/queues/jobs/none/search?text=work", NONE);
     publish(&third, "jobs", "work", "extra");
     let found = second.get(&format!("{work}/search?text=extra&cursor=shop-2~"));

@@ -21,7 +21,8 @@ fn a_trace_predicts_the_publish_and_changes_nothing() {
     let trace = |body| api.expect(200, "POST", "/api/exchanges/%2F/in/trace", body);
     let filled = || -> Vec<&str> {
         let get = json!({"count": 9, "ackmode": "ack_requeue_false"});
-        let has_any = |it: &&str| api.expect(200, "POST", &format!("/api/queues/%2F/{it}/get"), get.clone()) != json!([]);
+        let has_any =
+            |it: &&str| api.expect(200, "POST", &format!("/api/queues/%2F/{it}/get"), get.clone()) != json!([]);
         ["eu", "rest", "urgent"].into_iter().filter(has_any).collect()
     };
     for (key, headers, queues, vias) in [
@@ -38,9 +39,18 @@ fn a_trace_predicts_the_publish_and_changes_nothing() {
         assert_eq!(filled(), queues);
     }
 
-    create("PUT", "policies/%2F/p", json!({"pattern": "^eu", "definition": {"max-length": 0, "overflow": "reject-publish"}}));
+    create(
+        "PUT",
+        "policies/%2F/p",
+        json!({"pattern": "^eu", "definition": {"max-length": 0, "overflow": "reject-publish"}}),
+    );
     let full = trace(json!({"routing_key": "order.eu"}));
     assert!(full["queues"] == json!([]) && full["notes"].to_string().contains("'eu' is full"), "{full}");
+    create("PUT", "policies/%2F/drop", json!({"pattern": "^rest", "definition": {"max-length": 0}}));
+    assert!(trace(json!({"routing_key": "other"}))["notes"].to_string().contains("its oldest message"));
+    for properties in [json!({"expiration": "soon"}), json!({"delivery_mode": 7})] {
+        api.expect(400, "POST", "/api/exchanges/%2F/in/trace", json!({"properties": properties}));
+    }
     api.expect(404, "POST", "/api/exchanges/%2F/absent/trace", Value::Null);
     api.new_user("anna", "management", Some("^$")).expect(401, "POST", "/api/exchanges/%2F/in/trace", Value::Null);
 }

@@ -47,7 +47,9 @@ impl RouteTrace {
 impl Primary {
     pub(crate) fn trace(&self, vhost: &Vhost, publish: &Publish) -> Result<RouteTrace, String> {
         let Publish { exchange, routing_key, properties, .. } = publish;
-        let (more_keys, _) = cc_bcc::of(&Properties::from_raw(properties.clone()), false).map_err(|it| it.text())?;
+        let parsed: Properties = Properties::from_raw(properties.clone());
+        self.check_properties(&parsed).map_err(|it| it.text())?;
+        let (more_keys, _) = cc_bcc::of(&parsed, false).map_err(|it| it.text())?;
         let (batch, mut trace) = (RoutingBatch::at(self.cx.time.wall_ms), RouteTrace::default());
         let routed = Routed::new(routing_key, &more_keys, properties, &batch);
         if vhost.exchanges.get(exchange).is_some_and(|it| it.spec.internal) {
@@ -57,7 +59,9 @@ impl Primary {
             if (target == Target::Classic) == exchange.is_empty()
                 && let Some(upstream) = self.state.proxy_upstream(vhost.id, target, name)
             {
-                trace.note(|| format!("'{name}' matches a proxy policy. Routes at upstream '{upstream}' are not shown."));
+                trace.note(|| {
+                    format!("'{name}' matches a proxy policy. Routes at upstream '{upstream}' are not shown.")
+                });
             }
         }
         let observe = |name: &ShortStr, hop: Hop<'_>| self.add_step(&mut trace, vhost, name, hop);
@@ -77,6 +81,9 @@ impl Primary {
                 trace.note(|| format!("Queue '{name}' would drop it as a duplicate."));
             } else if !queue.is_internal() {
                 trace.queues.push(name.clone());
+                if !queue.is_stream() && !queue.rejects_publishes() && queue.overflows(1, 1) {
+                    trace.note(|| format!("Queue '{name}' is full, and would drop or dead-letter its oldest message."));
+                }
                 if self.state.is_paused(queue.id) {
                     trace.note(|| format!("Queue '{name}' is paused."));
                 }

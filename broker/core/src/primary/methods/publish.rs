@@ -185,7 +185,8 @@ impl Primary {
     /// Whether the queue's consumers have room for one more message than are ready or `promised` to them.
     pub(super) fn can_deliver_now(&self, id: QueueId, promised: usize) -> bool {
         let ahead = self.state.queue(id).filter(|queue| !queue.is_stream()).map_or(0, |queue| queue.ready() + promised);
-        self.consumers.client_credit(id, &self.sessions).is_some_and(|credit| credit > ahead) && !self.state.is_paused(id)
+        self.consumers.client_credit(id, &self.sessions).is_some_and(|credit| credit > ahead)
+            && !self.state.is_paused(id)
     }
 
     pub(super) fn check_publish(&self, caller: Caller, publish: &Publish) -> Result<Checked, Failure> {
@@ -198,6 +199,17 @@ impl Primary {
         {
             check_user_id(&claimed, &connection.info, &self.state)?;
         }
+        let replicate = self.check_properties(&properties)?;
+        let addressed = self.direct_replies.address(caller.origin, &properties)?;
+        let changed = mark_client_deaths(addressed.as_ref().unwrap_or(&properties)).or(addressed);
+        let keep_blind = self.cx.cluster_version >= bcc_storage::STORED_SINCE;
+        let (more_keys, stripped) = cc_bcc::of(changed.as_ref().unwrap_or(&properties), keep_blind)?;
+        Ok(Checked { more_keys, stored: stripped.or(changed.map(|changed| changed.as_bytes().clone())), replicate })
+    }
+
+    /// The checks that need no connection. Returns whether the message asks to be replicated, if it says so.
+    #[inline]
+    pub(in crate::primary) fn check_properties(&self, properties: &Properties) -> Result<Option<bool>, Failure> {
         if let Some(expiration) = properties.expiration() {
             arguments::check_expiration(&expiration.to_text())?;
         }
@@ -205,12 +217,7 @@ impl Primary {
         if let Some(mode @ (0 | 3..)) = properties.delivery_mode() {
             return Err(precondition_failed(format!("invalid message: {{delivery_mode_unknown,{mode}}}")));
         }
-        let replicate = requested_replication(&properties, &self.cx)?;
-        let addressed = self.direct_replies.address(caller.origin, &properties)?;
-        let changed = mark_client_deaths(addressed.as_ref().unwrap_or(&properties)).or(addressed);
-        let keep_blind = self.cx.cluster_version >= bcc_storage::STORED_SINCE;
-        let (more_keys, stripped) = cc_bcc::of(changed.as_ref().unwrap_or(&properties), keep_blind)?;
-        Ok(Checked { more_keys, stored: stripped.or(changed.map(|changed| changed.as_bytes().clone())), replicate })
+        requested_replication(properties, &self.cx)
     }
 
     /// The `full` queues reject the message and may dead-letter it; the others still take it. The parts of a large message go

@@ -11,8 +11,12 @@ use crate::readable::{MAX_INFLATED_BYTES, inflate};
 /// Far longer than an ID or a phrase, and short enough for a URL.
 const MAX_TEXT_BYTES: usize = 1024;
 
+/// Stands for the value of a header that is a table.
+const TABLE: &str = "{…}";
+
 pub(super) enum Pattern {
-    /// A part of the routing key, of a property or header written as `NAME=VALUE`, of an AMQP 1.0 envelope, or of the body.
+    /// A part of the routing key, of a property's or header's value, of an AMQP 1.0 envelope, or of the body. Names count
+    /// only in a text with `=`, because "delivery" would otherwise match every message that has a `delivery_mode`.
     All(Finder<'static>),
     Body(Finder<'static>),
     /// A whole message ID or correlation ID.
@@ -59,7 +63,8 @@ impl Pattern {
         let (Self::All(finder) | Self::Body(finder)) = self else { return Verdict::NoMatch };
         let is_whole: bool = payload.len() as u64 == message.body_bytes();
         let (content, is_all): (Vec<u8>, bool) = inflate(&payload, MAX_INFLATED_BYTES).unwrap_or((payload, true));
-        match (contains(finder, content), is_whole && is_all) {
+        let is_in_unescaped: bool = unescape(&content).is_some_and(|text| contains(finder, text));
+        match (is_in_unescaped || contains(finder, content), is_whole && is_all) {
             (true, _) => Verdict::Match,
             (false, true) => Verdict::NoMatch,
             (false, false) => Verdict::Partial,
@@ -70,7 +75,11 @@ impl Pattern {
         match self {
             Self::Body(_) => false,
             Self::All(finder) => {
-                let test = |name: &str, value: &str| contains(finder, [name, value].join("=").into_bytes());
+                let has_name: bool = finder.needle().contains(&b'=');
+                let test = |name: &str, value: &str| {
+                    let text: String = if has_name { [name, value].join("=") } else { value.to_owned() };
+                    value != TABLE && contains(finder, text.into_bytes())
+                };
                 contains(finder, message.routing_key.as_bytes().to_vec())
                     || any_field(&properties_to_json(message), &test)
             }
@@ -97,6 +106,30 @@ fn contains(finder: &Finder<'_>, mut text: Vec<u8>) -> bool {
     finder.find(&text).is_some()
 }
 
+/// Resolves the JSON escapes of printable characters, which many encoders use by default. `None` without a backslash.
+fn unescape(mut rest: &[u8]) -> Option<Vec<u8>> {
+    memchr::memchr(b'\\', rest)?;
+    let mut text: Vec<u8> = Vec::with_capacity(rest.len());
+    while let Some(at) = memchr::memchr(b'\\', rest) {
+        let (plain, escape): (&[u8], &[u8]) = rest.split_at(at);
+        let units = escape.chunks_exact(6).map_while(code_unit);
+        let (character, length): (char, usize) = match (char::decode_utf16(units).next(), escape.get(1)) {
+            (Some(Ok(character)), _) => (character, 6 * character.len_utf16()),
+            (_, Some(byte @ (b'"' | b'/' | b'\\'))) => (char::from(*byte), 2),
+            _ => ('\\', 1),
+        };
+        text.extend_from_slice(plain);
+        text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+        rest = &escape[length..];
+    }
+    text.extend_from_slice(rest);
+    Some(text)
+}
+
+fn code_unit(escape: &[u8]) -> Option<u16> {
+    u16::from_str_radix(std::str::from_utf8(escape.strip_prefix(b"\\u")?).ok()?, 16).ok()
+}
+
 /// Tests each name and value. The decoder of properties has bounded their depth.
 fn any_field(fields: &Map<String, Value>, test: &impl Fn(&str, &str) -> bool) -> bool {
     fields.iter().any(|(name, value)| any_value(name, value, test))
@@ -104,7 +137,7 @@ fn any_field(fields: &Map<String, Value>, test: &impl Fn(&str, &str) -> bool) ->
 
 fn any_value(name: &str, value: &Value, test: &impl Fn(&str, &str) -> bool) -> bool {
     match value {
-        Value::Object(fields) => test(name, "{…}") || any_field(fields, test),
+        Value::Object(fields) => test(name, TABLE) || any_field(fields, test),
         Value::Array(values) if !values.is_empty() => values.iter().any(|value| any_value(name, value, test)),
         Value::String(text) => test(name, text),
         other => test(name, &other.to_string()),
@@ -148,7 +181,11 @@ mod tests {
     #[test]
     fn ids_and_headers_match_exactly_and_text_matches_in_part() {
         for (place, matching, others) in [
-            ("all", "LOVELACE subject eu.pa cart-7 attempt=1 reason=rej /wE=", "babbage attempt=2 /gE="),
+            (
+                "all",
+                "LOVELACE subject eu.pa cart-7 attempt=1 reason=rej /wE=",
+                "babbage attempt=2 /gE= message head reason …",
+            ),
             ("body", "love", "cart-77 subject eu.paid"),
             ("id", "cart-77 0a-1b urn:uuid:0a-1b", "cart-7 Lovelace"),
             ("header", "attempt attempt=12 x-death reason=rejected", "attempt=1 attempt= 12 message_id"),
@@ -157,6 +194,15 @@ mod tests {
                 texts.split(' ').for_each(|text| assert_eq!(judge(place, text, b"Lovelace", 0), expected, "{text}"));
             }
         }
+    }
+
+    #[test]
+    fn text_is_found_through_json_escapes() {
+        let body = br#"["M\u00FCller","a\/b","\ud83d\ude00!","\\u0071"] \ud83d \u12\"#;
+        for text in ["müller", r"\u00fc", "a/b", "\u{1f600}!"] {
+            assert_eq!(judge("body", text, body, 0), Match, "{text}");
+        }
+        assert_eq!(judge("body", "q", body, 0), NoMatch);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 use understudy_text::escape;
 
-use super::api::{Api, QueueName, Refusal, Request, encode};
+use super::api::{Api, QueueName, Refusal, Request, Transport, encode};
 use super::format::{count, items};
 use super::grpc::Grpc;
 use super::transfer::Report;
@@ -32,10 +32,11 @@ struct Slice {
     cursor: Option<String>,
     #[serde(default)]
     numbering: String,
+    note: Option<String>,
 }
 
-struct Search {
-    api: Api<Grpc>,
+struct Search<T> {
+    api: Api<T>,
     queue: QueueName,
     /// Those with matches.
     slices: Vec<Slice>,
@@ -43,6 +44,7 @@ struct Search {
     scanned: u64,
     partial: u64,
     is_complete: bool,
+    note: Option<String>,
 }
 
 pub(super) async fn run(queue: OneQueue, options: FindOptions) -> anyhow::Result<ExitCode> {
@@ -50,10 +52,9 @@ pub(super) async fn run(queue: OneQueue, options: FindOptions) -> anyhow::Result
         ensure!(!file.exists(), "{} exists already; choose another name", file.display());
     }
     let (api, queue, as_json): (Api<Grpc>, QueueName, bool) = open(queue)?;
-    let mut search: Search =
-        Search { api, queue, slices: Vec::new(), matches: 0, scanned: 0, partial: 0, is_complete: false };
+    let mut search: Search<Grpc> = Search::new(api, queue);
     search.scan(&options).await?;
-    let mut result: Value = search.to_json();
+    let (mut result, found): (Value, u64) = (search.to_json(), search.matches);
     if !as_json {
         let listing: String = if search.matches > 0 { readable(&result) + "\n" } else { String::new() };
         output::print(&(listing + &search.summary()))?;
@@ -62,10 +63,14 @@ pub(super) async fn run(queue: OneQueue, options: FindOptions) -> anyhow::Result
         search.download(file).await.with_context(|| format!("cannot save {}; nothing was changed", file.display()))?;
         eprintln!("saved {} in {}", count(search.matches, "message"), file.display());
     }
+    let gone: u64 = found - search.matches;
+    if gone > 0 {
+        output::warn(&format!("{} had left the queue before the download", count(gone, "message")));
+    }
     let report: Option<Report> = search.act(&options).await?;
     result["action"] = serde_json::to_value(&report)?;
     print(as_json, &result, || report.as_ref().map(Report::to_text).unwrap_or_default())?;
-    Ok(if report.as_ref().is_none_or(Report::is_clean) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if gone == 0 && report.as_ref().is_none_or(Report::is_clean) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// A page of messages as text, with their decoded bodies.
@@ -83,7 +88,11 @@ pub(super) fn readable(page: &Value) -> String {
     )
 }
 
-impl Search {
+impl<T: Transport> Search<T> {
+    fn new(api: Api<T>, queue: QueueName) -> Self {
+        Self { api, queue, slices: Vec::new(), matches: 0, scanned: 0, partial: 0, is_complete: false, note: None }
+    }
+
     async fn scan(&mut self, options: &FindOptions) -> anyhow::Result<()> {
         let FindOptions { text, place, limit, truncate, .. } = options;
         let queue: Value = self.api.read(&self.queue.path()).await.map_err(|error| self.queue.explain(error))?;
@@ -101,6 +110,7 @@ impl Search {
             self.matches += slice.items.len() as u64;
             self.scanned += slice.scanned;
             self.partial += slice.partial;
+            self.note = slice.note.take().or(self.note.take());
             self.is_complete = slice.cursor.is_none();
             cursor = slice.cursor.take().unwrap_or_default();
             self.slices.extend((!slice.items.is_empty()).then_some(slice));
@@ -110,13 +120,12 @@ impl Search {
         Ok(())
     }
 
-    fn each_match(&self) -> impl Iterator<Item = (&Slice, &Value)> {
-        self.slices.iter().flat_map(|slice| slice.items.iter().map(move |item| (slice, item)))
-    }
-
     fn to_json(&self) -> Value {
-        let items: Value = self.each_match().map(|(_, item)| item.clone()).collect();
-        json!({"items": items, "scanned": self.scanned, "partial": self.partial, "complete": self.is_complete})
+        let items: Value = self.slices.iter().flat_map(|slice| &slice.items).cloned().collect();
+        json!({
+            "items": items, "scanned": self.scanned, "partial": self.partial, "complete": self.is_complete,
+            "note": self.note,
+        })
     }
 
     fn summary(&self) -> String {
@@ -127,16 +136,28 @@ impl Search {
         if !self.is_complete {
             text += "stopped at --limit; more messages may match\n";
         }
+        text.extend(self.note.iter().map(|note| escape(note) + "\n"));
         text
     }
 
-    /// The file appears only once it is complete and on disk, because the messages may be deleted next.
-    async fn download(&self, path: &Path) -> anyhow::Result<()> {
+    /// The file appears only once it is complete and on disk, because the messages may be deleted next. For the same
+    /// reason, only the saved messages remain matches.
+    async fn download(&mut self, path: &Path) -> anyhow::Result<()> {
         let directory: &Path = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
         let (mut file, mut progress): (NamedTempFile, Progress) = (NamedTempFile::new_in(directory)?, Progress::new());
-        for (done, (slice, item)) in self.each_match().enumerate() {
-            progress.show(&format!("downloading: {done} of {}", self.matches));
-            file.write_all(format!("{}\n", self.fetch(slice, item).await?).as_bytes())?;
+        let found: u64 = std::mem::take(&mut self.matches);
+        for mut slice in std::mem::take(&mut self.slices) {
+            for item in std::mem::take(&mut slice.items) {
+                progress.show(&format!("downloading: {} of {found}", self.matches));
+                let whole: Value = match self.fetch(&slice, &item).await {
+                    Err(error) if Refusal::is_not_found(&error) => continue,
+                    fetched => fetched?,
+                };
+                file.write_all(format!("{whole}\n").as_bytes())?;
+                slice.items.push(item);
+                self.matches += 1;
+            }
+            self.slices.extend((!slice.items.is_empty()).then_some(slice));
         }
         progress.finish();
         file.as_file().sync_all()?;
@@ -186,5 +207,23 @@ impl Search {
         }
         progress.finish();
         Ok(Some(report))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::script::{answer, ok, orders, scripted};
+    use super::*;
+
+    #[tokio::test]
+    async fn a_download_skips_a_consumed_match_and_leaves_it_out_of_the_action() {
+        let mut search = Search::new(scripted([answer(404, Value::Null), ok(json!({"payload": "kept"}))]), orders());
+        let slice = json!({"items": [{"id": "1"}, {"id": "2"}], "scanned": 2, "partial": 0});
+        search.slices.push(serde_json::from_value(slice).unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("saved");
+        search.download(&file).await.unwrap();
+        assert!(std::fs::read_to_string(file).unwrap().contains("kept"));
+        assert_eq!((search.matches, &search.to_json()["items"]), (1, &json!([{"id": "2"}])));
     }
 }
