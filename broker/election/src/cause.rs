@@ -25,7 +25,7 @@ const KINDS: [(&str, &str); 15] = [
     ("PrimaryNotServing", "The elected primary answered, but did not serve."),
     ("Forced", "An administrator forced the election, which can lose confirmed messages."),
     ("NewCluster", "The cluster was created."),
-    ("LeaseRecovered", "The Lease was missing, and was rebuilt from the replicas' logs."),
+    ("LeaseRecovered", "The Lease was rebuilt from the replicas' logs after a restore, a promotion or its loss."),
 ];
 
 impl Cause {

@@ -20,6 +20,12 @@ const NOISE: f64 = 0.5;
 /// Messages that have waited for less are no backlog.
 const BACKLOG_SECONDS: u64 = 3;
 
+/// A queue with a message of this age is not called healthy, whatever its rates.
+const OLD_SECONDS: u64 = 60;
+
+const CHECK_HOLDERS: &str =
+    "See who holds the unacknowledged messages. Check that they acknowledge each one, and limit their prefetch.";
+const CHECK_SELECTORS: &str = "Correct the selectors, or add a consumer without one.";
 const MORE_CAPACITY: &str = "Add consumers or make them faster. If they wait for the network, raise their prefetch.";
 
 #[derive(Default, Deserialize)]
@@ -155,7 +161,9 @@ impl Queue {
         let (looping, done): (f64, f64) = (requeued.max(repeated), acknowledged.max(rates.ack) + rates.no_ack);
         let has_messages: bool = self.messages_ready > 0 || self.messages_unacknowledged > 0;
         let has_clients: bool = self.consumers > 0 || rates.get > 0.0;
-        (has_messages && has_clients && looping > 1.0 && looping > 2.0 * done).then(|| {
+        // A client that works on a message before it fails loops slowly. A single redelivery rounds to a rate of 0.
+        let is_repeated: bool = looping > 1.0 || requeued.min(rates.redeliver) > 0.0;
+        (has_messages && has_clients && is_repeated && looping > 2.0 * done).then(|| {
             warning(
                 "RequeueLoop",
                 format!("Consumers keep returning messages: {} are requeued, {} completed.", rate(looping), rate(done)),
@@ -196,7 +204,11 @@ impl Queue {
                 "Check that the dead-letter exchange routes them to a queue that has room.",
             ))
         } else if self.messages_ready > 0 {
-            (is_short && rates.consumed() > 0.0 && !is_falling_behind).then(|| healthy("Consumers are keeping up."))
+            (is_short && rates.consumed() > 0.0 && !is_falling_behind).then(|| self.keeping_up())
+        } else if let Some(age) = self.old_age().filter(|_| held > 0) {
+            let message: String =
+                format!("Clients have not acknowledged {}. The oldest arrived {age} ago.", messages(held));
+            Some(Diagnosis { remedy: Some(CHECK_HOLDERS), ..info("HeldByClients", message) })
         } else if held > 0 && !is_young && (is_falling_behind || self.consumer_details.is_empty()) {
             Some(info(
                 "HeldByClients",
@@ -205,6 +217,26 @@ impl Queue {
         } else {
             Some(healthy("No message is waiting for a consumer."))
         }
+    }
+
+    fn old_age(&self) -> Option<String> {
+        let bound: &str = if self.oldest_message_age_is_lower_bound { "at least " } else { "" };
+        self.oldest_message_age_seconds.filter(|age| *age >= OLD_SECONDS).map(|age| format!("{bound}{}", span(age)))
+    }
+
+    /// Good rates can hide a few messages that never leave.
+    fn keeping_up(&self) -> Diagnosis {
+        let Some(age) = self.old_age() else { return healthy("Consumers are keeping up.") };
+        self.unmatched().unwrap_or_else(|| Diagnosis {
+            remedy: Some("Check whether a client holds or requeues it, or whether priorities or selectors skip it."),
+            ..info("OldMessage", format!("Consumers are keeping up, but the oldest message arrived {age} ago."))
+        })
+    }
+
+    fn unmatched(&self) -> Option<Diagnosis> {
+        self.active().next()?;
+        let message: &str = "Every consumer has a selector, and none has matched the waiting messages.";
+        self.active().all(Consumer::awaits_match).then(|| warning("NoSelectorMatches", message, CHECK_SELECTORS))
     }
 
     /// Busy consumers are at their limits too, so a limit is the cause only while nothing is completed.
@@ -217,25 +249,25 @@ impl Queue {
                 "Find it among the unacknowledged messages, and close its connection.",
             ));
         };
-        if self.active().all(|it| it.has_selector && it.limited_by.is_none()) {
-            let message: &str = "Every consumer has a selector, and none has matched the waiting messages.";
-            return Some(warning(
-                "NoSelectorMatches",
-                message,
-                "Correct the selectors, or add a consumer without one.",
-            ));
+        if let Some(diagnosis) = self.unmatched() {
+            return Some(diagnosis);
         }
         // Filling the prefetch once is no flow.
         let is_flowing: bool = self
             .recent_rates
             .is_some_and(|rates| rates.no_ack > 0.0 || rates.consumed() * 2.0 > self.messages_unacknowledged as f64);
         let is_stalled = |it: &Consumer| it.stalled_seconds >= Some(STUCK_AMONG_PEERS_SECONDS);
-        if self.active().any(|it| it.limited_by.is_none() || it.is_working())
+        if self.active().filter(|it| !it.awaits_match()).any(|it| it.limited_by.is_none() || it.is_working())
             || is_flowing && !self.active().all(is_stalled)
         {
             return None;
         }
         Some(match first.limited_by.as_deref() {
+            _ if self.active().any(Consumer::awaits_match) => warning(
+                "NoSelectorMatches",
+                "Some consumers' selectors do not match the waiting messages, and the other consumers are at a limit.",
+                CHECK_SELECTORS,
+            ),
             _ if self.active().all(Consumer::is_at_prefetch) => warning(
                 "AtPrefetchLimit",
                 "All consumers are at their prefetch limit, and get no more until they acknowledge.",
@@ -301,6 +333,10 @@ impl Consumer {
 
     fn is_working(&self) -> bool {
         self.ack_rate > 0.0 && self.stalled_seconds < Some(STUCK_AMONG_PEERS_SECONDS)
+    }
+
+    fn awaits_match(&self) -> bool {
+        self.has_selector && self.limited_by.is_none()
     }
 
     fn is_at_prefetch(&self) -> bool {

@@ -21,7 +21,7 @@ fn flow(publish: u64, ack: u64) -> Value {
 fn diagnosed(changes: Value, consumers: Vec<Value>) -> Value {
     let held: u64 = consumers.iter().filter_map(|it| it["messages_unacknowledged"].as_u64()).sum();
     let queue = json!({
-        "messages_ready": 6000, "messages_unacknowledged": held, "oldest_message_age_seconds": 300,
+        "messages_ready": 6000, "messages_unacknowledged": held, "oldest_message_age_seconds": 30,
         "consumers": consumers.len(), "consumer_details": consumers,
     });
     let mut queue = with(queue, changes);
@@ -81,4 +81,22 @@ fn messages_name_the_consumer_and_the_time_left() {
     assert_eq!([0, 1].map(|place| queue["consumer_details"][place]["stuck"] == true), [false, true]);
     let message = "The backlog is shrinking by 20/s, and will be gone in about 5 min.";
     assert_eq!(diagnosed(flow(5, 25), vec![full(25.0, 0)])["diagnosis"]["message"], message);
+}
+
+#[test]
+fn messages_that_do_not_leave_are_explained_whatever_the_rates() {
+    let old = |ready: u64| with(flow(20, 20), json!({"messages_ready": ready, "oldest_message_age_seconds": 60}));
+    let retried = |rate: f64| json!({"messages_ready": 0, "recent_rates": {"deliver": rate, "redeliver": rate}});
+    let (selector, failing) = (|| json!({"has_selector": true}), || with(full(0.0, 1), json!({"requeue_rate": 0.1})));
+    for (reason, changes, consumers) in [
+        ("HeldByClients", old(0), vec![full(20.0, 0)]),
+        ("OldMessage", old(3), vec![full(20.0, 0)]),
+        ("NoSelectorMatches", old(3), vec![selector()]),
+        ("NoSelectorMatches", flow(0, 0), vec![selector(), json!({"limited_by": "credit"})]),
+        ("RequeueLoop", retried(0.1), vec![failing()]),
+        ("Healthy", retried(0.0), vec![failing()]),
+    ] {
+        let queue = diagnosed(changes, consumers);
+        assert_eq!(queue["diagnosis"]["reason"], reason, "{queue}");
+    }
 }

@@ -130,6 +130,7 @@ impl Monitor {
         if let Some(Checked { findings, links, .. }) = checked {
             found.add(findings.clone());
             found.problems.extend(links.problems(user, "link"));
+            found.incomplete.extend(links.is_pending(user).then(|| "Links are still connecting.".into()));
         }
         if checked.is_none_or(|it| it.at.elapsed() >= STALE_AFTER) {
             found.incomplete.push("Links, standbys and the Lease have not been checked recently.".into());

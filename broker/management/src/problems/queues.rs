@@ -32,15 +32,13 @@ struct Pass {
     /// of a stream.
     unchanged: HashMap<QueueId, (u64, Instant)>,
     summary: Summary,
-    awaits_consumers: bool,
 }
 
 impl QueueWatch {
     pub(crate) fn note(&self, epoch: Epoch, queues: &[QueueSample], at: Instant) {
         let before: Option<Arc<Pass>> = self.last(epoch);
         let first: Instant = before.as_ref().map_or(at, |pass| pass.first);
-        let mut pass: Pass =
-            Pass { epoch, at, first, unchanged: HashMap::new(), summary: Summary::default(), awaits_consumers: false };
+        let mut pass: Pass = Pass { epoch, at, first, unchanged: HashMap::new(), summary: Summary::default() };
         queues.iter().for_each(|queue| pass.check(queue, before.as_deref()));
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(pass));
     }
@@ -48,7 +46,9 @@ impl QueueWatch {
     pub(crate) fn findings(&self, epoch: Epoch, user: &User, now: Instant) -> Findings {
         let pass: Option<Arc<Pass>> = self.last(epoch);
         let gap: Option<&str> = match pass.as_ref().filter(|pass| now - pass.at < STALE_AFTER) {
-            Some(pass) => pass.awaits_consumers.then_some("Consumers may still be reconnecting to the new primary."),
+            Some(pass) => {
+                pass.summary.is_pending(user).then_some("Consumers may still be reconnecting to the new primary.")
+            }
             None => Some("The queues have not been checked recently."),
         };
         Findings {
@@ -66,25 +66,43 @@ impl QueueWatch {
 impl Pass {
     fn check(&mut self, queue: &QueueSample, before: Option<&Self>) {
         let (figures, age): (&QueueFigures, Duration) = (&queue.figures, queue.oldest_age.unwrap_or_default());
-        if let Some(stream) = queue.stream() {
-            if stream.overtaken > 0 && self.unchanged_for(figures.id, stream.overtaken, before) < OVERTAKEN_SHOWN {
-                let state = || "has removed messages that a reader had not read".to_owned();
-                self.add(Reason::StreamReaderOvertaken, figures, stream.overtaken, state);
-            }
-        } else if figures.consumers > 0 && age > OLD_MESSAGE {
-            let although: &str = if queue.is_paused() { "is paused, and" } else { "has consumers, but" };
-            let state = || format!("{although} its oldest message is {} old", span(age.as_secs()));
-            self.add(Reason::QueueMessagesOld, figures, age.as_secs(), state);
-        } else if figures.consumers == 0 && figures.ready > 0 {
-            let idle: Duration = self.unchanged_for(figures.id, figures.traffic.delivered, before);
-            let is_inherited: bool = idle == self.at - self.first && age >= WITHOUT_CONSUMERS;
-            if idle >= if is_inherited { RECONNECT_GRACE } else { WITHOUT_CONSUMERS } {
-                let state = || format!("has ready messages ({}) and no consumers", figures.ready);
-                self.add(Reason::QueueWithoutConsumers, figures, figures.ready, state);
-            } else {
-                self.awaits_consumers |= is_inherited;
-            }
+        if let Some(stream) = queue.stream()
+            && stream.overtaken > 0
+            && self.unchanged_for(figures.id, stream.overtaken, before) < OVERTAKEN_SHOWN
+        {
+            let state = || "has removed messages that a reader had not read".to_owned();
+            self.add(Reason::StreamReaderOvertaken, queue, stream.overtaken, state);
         }
+        if figures.retained > 0 {
+            let state = || format!("has dead letters ({}) that no target accepts", figures.retained);
+            self.add(Reason::DeadLettersWaiting, queue, figures.retained, state);
+        }
+        if queue.is_paused() {
+            self.add(Reason::QueuePaused, queue, figures.ready, || "is paused, and delivers nothing".to_owned());
+        } else if queue.stream().is_some() {
+            // A stream's retained messages are no backlog.
+        } else if self.check_unattended(figures, age, before) {
+            let state = || format!("has ready messages ({}) and no consumers", figures.ready);
+            self.add(Reason::QueueWithoutConsumers, queue, figures.ready, state);
+        } else if age > OLD_MESSAGE && figures.ready + figures.unacknowledged > 0 {
+            // Also without consumers, or the problem would vanish when a stuck consumer ends.
+            let bound: &str = if queue.is_age_lower_bound() { "at least " } else { "" };
+            let state = || format!("has a message that is {bound}{} old", span(age.as_secs()));
+            self.add(Reason::QueueMessagesOld, queue, age.as_secs(), state);
+        }
+    }
+
+    /// Returns whether the queue has waited too long for a consumer.
+    fn check_unattended(&mut self, queue: &QueueFigures, age: Duration, before: Option<&Self>) -> bool {
+        if queue.consumers > 0 || queue.ready == 0 {
+            return false;
+        }
+        let idle: Duration = self.unchanged_for(queue.id, queue.traffic.delivered, before);
+        let is_inherited: bool = idle == self.at - self.first && age >= WITHOUT_CONSUMERS;
+        if is_inherited && idle < RECONNECT_GRACE {
+            self.summary.note_pending(&queue.vhost);
+        }
+        idle >= if is_inherited { RECONNECT_GRACE } else { WITHOUT_CONSUMERS }
     }
 
     fn unchanged_for(&mut self, id: QueueId, counter: u64, before: Option<&Self>) -> Duration {
@@ -94,11 +112,13 @@ impl Pass {
         self.at - since
     }
 
-    fn add(&mut self, reason: Reason, queue: &QueueFigures, weight: u64, state: impl FnOnce() -> String) {
+    fn add(&mut self, reason: Reason, sample: &QueueSample, weight: u64, state: impl FnOnce() -> String) {
+        let queue: &QueueFigures = &sample.figures;
+        let subject: &str = if sample.is_fragment() { "A fragment of queue" } else { "Queue" };
         self.summary.add(reason, &queue.vhost, weight, || {
             let (vhost, name) = (queue.vhost.to_text(), queue.name.to_text());
             reason
-                .with(format!("Queue '{name}' in virtual host '{vhost}' {}", state()))
+                .with(format!("{subject} '{name}' in virtual host '{vhost}' {}", state()))
                 .in_vhost("queue", &vhost, &name)
         });
     }
@@ -106,7 +126,7 @@ impl Pass {
 
 #[cfg(test)]
 mod tests {
-    use understudy_core::{StreamFigures, Traffic};
+    use understudy_core::{Account, StreamFigures, Traffic, UserAccess};
     use understudy_record::{Index, ShortStr};
 
     use super::super::reasons_of;
@@ -165,5 +185,34 @@ mod tests {
             pass(1, second, &[queue(1, 1, 0, 9000).with_stream(figures, None)]).problems.len()
         });
         assert_eq!(counts, [0, 1, 1, 0, 1]);
+    }
+
+    #[test]
+    fn a_pause_is_a_problem_at_once_also_for_an_empty_queue_or_a_stream() {
+        let queues =
+            [queue(0, 1, 0, 0), queue(1, 0, 0, 9000), queue(2, 1, 0, 0).with_stream(StreamFigures::default(), None)];
+        let found = sampler()(1, 0, &queues.map(QueueSample::into_paused_fragment)).problems;
+        assert_eq!(reasons_of(&found), ["QueuePaused"; 3]);
+        assert!(found[0].message.starts_with("A fragment of queue 'jobs'"), "{found:?}");
+    }
+
+    #[test]
+    fn old_messages_remain_a_problem_when_the_last_consumer_ends() {
+        let pass = sampler();
+        for (second, consumers) in [(0, 1), (5, 0)] {
+            assert_eq!(reasons_of(&pass(1, second, &[queue(1, consumers, 0, 9000)]).problems), ["QueueMessagesOld"]);
+        }
+    }
+
+    #[test]
+    fn dead_letters_and_pending_checks_are_shown_only_to_users_of_their_virtual_host() {
+        let (watch, at, mut source) = (QueueWatch::default(), Instant::now(), queue(1, 0, 0, 2000));
+        source.figures.retained = 3;
+        watch.note(Epoch(1), &[source], at);
+        for (vhost, expected) in [("/", (vec!["DeadLettersWaiting"], 1)), ("other", (vec![], 0))] {
+            let access = UserAccess::Stored { tags: Vec::new(), vhosts: vec![ShortStr::from_static(vhost)] };
+            let found = watch.findings(Epoch(1), &User::new("ben".into(), Account::Elsewhere, access), at);
+            assert_eq!((reasons_of(&found.problems), found.incomplete.len()), expected);
+        }
     }
 }

@@ -69,6 +69,7 @@ reasons! {
     GroupDegraded WARNING [GroupDegraded] "Run `understudy group status`. The set may still apply earlier passwords.";
     MoveStuck WARNING [MoveStuck] "Check its progress with `understudy group status`, or cancel the move.";
     LinkFailing WARNING [LinksFailing] "Run `understudy link list` for each link's error. Messages stay at the source.";
+    QueuePaused WARNING [] "Resume it on its page or with `understudy queue resume`. Its TTLs and limits still apply.";
     QueueMessagesOld WARNING [QueueMessagesOld] "Look for a stuck consumer, or add consumers.";
     QueueWithoutConsumers WARNING [QueueWithoutConsumers] "Start the consumers, or move or purge the messages.";
     StreamReaderOvertaken WARNING [StreamReaderOvertaken] "Speed up the reader, or retain more messages.";

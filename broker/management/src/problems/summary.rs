@@ -1,7 +1,7 @@
 //! The problems of queues or links, which can be very many: the worst few of each kind, and the number of the others.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_record::ShortStr;
 
@@ -13,7 +13,11 @@ const LISTED: usize = 3;
 
 /// By virtual host, because each user sees different ones.
 #[derive(Default)]
-pub(super) struct Summary(BTreeMap<Reason, BTreeMap<ShortStr, Worst>>);
+pub(super) struct Summary {
+    found: BTreeMap<Reason, BTreeMap<ShortStr, Worst>>,
+    /// The virtual hosts with an object that cannot be judged yet.
+    pending: BTreeSet<ShortStr>,
+}
 
 #[derive(Default)]
 struct Worst {
@@ -24,7 +28,7 @@ struct Worst {
 
 impl Summary {
     pub(super) fn add(&mut self, reason: Reason, vhost: &ShortStr, weight: u64, describe: impl FnOnce() -> Problem) {
-        let worst: &mut Worst = self.0.entry(reason).or_default().entry(vhost.clone()).or_default();
+        let worst: &mut Worst = self.found.entry(reason).or_default().entry(vhost.clone()).or_default();
         worst.count += 1;
         let place: usize = worst.listed.partition_point(|(other, _)| *other >= weight);
         if place < LISTED {
@@ -33,10 +37,18 @@ impl Summary {
         }
     }
 
+    pub(super) fn note_pending(&mut self, vhost: &ShortStr) {
+        self.pending.insert(vhost.clone());
+    }
+
+    pub(super) fn is_pending(&self, user: &User) -> bool {
+        self.pending.iter().any(|vhost| user.sees(vhost.as_bytes()))
+    }
+
     /// `noun` is `queue` or `link`.
     pub(super) fn problems(&self, user: &User, noun: &str) -> Vec<Problem> {
         let mut problems: Vec<Problem> = Vec::new();
-        for (reason, vhosts) in &self.0 {
+        for (reason, vhosts) in &self.found {
             let visible = || vhosts.iter().filter(|(vhost, _)| user.sees(vhost.as_bytes())).map(|(_, worst)| worst);
             let mut listed: Vec<&(u64, Problem)> = visible().flat_map(|worst| &worst.listed).collect();
             listed.sort_by_key(|(weight, _)| Reverse(*weight));

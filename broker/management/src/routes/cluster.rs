@@ -159,7 +159,7 @@ impl Survey {
 
     /// The fields `problems`, `incomplete` and `unchecked`.
     async fn problems(&self, call: &Call) -> Result<Value> {
-        let mut found: Findings = Findings { problems: self.of_primary(call), ..Findings::default() };
+        let mut found: Findings = Findings { problems: self.of_primary(), ..Findings::default() };
         found.problems.extend(self.of_replicas());
         found.problems.extend(super::transactions::problem(call).await?);
         found.add(self.findings.clone());
@@ -174,7 +174,7 @@ impl Survey {
         Ok(json!({"problems": problems, "incomplete": found.incomplete, "unchecked": found.unchecked}))
     }
 
-    fn of_primary(&self, call: &Call) -> Vec<Problem> {
+    fn of_primary(&self) -> Vec<Problem> {
         let mut problems: Vec<Problem> = Vec::new();
         let mut add = |reason: Reason, message: String| {
             problems.push(reason.with(message).about("node", self.status.me.name.as_str()));
@@ -197,11 +197,6 @@ impl Survey {
         if changes > MAX_FAILOVERS_PER_HOUR {
             let message: String = format!("The primary has changed {changes} times in the last hour");
             problems.push(Reason::ManyFailovers.with(message));
-        }
-        let letters: u64 = call.primary().shared().retained_letters();
-        if letters > 0 {
-            let message: String = format!("{letters} dead letters wait for a target that accepts them");
-            problems.push(Reason::DeadLettersWaiting.with(message).about("queues", ""));
         }
         problems
     }

@@ -68,6 +68,7 @@ pub struct QueueSample {
     is_age_lower_bound: bool,
     may_have_moved: bool,
     is_paused: bool,
+    is_fragment: bool,
     deliveries: DeliveryCounts,
     pub(crate) rates: Rates,
     /// With its lowest stored offset. Boxed, because a list may have 100,000 ordinary queues.
@@ -103,6 +104,7 @@ impl QueueSample {
             is_age_lower_bound: false,
             may_have_moved: false,
             is_paused: false,
+            is_fragment: false,
             deliveries: DeliveryCounts::default(),
             rates: Rates::default(),
             stream: None,
@@ -131,6 +133,15 @@ impl QueueSample {
         self.is_paused
     }
 
+    pub(crate) fn is_fragment(&self) -> bool {
+        self.is_fragment
+    }
+
+    #[cfg(test)]
+    pub(crate) fn into_paused_fragment(self) -> Self {
+        Self { is_paused: true, is_fragment: true, ..self }
+    }
+
     pub(crate) fn is_age_lower_bound(&self) -> bool {
         self.is_age_lower_bound
     }
@@ -140,6 +151,7 @@ impl QueueSample {
         let sample: Self = Self {
             deliveries: core.queue_deliveries(id)?,
             is_paused: core.is_queue_paused(id),
+            is_fragment: core.group().is_some() && core.is_spread(&figures.vhost),
             may_have_moved: core.group().is_some()
                 && core.placement(&figures.vhost).is_some_and(|it| it.generation >= FIRST_MOVED_GENERATION),
             ..Self::new(figures, None)

@@ -19,6 +19,10 @@ fn change(api: &Api, epoch: u64) -> Value {
 fn a_failing_shovel_is_a_problem_for_those_who_see_its_virtual_host() {
     let (broker, guest) = single();
     let (member, other) = (guest.new_user("anna", "management", Some(".*")), guest.new_user("ben", "management", None));
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let uri = format!("amqp://{}", silent.local_addr().unwrap());
+    let shovel = json!({"src-uri": uri, "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b"});
+    guest.expect(201, "PUT", "/api/parameters/shovel/%2F/silent", json!({"value": shovel}));
     let uri = format!("amqp://nobody:outdated@{}", broker.amqp());
     let shovel = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": uri, "dest-queue": "b"});
     guest.expect(201, "PUT", "/api/parameters/shovel/%2F/out", json!({"value": shovel}));
@@ -28,6 +32,8 @@ fn a_failing_shovel_is_a_problem_for_those_who_see_its_virtual_host() {
     assert!(text.contains("ACCESS_REFUSED") && !text.contains("outdated@"), "{text}");
     assert_eq!(member.get(PROBLEMS)["problems"][0]["message"], "Shovel 'out' in virtual host '/' is failing.");
     assert_eq!(other.get(PROBLEMS)["problems"], json!([]));
+    let is_pending = |api: &Api| api.get(PROBLEMS)["incomplete"].to_string().contains("Links are still connecting");
+    assert_eq!([&member, &other].map(is_pending), [true, false]);
 }
 
 #[test]

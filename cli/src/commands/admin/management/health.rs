@@ -19,7 +19,7 @@ const SET: Column = ("SET", "set", cell);
 const FAILOVERS: &[Column] = &[
     ("TIME", "at", time),
     ("EPOCH", "epoch", cell),
-    ("FROM", "previous", cell),
+    ("FROM", "previous", |name| name.as_str().filter(|name| !name.is_empty()).unwrap_or("-").to_owned()),
     ("TO", "primary", cell),
     ("DURATION", "duration_ms", duration),
     ("REASON", "message", |text| text.as_str().unwrap_or("Not recorded").to_owned()),
@@ -163,5 +163,10 @@ mod tests {
         assert_eq!(texts[0], "No problems.\n\nNot checked:\n  Gateways.\n");
         assert!(texts[1].contains("[2J") && !texts[1].contains('\u{1b}'));
         assert_eq!(texts[3], "Status unknown.\n\nChecks incomplete:\n  Queues.\n");
+    }
+
+    #[test]
+    fn an_unknown_previous_primary_looks_like_any_absent_value() {
+        assert_eq!(table(&[json!({"previous": ""})], FAILOVERS, ""), table(&[json!({})], FAILOVERS, ""));
     }
 }

@@ -53,7 +53,7 @@ pub(super) fn screen(frame: &mut Frame<'_>, screen: &Screen, now: Instant) {
     }
     if has_room(area, 3) {
         let overview: &Value = screen.overview().value();
-        let missing: Vec<String> = items(&overview["missing_sets"]).iter().map(cell).collect();
+        let missing: Vec<String> = items(&overview["missing_sets"]).iter().map(|set| cell(&set["name"])).collect();
         let missing: Option<String> = (!missing.is_empty()).then(|| format!("without {}", missing.join(", ")));
         let caveat: Option<String> = screen.overview().caveat(now).or(missing);
         let inner: Rect = panel(frame, take(&mut area, 4), vec![span("Traffic", BOLD)], caveat);

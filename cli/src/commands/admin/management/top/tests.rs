@@ -161,3 +161,10 @@ fn every_view_fits_a_tiny_terminal() {
         }
     }
 }
+
+#[test]
+fn traffic_names_the_sets_that_it_omits() {
+    let mut top = Top::new();
+    top.answer(1, Ok(json!({"missing_sets": [{"name": "set-1", "problem": "no primary"}]})));
+    assert!(top.text(80, 24).contains("without set-1"));
+}
