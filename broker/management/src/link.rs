@@ -31,7 +31,7 @@ pub struct LinkReport {
 }
 
 /// Phrases in a link's problem, in lower case, and what to do. The first matching row counts.
-const REMEDIES: [(&[&str], &str); 11] = [
+const REMEDIES: [(&[&str], &str); 12] = [
     (&["link resume"], "Make sure that the original cluster no longer runs it, then run `understudy link resume`."),
     (
         &["tls handshake", ".crt", "tls.key"],
@@ -55,6 +55,7 @@ const REMEDIES: [(&[&str], &str); 11] = [
     ),
     (&["inequivalent"], "Make the link's arguments match those of the existing queue or exchange."),
     (&["and are held"], "Remove the cycle from the links."),
+    (&["closed the socket"], "Check the port in the link's URI, whether it needs TLS, and the other broker's log."),
 ];
 
 impl LinkReport {

@@ -57,7 +57,9 @@ impl Growth {
         let parsed = body_bytes.min(MAX_OBJECT_BYTES) * PARSED_FACTOR;
         let segments: Vec<_> = path.split('/').collect();
         Self::WithObjects(match (method.is_safe(), &segments[..]) {
-            (_, ["queues", _, _, "get" | "messages" | "message" | "search"]) => return change(PAYLOAD_FACTOR * MAX_PAYLOAD_BYTES),
+            (_, ["queues", _, _, "get" | "messages" | "message" | "search"]) => {
+                return change(PAYLOAD_FACTOR * MAX_PAYLOAD_BYTES);
+            }
             (false, ["exchanges", _, _, "trace"]) => {
                 return Self::Known(Load { bytes: parsed + (1 << 20), waits_for_commit: false });
             }

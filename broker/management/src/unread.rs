@@ -33,7 +33,9 @@ const OF_READS: [&str; 21] = [
 pub(crate) fn warn(call: &Call, path: &str) {
     let method = call.request().method();
     let (parameters, reads_body): (&[&str], _) = match (method, path) {
-        (_, "queues/{vhost}/{name}/messages") => (&["after", "count", "decode", "offset", "set", "time_ms", "truncate"], false),
+        (_, "queues/{vhost}/{name}/messages") => {
+            (&["after", "count", "decode", "offset", "set", "time_ms", "truncate"], false)
+        }
         (_, "queues/{vhost}/{name}/search") => (&["count", "cursor", "decode", "in", "set", "text", "truncate"], false),
         (_, "queues/{vhost}/{name}/message") => (&["from", "id", "numbering", "set"], false),
         _ if method.is_safe() => (&OF_READS, false),

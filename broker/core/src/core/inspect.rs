@@ -8,8 +8,7 @@ use std::time::Duration;
 use understudy_protocol::MethodId;
 use understudy_record::{Binding, Destination, QueueId, SessionId, ShortStr};
 
-use crate::primary::admin::trace::RouteTrace;
-use crate::command::{Publish, Account, Command, ConnectionId, ConnectionInfo};
+use crate::command::{Account, Command, ConnectionId, ConnectionInfo, Publish};
 use crate::core::Core;
 use crate::effect::AmqpError;
 use crate::error;
@@ -17,6 +16,7 @@ use crate::inspection::{
     Activity, ConnectionDescription, ConsumerDescription, DeliveryCounts, ExchangeDescription, ObjectCounts,
     QueueDescription, QueueFigures, SessionDescription, StreamFigures, Traffic, UserAccess,
 };
+use crate::primary::admin::trace::RouteTrace;
 use crate::primary::session::admission;
 use crate::primary::session::origin::ConsumerId;
 use crate::queue::Queue;

@@ -263,7 +263,13 @@ impl Vhost {
     }
 
     /// Also reports what each exchange does with the message.
-    pub(crate) fn route_observed(&self, exchange: &ShortStr, message: &Routed<'_>, work: &Work, mut observe: impl FnMut(&ShortStr, Hop<'_>)) -> Vec<QueueId> {
+    pub(crate) fn route_observed(
+        &self,
+        exchange: &ShortStr,
+        message: &Routed<'_>,
+        work: &Work,
+        mut observe: impl FnMut(&ShortStr, Hop<'_>),
+    ) -> Vec<QueueId> {
         // Each binding adds at most one target, however many routing keys match.
         let mut targets = Vec::new();
         let mut onward = NextExchanges::default();
@@ -290,25 +296,33 @@ impl Vhost {
         message: &Routed<'_>,
         targets: &mut Vec<QueueId>,
         onward: &mut NextExchanges<'a>,
- observe: &mut impl FnMut(&ShortStr, Hop<'_>),
+        observe: &mut impl FnMut(&ShortStr, Hop<'_>),
     ) -> usize {
         if name.is_empty() {
             let named = message.keys().filter_map(|key| self.names.get(key));
-targets.extend(named.inspect(|id| observe(name, Hop::Named(**id))));
+            targets.extend(named.inspect(|id| observe(name, Hop::Named(**id))));
             return message.keys().count();
         }
-        let Some(exchange) = self.exchanges.get(name) else { observe(name, Hop::Missing); return 0; }; if let Some(queue) = exchange.delays(message) { observe(name, Hop::Delayed);
+        let Some(exchange) = self.exchanges.get(name) else {
+            observe(name, Hop::Missing);
+            return 0;
+        };
+        if let Some(queue) = exchange.delays(message) {
+            observe(name, Hop::Delayed);
             targets.push(queue);
             return 0;
         }
         let (mut taken, mut steps) = (false, 0);
-        if exchange.drops(self.id, message) { observe(name, Hop::Duplicate); } else {
+        if exchange.drops(self.id, message) {
+            observe(name, Hop::Duplicate);
+        } else {
             let is_live = |bound: &Bound| self.bindings.is_live(bound);
             steps = exchange.for_each_match(message, is_live, |binding| {
                 if !is_live(binding) || !message.is_selected_by(binding) {
                     return;
                 }
-                taken = true; observe(name, Hop::Binding(binding));
+                taken = true;
+                observe(name, Hop::Binding(binding));
                 match &binding.destination {
                     Destination::Queue(queue) => targets.push(*queue),
                     Destination::Exchange(next) => onward.add(next),
@@ -316,8 +330,11 @@ targets.extend(named.inspect(|id| observe(name, Hop::Named(**id))));
             });
         }
         if let Some(alternate) = exchange.alternate().filter(|_| !taken) {
-            observe(name, Hop::Alternate(alternate)); onward.add(alternate);
-        } else if !taken { observe(name, Hop::Nowhere); }
+            observe(name, Hop::Alternate(alternate));
+            onward.add(alternate);
+        } else if !taken {
+            observe(name, Hop::Nowhere);
+        }
         steps
     }
 }

@@ -50,7 +50,7 @@ function gauges(node) {
 
 /** @param {Node} node */
 function nodeCard(node) {
-  const badges = [node.set && badge(`set ${node.set}`), node.primary && badge("primary", "accent")];
+  const badges = [node.set && badge(node.set), node.primary && badge("primary", "accent")];
   return html`<${Card} key="${node.set} ${node.name}" title=${node.name} actions=${badges}>
     ${node.running ? gauges(node) : html`<p class="callout bad">This node does not answer.</p>`}
   <//>`;

@@ -72,12 +72,10 @@ impl Reference {
     }
 }
 
-/// Whether the process certainly has a state of the committed log. 
+/// Whether the process certainly has a state of the committed log.
 pub(crate) fn has_committed_state(process: &Process) -> bool {
     let (core, status) = (process.node.core(), process.shared.status.borrow());
-    core.base_complete()
-        && core.last_index() <= status.committed
-        
+    core.base_complete() && core.last_index() <= status.committed
 }
 
 /// `None` also if the core has only a copy of the virtual host.

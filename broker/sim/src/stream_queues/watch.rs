@@ -141,10 +141,7 @@ impl World {
             let core = process.node.core();
             // A snapshot can lack blocks that its last records remove, so the whole log must be applied.
             let is_applied = process.shared.status.borrow().last.index == core.last_index();
-            if !is_applied
-                || !has_committed_state(process)
-                || core.last_index() != reference.core().last_index()
-            {
+            if !is_applied || !has_committed_state(process) || core.last_index() != reference.core().last_index() {
                 continue;
             }
             let (found, expected) = (watch.states(core), &watch.states);

@@ -16,11 +16,11 @@ use understudy_record::{
     Binding, Destination, HeldKey, Index, QueueId, Record, SeenKey, SessionChange, ShortStr, VhostId,
 };
 
-use crate::pause_command::QueuePause;
 use crate::bounds::{
     MARKS_PER_RECORD, MAX_MESSAGES_PER_RECORD, MAX_MOVED_DELIVERY_COUNT, SEEN_PER_RECORD, TRANSFER_BATCH_BYTES,
     TRANSFER_BATCH_MESSAGES,
 };
+use crate::pause_command::QueuePause;
 use crate::queue::Queue;
 use crate::queue::copied::CopiedChanges;
 use crate::state::State;

@@ -112,7 +112,8 @@ impl Primary {
         let queue = self.state.queue(id.queue)?;
         let entry = queue.entry(id.index)?;
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, id.index, entry.delivery_count);
-        let Subscription { origin, tag, in_session, .. } = self.consumers.note_delivered(browser, self.cx.time.steady)?;
+        let Subscription { origin, tag, in_session, .. } =
+            self.consumers.note_delivered(browser, self.cx.time.steady)?;
         let delivery_tag = self.sessions.channel(*origin).deliveries.add(None, self.cx.time.steady);
         if *in_session {
             origin.emit(EffectKind::Session(SessionEffect::Delivery { id, is_get: false }), out);

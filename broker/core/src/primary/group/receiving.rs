@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use understudy_record::stream::{StreamChange, StreamRecord};
-use understudy_record::{Admin, 
-    Binding, DeliveryMark, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr, VhostId,
+use understudy_record::{
+    Admin, Binding, DeliveryMark, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr, VhostId,
     VhostPlacement, VhostRole,
 };
 
-use crate::pause_command::QueuePause;
 use crate::arguments;
 use crate::bounds::STREAMS_SINCE;
 use crate::effect::Outputs;
+use crate::pause_command::QueuePause;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Import, ImportedQueue};
 use crate::primary::group::deadlines::Deadlines;

@@ -11,8 +11,8 @@ pub(crate) mod group;
 mod grpc;
 pub(crate) mod health;
 mod listing;
-pub(super) mod preview;
 mod object;
+pub(super) mod preview;
 mod publishing;
 mod removal;
 #[cfg(test)]
@@ -26,7 +26,9 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
-use crate::arguments::{ListCommand, ListOnlyOptions, ListOptions, NodeCommand, OneQueue, QueueCommand, QueueOptions, QueueSort};
+use crate::arguments::{
+    ListCommand, ListOnlyOptions, ListOptions, NodeCommand, OneQueue, QueueCommand, QueueOptions, QueueSort,
+};
 use crate::output;
 use crate::progress::Progress;
 use api::{Api, QueueName};
