@@ -151,3 +151,21 @@ fn topology_is_created_used_and_deleted() {
     refused("vhost delete / --yes", "protected from deletion");
     refused("top", "needs an interactive terminal");
 }
+
+#[test]
+fn a_dry_run_imports_nothing_and_fails_if_the_import_would() {
+    let (cluster, file) = (Cluster::start(), tempfile::NamedTempFile::new().unwrap());
+    let import = |durable: bool, flags: &[&str]| {
+        std::fs::write(&file, format!(r#"{{"queues": [{{"name": "orders", "durable": {durable}}}]}}"#)).unwrap();
+        cluster.understudy(&[&["definitions", "import", file.path().to_str().unwrap()], flags].concat())
+    };
+    let preview = import(true, &["--dry-run"]).unwrap();
+    assert!(preview.starts_with("created: queue 'orders'") && preview.ends_with("imported: 1 created\n"), "{preview}");
+    assert_eq!(json(&cluster, &["queue", "list"]), serde_json::json!([]));
+
+    import(true, &[]).unwrap();
+    assert_eq!(import(true, &["--dry-run"]).unwrap(), "dry run, nothing was imported: 1 unchanged\n");
+    let conflict = import(false, &["--dry-run"]).unwrap_err();
+    assert!(conflict.contains("differs: queue 'orders'"), "{conflict}");
+    import(false, &[]).unwrap_err();
+}
