@@ -8,7 +8,7 @@
 //! | 2 | Transactions, unreplicated queues, scrub records |
 //! | 3 | Time, expiry, priorities in checkpoints, virtual hosts, users, permissions, limits, policies, deduplication |
 //! | 4 | The features in the next paragraph |
-//! | 5 | Streams and distributed transactions |
+//! | 5 | Streams, distributed transactions, paused queues, location tables in checkpoints |
 //!
 //! Version 4 adds delivery marks, the consumer history of auto-delete queues, the log ID on the replication stream,
 //! batched backlog requests, rejections in transactions, retained dead letters, property sizes in checkpoints, default

@@ -46,7 +46,8 @@ pub(super) fn apply_protection(core: &Core, changes: Changes) -> Changes {
     };
     let check = |command| match command {
         AdminCommand::DeleteVhost { name } if stored(&name).is_some_and(|it| is_protected(&it)) => Err(format!(
-            "virtual host '{name}' is protected from deletion; end that with DELETE /api/vhosts/NAME/deletion/protection"
+            "virtual host '{name}' is protected from deletion; end that with \
+             `understudy vhost update NAME --protected false` or DELETE /api/vhosts/NAME/deletion/protection"
         )),
         AdminCommand::AddVhost(wanted) => Ok(match stored(&wanted.name) {
             Some(known) if is_protected(&wanted) && !is_protected(&known) => {

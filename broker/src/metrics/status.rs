@@ -31,7 +31,7 @@ const GAUGES: &[Row] = &[
     ("publishers_blocked", "1 while the primary blocks publishers; 0 on backups",
         |it| it.primary.blocks_publishers.into()),
     ("queues", "Queues in all virtual hosts; 0 on backups", |it| it.primary.queues),
-    ("messages_ready", "Messages ready for delivery in all queues; 0 on backups", |it| it.primary.ready),
+    ("messages_ready", "Messages ready for delivery, except in streams; 0 on backups", |it| it.primary.ready),
     ("messages_unacknowledged", "Messages delivered but not yet acknowledged; 0 on backups",
         |it| it.primary.unacknowledged),
     ("message_resident_bytes", "Bytes of queued messages held in memory; 0 on backups", |it| it.primary.resident_bytes),

@@ -51,7 +51,7 @@ pub(crate) enum Command {
     Standbys(HealthOptions),
     /// Watch problems, replicas, rates, queues and connections in a live terminal view
     Top(TopOptions),
-    /// Move the primary role to an in-sync backup gracefully; each client is disconnected once
+    /// Move the primary role to an in-sync backup gracefully; direct clients are disconnected once
     Switchover(SwitchoverOptions),
     /// Force a replica to become primary as a last resort; confirmed messages that it lacks are lost
     Force(ForceOptions),
