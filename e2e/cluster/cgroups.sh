@@ -72,8 +72,9 @@ group_freeze() {
     echo 1 >"$CGROUPS/$CLUSTER/$1/cgroup.freeze"
     await 40 grep -q 'frozen 1' "$CGROUPS/$CLUSTER/$1/cgroup.events"
   else
-    echo FROZEN >"$CGROUPS/freezer/$CLUSTER/$1/freezer.state"
-    await 40 grep -q FROZEN "$CGROUPS/freezer/$CLUSTER/$1/freezer.state"
+    # A request can miss a process that is in vfork. The group then stays FREEZING until the next request.
+    request_freeze() { echo FROZEN >"$1" && grep -q FROZEN "$1"; }
+    await 40 request_freeze "$CGROUPS/freezer/$CLUSTER/$1/freezer.state"
   fi
 }
 group_thaw() {
