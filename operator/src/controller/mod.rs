@@ -12,7 +12,8 @@ pub(crate) mod standby;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use futures::StreamExt;
+use futures::future::Shared;
+use futures::{FutureExt, StreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
@@ -72,9 +73,10 @@ pub(crate) async fn run(
     let context = Context::new(client.clone(), config, supervisors);
     let controller = triggers::controller::<Stored>(&client, namespace, changed);
     let clusters = controller.store();
+    let ending: Shared<_> = ending.shared();
     let reconciliations = controller
         .with_config(kube::runtime::controller::Config::default().debounce(DEBOUNCE).concurrency(CONCURRENCY))
-        .graceful_shutdown_on(ending)
+        .graceful_shutdown_on(ending.clone())
         .shutdown_on_signal()
         .run(reconcile, retry, context.clone())
         .for_each(|result| async move {
@@ -89,10 +91,20 @@ pub(crate) async fn run(
     let sets = group::LiveClusters::new(clusters.clone(), context.supervisors.nodes(), primaries);
     tokio::select! {
         () = reconciliations => {}
+        () = stopped_before_listing(ending, &clusters) => {}
         () = topology::run(client.clone(), config, clusters.clone(), assigned) => {}
         () = group::run(client, namespace, context.defaults.clone(), sets) => {}
         () = reports::run(&context, &clusters, &recipients) => {}
         () = sweep(&context, &clusters) => {}
+    }
+}
+
+/// A graceful shutdown stops the controller's watch, but still waits for its first list. The operator would keep the leader
+/// Lease and supervise nothing. No reconciliation starts before that list, so none is abandoned.
+async fn stopped_before_listing(ending: impl Future<Output = ()>, clusters: &Store<Stored>) {
+    ending.await;
+    if clusters.wait_until_ready().now_or_never().is_some() {
+        std::future::pending::<()>().await;
     }
 }
 

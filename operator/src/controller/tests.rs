@@ -438,3 +438,16 @@ async fn a_standby_gets_the_active_operators_certificate_and_the_annotations_wit
     assert!(assigned(&standby).unwrap().target.cluster.orders.fenced.contains("orders-1"));
     assert_eq!(copy.take_writes(), [""; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_can_be_stopped_before_it_has_listed_the_clusters() {
+    type Answer = Result<http::Response<kube::client::Body>, std::convert::Infallible>;
+    let silent = Client::new(tower::service_fn(|_| std::future::pending::<Answer>()), "shop");
+    let config = <Config as clap::Parser>::parse_from(["operator", "--broker-image=broker"]);
+    for delay in [Duration::ZERO, Duration::from_secs(5)] {
+        let clients = Clients { retrying: silent.clone(), direct: silent.clone() };
+        let began = tokio::time::Instant::now();
+        tokio::time::timeout(DEADLINE, run(clients, &config, tokio::time::sleep(delay))).await.unwrap();
+        assert_eq!(began.elapsed().as_secs(), delay.as_secs());
+    }
+}
