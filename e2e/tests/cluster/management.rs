@@ -42,9 +42,10 @@ async fn await_explanation(cluster: &Cluster) -> Result<()> {
     })
     .await?;
     let last = &read("/api/understudy/cluster").await?["failovers"][0];
-    // The kubelet may restart the container before the election.
-    let has_ended = last["reason"] == "PrimaryGone" || last["reason"] == "PrimaryRestarted";
-    ensure!(has_ended && last["duration_ms"].is_u64(), "{last}");
+    // The reason depends on whether the kubelet has reported the exit, or restarted the container, before the election.
+    let reason = cluster.status().await?.last_failover.context("the status has no failover")?.reason;
+    ensure!(["PrimaryLost", "PrimaryGone", "PrimaryRestarted"].contains(&reason.as_str()), "{reason}");
+    ensure!(last["reason"] == reason && last["duration_ms"].is_u64(), "the operator reports {reason}: {last}");
     Ok(())
 }
 
