@@ -70,10 +70,13 @@ class Client:
         self.channels.append(Channel(self, len(self.channels) + 1, mode, shared_prefetch))
         return self.channels[-1]
 
+    def renew_deadline(self) -> None:
+        self.connection.deadline = time.monotonic() + self._timeout
+
     def cork(self, corked: bool) -> None:
         """Commands that are sent while the socket is corked reach the broker together."""
         if self.is_open:
-            self.connection.deadline = time.monotonic() + self._timeout
+            self.renew_deadline()
             self.connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, corked)
 
     def close(self) -> None:
@@ -89,7 +92,7 @@ class Client:
             channel.forget()
 
     def request_sync(self) -> None:
-        self.connection.deadline = time.monotonic() + self._timeout
+        self.renew_deadline()
         for channel in self.channels:
             channel.request_sync()
 
@@ -109,7 +112,7 @@ class Client:
         self.abort()
 
     def _read_until(self, is_done: Callable[[], bool]) -> None:
-        self.connection.deadline = time.monotonic() + self._timeout
+        self.renew_deadline()
         while self.is_open and not is_done():
             try:
                 self.connection.pump()

@@ -84,6 +84,7 @@ class SpreadHost:
     def send_step(self, may_have_event: bool) -> str | None:
         if self.random.random() >= BUSY_SHARE and not may_have_event:
             return None
+        self._renew_deadlines()
         self._acknowledge(lambda _: True)
         while True:
             operation = self.random.choices(self._operations, [it.weight for it in self._operations])[0]
@@ -105,6 +106,7 @@ class SpreadHost:
 
     def leave(self, is_interrupted: bool) -> None:
         """Ends the connections. Messages stay in queues without consumers, and must survive an interruption."""
+        self._renew_deadlines()
         self._acknowledge(lambda _: True)
         self._await_answers()
         for channel in self.channels():
@@ -122,6 +124,7 @@ class SpreadHost:
     def finish(self) -> Streams:
         """One set takes the messages that are left in all fragments."""
         self.replenish()
+        self._renew_deadlines()
         for queue in self.queues:
             self.channels()[0].consume(Consumer(self.new_name("k"), queue, no_ack=True))
         self._settle()
@@ -150,6 +153,11 @@ class SpreadHost:
             return f"the gateway takes no connection to {cluster.set_names()[side]}"
 
         wait_for(obstacle, cluster.timeout)
+
+    def _renew_deadlines(self) -> None:
+        """A write needs time left, also after idle steps or an auto-delete queue's grace period."""
+        for channel in self.channels():
+            channel.client.renew_deadline()
 
     def _acknowledge(self, is_due: Callable[[Consumer], bool]) -> None:
         for channel in self.channels():
