@@ -30,8 +30,10 @@ fn place() -> Place {
 fn used_place() -> (Single, PathBuf) {
     let mut broker = Single::start();
     let mut client = Client::guest(broker.amqp()).publishing_to("work");
-    (0..200).for_each(|number: u32| client.publish("work", number.to_string().repeat(300)));
+    (0..199).for_each(|number: u32| client.publish("work", number.to_string().repeat(300)));
     client.await_confirms().unwrap();
+    // A confirm can precede its batch's sync mark, without which damage counts as a torn tail. The next batch follows the mark.
+    client.publish_confirmed("work", "199".repeat(300)).unwrap();
     broker.kill();
     let data = broker.settings.data.clone();
     (broker, data)
