@@ -20,6 +20,7 @@ mod removal;
 mod rewrite;
 mod source;
 mod spec;
+mod stall;
 mod window;
 
 pub use batch::{Batch, RequestFailure};

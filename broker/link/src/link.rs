@@ -151,6 +151,10 @@ impl Link {
         let cycle = || format!("messages have passed {MAX_VISITS} links and are held; see their {VISITED} header");
         let refused = || self.publisher.problem().map(|problem| format!("destination: {problem}"));
         let is_up = |side: &Side| matches!(side, Side::Up(peer) if peer.is_open());
+        let stalled = |end: End| match &self.sides[end as usize] {
+            Side::Up(peer) => peer.stall().map(|problem| format!("{} {problem}", end.name())),
+            _ => None,
+        };
         let failure = self.failures.iter().flatten().next().cloned();
         Status {
             is_running: self.sides.iter().all(is_up)
@@ -158,6 +162,7 @@ impl Link {
                 && failure.is_none(),
             problem: failure
                 .or_else(refused)
+                .or_else(|| End::BOTH.into_iter().find_map(stalled))
                 .or_else(|| self.withheld.clone())
                 .or_else(|| self.holds_cycle.then(cycle)),
             forwarded: self.window.confirmed(),
@@ -322,6 +327,14 @@ impl Link {
         self.rebind(now);
         self.tend_removal(now);
         self.wind_down(now);
+        for end in End::BOTH {
+            let awaits_confirm: bool = end == End::Destination && self.window.unconfirmed() > 0;
+            // An end that is not read may have answered.
+            let may_read: bool = self.may_read(end);
+            if let Some(peer) = peer_of(&mut self.sides, end) {
+                peer.watch_for_stall(now, may_read && (awaits_confirm || peer.is_busy()));
+            }
+        }
     }
 
     fn handle(&mut self, now: Duration, unix_seconds: u64, end: End, event: Event) {

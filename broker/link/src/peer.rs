@@ -12,6 +12,7 @@ use understudy_protocol::{
 };
 
 use crate::spec::{Declaration, declares_stream};
+use crate::stall::Stall;
 
 pub(crate) const CONTROL: ChannelId = ChannelId(1);
 pub(crate) const DATA: ChannelId = ChannelId(2);
@@ -106,6 +107,7 @@ pub(crate) struct Peer {
     commands: u64,
     handshake_deadline: Option<Duration>,
     is_late: bool,
+    stall: Stall,
 }
 
 impl Peer {
@@ -126,6 +128,7 @@ impl Peer {
             commands: 0,
             handshake_deadline: Some(now + HANDSHAKE_TIMEOUT),
             is_late: false,
+            stall: Stall::None,
         }
     }
 
@@ -228,7 +231,15 @@ impl Peer {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
-        self.connection.poll_timeout().into_iter().chain(self.handshake_deadline).min()
+        self.connection.poll_timeout().into_iter().chain(self.handshake_deadline).chain(self.stall.poll_timeout()).min()
+    }
+
+    pub(crate) fn watch_for_stall(&mut self, now: Duration, awaits_answer: bool) {
+        self.stall.update(now, awaits_answer && self.is_open());
+    }
+
+    pub(crate) fn stall(&self) -> Option<String> {
+        self.stall.problem().map(|problem| format!("{}: {problem}", self.uri))
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Duration) {
@@ -242,7 +253,11 @@ impl Peer {
             return Some(Event::Failed(Failure::new(format!("no handshake within {HANDSHAKE_TIMEOUT:?}"))));
         }
         loop {
-            match self.connection.poll_event()? {
+            let event: ClientEvent = self.connection.poll_event()?;
+            if matches!(event, ClientEvent::ChannelOpened(_) | ClientEvent::Method(..) | ClientEvent::Delivery(..)) {
+                self.stall = Stall::None;
+            }
+            match event {
                 ClientEvent::Connected { .. } => {
                     self.handshake_deadline = None;
                     if !self.defers_channels {

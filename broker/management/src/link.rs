@@ -31,7 +31,7 @@ pub struct LinkReport {
 }
 
 /// Phrases in a link's problem, in lower case, and what to do. The first matching row counts.
-const REMEDIES: [(&[&str], &str); 12] = [
+const REMEDIES: [(&[&str], &str); 13] = [
     (&["link resume"], "Make sure that the original cluster no longer runs it, then run `understudy link resume`."),
     (
         &["tls handshake", ".crt", "tls.key"],
@@ -48,6 +48,7 @@ const REMEDIES: [(&[&str], &str); 12] = [
     ),
     (&["has no queue for"], "Bind a queue to the destination exchange, or change the link's routing key."),
     (&["publishers are blocked"], "Clear the destination's memory or disk alarm."),
+    (&["no reply or confirm"], "Check the health of that broker. It may lack replicas or have a stalled disk."),
     (&["may be full"], "Consume from the destination queue, or raise its length limit."),
     (
         &["not_found", "not-found", "been deleted"],

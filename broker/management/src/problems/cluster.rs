@@ -14,9 +14,6 @@ use crate::link::{LinkKind, LinkReport, LinkState};
 
 const STANDBY_LAG: Duration = Duration::from_secs(60);
 
-/// A link whose peer is silent fails only after its timeouts, which restart on a new primary.
-const LINK_START: Duration = Duration::from_secs(60);
-
 /// A condition, and for how many seconds it is normal.
 type Suspect = (Problem, u64);
 
@@ -99,9 +96,7 @@ fn sets_and_moves(group: &GroupStatus) -> Vec<Suspect> {
 pub(super) fn links(reports: &[LinkReport]) -> Summary {
     let mut summary: Summary = Summary::default();
     for link in reports.iter().filter(|link| link.state == LinkState::Starting && link.id.kind != LinkKind::Fragment) {
-        if link.since.elapsed().unwrap_or_default() < LINK_START {
-            summary.note_pending(&link.id.vhost);
-        }
+        summary.note_pending(&link.id.vhost);
     }
     for link in reports.iter().filter(|link| matches!(link.state, LinkState::Failing | LinkState::Stopped)) {
         summary.add(Reason::LinkFailing, &link.id.vhost, (link.id.kind != LinkKind::Fragment).into(), || {
