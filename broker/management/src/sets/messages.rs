@@ -194,7 +194,14 @@ impl Routed<'_> {
         let (_, set): (u64, &str) =
             self.fragment_sets().into_iter().find(|(own, _)| *own == position).ok_or_else(ApiError::not_found)?;
         let request: Request<Bytes> = self.with_query(&[("id", &id.to_string())])?;
-        Routed { call: self.call.with_request(request), ..*self }.relay(set).await.map(Some)
+        let piece: String = match self.ask_fragment(set, request, SET_TIMEOUT).await {
+            Answer::Text(text) => {
+                with_id(&text, &qualified(position, id)).ok_or_else(|| ApiError::unavailable(unreadable(set)))?
+            }
+            Answer::Missing(response) | Answer::Refused(response) => return Ok(Some(response)),
+            Answer::Failed(problem) => return Err(ApiError::unavailable(problem)),
+        };
+        Ok(Some(response::json_body(piece.into())))
     }
 
     /// Asks a set that has answered a search with 404 whether it cannot browse the queue either.
@@ -254,6 +261,14 @@ fn qualify_slice(page: &str, position: u64, set: &str, next_set: Option<&str>) -
     let mut items: Vec<String> = Vec::new();
     add_items(&mut items, fields.get("items")?.get(), position, set)?;
     fields.insert("items".to_owned(), RawValue::from_string(format!("[{}]", items.join(","))).ok()?);
+    serde_json::to_string(&fields).ok()
+}
+
+/// Replaces a downloaded message's ID, which would otherwise name a message of another fragment.
+fn with_id(piece: &str, id: &str) -> Option<String> {
+    let id: Box<RawValue> = serde_json::value::to_raw_value(id).ok()?;
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(piece).ok()?;
+    fields.insert("id".to_owned(), &id);
     serde_json::to_string(&fields).ok()
 }
 

@@ -217,7 +217,8 @@ fn the_message_tools_cover_all_fragments_also_of_a_later_set() {
     publish(&third, "jobs", "work", "extra");
     let found = second.get(&format!("{work}/search?text=extra&cursor=shop-2~"));
     let id = found["items"][0]["id"].as_str().unwrap();
-    assert_eq!(second.get(&format!("{work}/message?id={id}"))["payload"], "extra");
+    let download = second.get(&format!("{work}/message?id={id}"));
+    assert_eq!([&download["payload"], &download["id"]], ["extra", id]);
     let delete = |status, slice: &Value| {
         let selection = json!({"ids": [id], "numbering": slice["numbering"]});
         second.expect(status, "POST", &format!("{work}/delete-messages"), selection)
