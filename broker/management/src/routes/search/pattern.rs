@@ -16,7 +16,7 @@ const TABLE: &str = "{…}";
 
 pub(super) enum Pattern {
     /// A part of the routing key, of a property's or header's value, of an AMQP 1.0 envelope, or of the body. Names count
-    /// only in a text with `=`, because "delivery" would otherwise match every message that has a `delivery_mode`.
+    /// only in a whole `NAME=VALUE`, because "delivery" would otherwise match every message that has a `delivery_mode`.
     All(Finder<'static>),
     Body(Finder<'static>),
     /// A whole message ID or correlation ID.
@@ -77,8 +77,9 @@ impl Pattern {
             Self::All(finder) => {
                 let has_name: bool = finder.needle().contains(&b'=');
                 let test = |name: &str, value: &str| {
-                    let text: String = if has_name { [name, value].join("=") } else { value.to_owned() };
-                    value != TABLE && contains(finder, text.into_bytes())
+                    let is_named: bool =
+                        has_name && [name, value].join("=").as_bytes().eq_ignore_ascii_case(finder.needle());
+                    value != TABLE && (is_named || contains(finder, value.into()))
                 };
                 contains(finder, message.routing_key.as_bytes().to_vec())
                     || any_field(&properties_to_json(message), &test)
@@ -183,8 +184,8 @@ mod tests {
         for (place, matching, others) in [
             (
                 "all",
-                "LOVELACE subject eu.pa cart-7 attempt=1 reason=rej /wE=",
-                "babbage attempt=2 /gE= message head reason …",
+                "LOVELACE subject eu.pa cart-7 attempt=12 Reason=rejected /wE=",
+                "babbage attempt=1 tempt=12 id=cart-77 /gE= message head reason …",
             ),
             ("body", "love", "cart-77 subject eu.paid"),
             ("id", "cart-77 0a-1b urn:uuid:0a-1b", "cart-7 Lovelace"),
