@@ -147,6 +147,11 @@ impl Core {
         self.state().is_paused(id)
     }
 
+    /// Whether the queue rejects publishes at its length limit, and has used 90 % of that.
+    pub fn is_queue_nearly_full(&self, id: QueueId) -> bool {
+        self.state().queue(id).is_some_and(Queue::is_nearly_full)
+    }
+
     pub fn queue_deliveries(&self, id: QueueId) -> Option<DeliveryCounts> {
         Some(self.visible_queue(id)?.traffic.deliveries())
     }

@@ -42,6 +42,12 @@ impl Queue {
         self.rules.limits.map_or(u64::MAX, |limits| limits.room(messages, bytes))
     }
 
+    /// Whether it rejects publishes at its limit, and has used 90 % of that. The margin covers a slow consumer's progress.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        let held: u64 = (self.ready() + self.retained.len()) as u64;
+        self.rejects_publishes() && held > 0 && self.room() <= held / 9
+    }
+
     pub(crate) fn rejects_publishes(&self) -> bool {
         self.rules.limits.is_some_and(|limits| limits.overflow != Overflow::DropHead)
     }

@@ -77,6 +77,10 @@ impl Pass {
             let state = || format!("has dead letters ({}) that no target accepts", figures.retained);
             self.add(Reason::DeadLettersWaiting, queue, figures.retained, state);
         }
+        if queue.is_nearly_full() {
+            let state = || "is at or near its length limit, where it rejects publishes".to_owned();
+            self.add(Reason::QueueFull, queue, figures.ready, state);
+        }
         if queue.is_paused() {
             self.add(Reason::QueuePaused, queue, figures.ready, || "is paused, and delivers nothing".to_owned());
         } else if queue.stream().is_some() {

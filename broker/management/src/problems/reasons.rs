@@ -70,6 +70,7 @@ reasons! {
     MoveStuck WARNING [MoveStuck] "Check its progress with `understudy group status`, or cancel the move.";
     LinkFailing WARNING [LinksFailing] "Run `understudy link list` for each link's error. Messages stay at the source.";
     QueuePaused WARNING [] "Resume it on its page or with `understudy queue resume`. Its TTLs and limits still apply.";
+    QueueFull WARNING [] "Add consumers, or raise the queue's `max-length` or `max-length-bytes`.";
     QueueMessagesOld WARNING [QueueMessagesOld] "Look for a stuck consumer, or add consumers.";
     QueueWithoutConsumers WARNING [QueueWithoutConsumers] "Start the consumers, or move or purge the messages.";
     StreamReaderOvertaken WARNING [StreamReaderOvertaken] "Speed up the reader, or retain more messages.";

@@ -68,6 +68,7 @@ pub struct QueueSample {
     is_age_lower_bound: bool,
     may_have_moved: bool,
     is_paused: bool,
+    is_nearly_full: bool,
     is_fragment: bool,
     deliveries: DeliveryCounts,
     pub(crate) rates: Rates,
@@ -104,6 +105,7 @@ impl QueueSample {
             is_age_lower_bound: false,
             may_have_moved: false,
             is_paused: false,
+            is_nearly_full: false,
             is_fragment: false,
             deliveries: DeliveryCounts::default(),
             rates: Rates::default(),
@@ -133,6 +135,10 @@ impl QueueSample {
         self.is_paused
     }
 
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.is_nearly_full
+    }
+
     pub(crate) fn is_fragment(&self) -> bool {
         self.is_fragment
     }
@@ -151,6 +157,7 @@ impl QueueSample {
         let sample: Self = Self {
             deliveries: core.queue_deliveries(id)?,
             is_paused: core.is_queue_paused(id),
+            is_nearly_full: core.is_queue_nearly_full(id),
             is_fragment: core.group().is_some() && core.is_spread(&figures.vhost),
             may_have_moved: core.group().is_some()
                 && core.placement(&figures.vhost).is_some_and(|it| it.generation >= FIRST_MOVED_GENERATION),

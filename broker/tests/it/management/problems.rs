@@ -37,6 +37,33 @@ fn a_failing_shovel_is_a_problem_for_those_who_see_its_virtual_host() {
 }
 
 #[test]
+fn a_nearly_full_queue_is_a_problem_only_if_it_rejects_publishes() {
+    let (_broker, guest) = single();
+    // The problems come last, so a pass that finds both has seen all messages.
+    for (name, limit, value, overflow) in [
+        ("ring", "x-max-length", 9, "drop-head"),
+        ("handover", "x-max-length", 0, "reject-publish"),
+        ("roomy", "x-max-length", 11, "reject-publish"),
+        ("bytes", "x-max-length-bytes", 38, "reject-publish-dlx"),
+        ("count", "x-max-length", 10, "reject-publish"),
+    ] {
+        let queue = json!({"durable": true, "arguments": {limit: value, "x-overflow": overflow}});
+        guest.expect(201, "PUT", &format!("/api/queues/%2F/{name}"), queue);
+        let message = json!({"routing_key": name, "properties": {}, "payload": "four", "payload_encoding": "string"});
+        for _ in 0..9.min(value) {
+            guest.expect(200, "POST", "/api/exchanges/%2F/amq.default/publish", message.clone());
+        }
+    }
+    let report = await_some("the last queue is a problem", || {
+        Some(guest.get(PROBLEMS)).filter(|it| it.to_string().contains("'count'"))
+    });
+    let describe = |it: &Value| format!("{} {}", it["reason"], it["object"]["name"]).replace('"', "");
+    let mut found = Vec::from_iter(report["problems"].as_array().unwrap().iter().map(describe));
+    found.sort();
+    assert_eq!(found, ["QueueFull bytes", "QueueFull count"]);
+}
+
+#[test]
 fn without_an_operator_each_change_of_primary_has_its_reason_and_duration() {
     let (mut cluster, apis) = start();
     for reason in ["Switchover", "PrimaryShutdown", "LeaseExpired"] {
