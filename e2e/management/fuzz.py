@@ -25,7 +25,7 @@ TAGS = ["administrator", "administrator", "policymaker", "monitoring", "manageme
 BURST = 40
 # The stated refusals of a request that has waited too long for its user's share.
 BUSY = (b"other large requests are in progress", b"too many requests are in progress")
-# An import of a burst can get its turn just before the API's timeout.
+# An import or preview of a burst can get its turn just before the API's timeout.
 LATE = b"no answer within 60 s;"
 
 
@@ -54,7 +54,7 @@ class Run:
                 return
             return self.fail(f"{request.method} {request.path[:200]}: {error!r}")
         self.statuses[status] += 1
-        is_late_import = LATE in answer and request.path.startswith("definitions")
+        is_late_import = LATE in answer and request.path.startswith(("definitions", "understudy/definitions"))
         if status == 503 and (is_late_import or any(reason in answer for reason in BUSY)):
             self.busy += 1
         elif status >= 500 and not request.path.startswith("health"):
