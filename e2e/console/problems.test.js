@@ -72,3 +72,24 @@ browserTest("the overview leads to a backup with its size and outcome", async (u
   await ui.open("Standbys and backups");
   assert.match(await ui.row("night-shift").innerText(), /Sent.*\d (B|KiB|MiB)/s);
 });
+
+browserTest("a chart is redrawn only when its points change", async (ui) => {
+  const history = await cluster.api("GET", "understudy/history");
+  await ui.page.route("**/understudy/history", (route) => route.fulfill({ json: history }));
+  await ui.logIn();
+  const canvas = ui.page.locator("canvas").first();
+  await canvas.waitFor();
+  async function twoPolls() {
+    for (let poll = 0; poll < 2; poll++) await ui.page.waitForResponse("**/api/overview");
+  }
+  await twoPolls();
+  await canvas.evaluate((element) => {
+    const context = /** @type {HTMLCanvasElement} */ (element).getContext("2d");
+    if (context) context.clearRect = () => element.setAttribute("data-redrawn", "");
+  });
+  const redrawn = ui.page.locator("canvas[data-redrawn]");
+  await twoPolls();
+  assert.equal(await redrawn.count(), 0);
+  history.points = [history.fields.map(() => Date.now())];
+  await redrawn.waitFor();
+});

@@ -105,13 +105,15 @@ export function Chart({ title, lines, format, marks = [], complete = false }) {
     };
   }, [isDark]);
 
+  // Every answer of the API renders the page again, and drawing costs far more than this comparison.
+  const drawn = JSON.stringify([lines.map(({ points }) => points), marks]);
   useLayoutEffect(() => {
     const history = lines.map(({ points }, index) =>
       complete ? points : extend(shown.current.history[index] ?? [], points),
     );
     shown.current = { marks, history };
     plot.current?.setData(uPlot.join(history.map((line) => [line.map(([ms]) => ms), line.map(([, value]) => value)])));
-  }, [lines, isDark]);
+  }, [drawn, isDark]);
 
   const legend = lines.map(({ label, now }, index) => {
     const value = cursor === null ? now : shown.current.history[index].find(([ms]) => ms === cursor)?.[1];

@@ -7,6 +7,7 @@ export const ABSENT = "–";
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const tenths = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+const clock = new Intl.DateTimeFormat("en", { timeStyle: "medium", hourCycle: "h23" });
 
 /** @type {(format: (value: number) => string) => (value: Figure) => string} */
 const optional = (format) => (value) => (typeof value === "number" ? format(value) : ABSENT);
@@ -34,7 +35,7 @@ export const dateTime = optional((ms) =>
   new Date(ms).toLocaleString("en", { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" }),
 );
 
-export const clockTime = optional((ms) => new Date(ms).toLocaleTimeString("en", { hourCycle: "h23" }));
+export const clockTime = optional((ms) => clock.format(ms));
 
 /** @type {(number: number, singular: string, several?: string) => string} */
 export const plural = (number, singular, several = `${singular}s`) =>
