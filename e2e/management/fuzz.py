@@ -8,13 +8,15 @@ import argparse
 import http.client
 import random
 import resource
+import subprocess
 import sys
 import time
 from collections import Counter, deque
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from fuzz_requests import Request, Requests
-from probed import TIMEOUT_SECONDS, Probed, cpu_seconds
+from probed import Probed
 
 MEMORY_BYTES = 384 << 20
 # Protects the machine. It is larger, because the allocator reserves far more address space than it uses.
@@ -36,6 +38,9 @@ class Run:
         self.failures: list[str] = []
         self.recent: deque[Request] = deque(maxlen=2 * len(TAGS))
         self.longest_stall, self.busy = 0.0, 0
+        [core] = cluster.threads("core")
+        command = [sys.executable, Path(__file__).with_name("stall_probe.py"), cluster.primary_port(), core, seconds]
+        self._probe = subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE)
 
     def is_running(self) -> bool:
         return time.monotonic() < self.end and not self.failures
@@ -43,6 +48,7 @@ class Run:
     def fail(self, what: str) -> None:
         lines = [f"  {it.method} {it.path[:200]} {it.body[:300]!r}" for it in list(self.recent)]
         self.failures.append("\n".join([what, "the last requests were:", *lines]))
+        self._probe.terminate()
 
     def send(self, user: str, request: Request) -> None:
         try:
@@ -72,17 +78,12 @@ class Run:
                 self.send(user, request)
 
     def probe(self) -> None:
-        """Measures the CPU time of the core thread during round trips that need no commit."""
-        channel = self.cluster.connect("probe", self.end - time.monotonic() + TIMEOUT_SECONDS).channel()
-        [core] = self.cluster.threads("core")
-        while self.is_running():
-            before = cpu_seconds(core)
-            channel.call("basic.qos", prefetch_count=1)
-            stall = cpu_seconds(core) - before
-            self.longest_stall = max(self.longest_stall, stall)
-            if stall > MAX_STALL_SECONDS:
-                self.fail(f"the core thread kept a client waiting for {stall * 1000:.0f} ms")
-            time.sleep(0.002)
+        for line in self._probe.stdout or ():
+            self.longest_stall = float(line)
+            if self.longest_stall > MAX_STALL_SECONDS:
+                self.fail(f"the core thread kept a client waiting for {self.longest_stall * 1000:.0f} ms")
+        if self._probe.wait() and not self.failures:
+            self.fail("the stall probe failed")
 
 
 def main() -> None:

@@ -62,8 +62,11 @@ class Probed(Understudy):
 
     def connect(self, user: str, seconds: float) -> Any:
         """An AMQP connection to the primary that may be used for this long."""
+        return wire.Connection(self.primary_port(), time.monotonic() + seconds, user=user, password=PASSWORD)
+
+    def primary_port(self) -> int:
         address = next(broker["amqp"] for broker in self.brokers if broker["name"] == self.primary)
-        return wire.Connection(int(address.rsplit(":", 1)[1]), time.monotonic() + seconds, user=user, password=PASSWORD)
+        return int(address.rsplit(":", 1)[1])
 
     def threads(self, name: str | None = None) -> list[Path]:
         """The primary's threads, or those of one name."""
