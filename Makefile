@@ -93,7 +93,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
 		"programs PROGRAMS='--seed $$seed'" \
-		jms-comparison jms-xa "xa XA='--seed $$seed'" object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
+		jms-comparison jms-xa "xa XA='--seed $$seed'" object-stores console bench-routes links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
 
 test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no Kubernetes. RELEASE=1 tests a release build
 	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/clients/run

@@ -13,7 +13,7 @@ from probed import FULL_ACCESS, HASH, Probed, routes
 # The most that ten times the objects may cost.
 LIST_GOAL, OBJECT_GOAL = 12, 2
 # They have no object, or none that this benchmark creates.
-SKIPPED = ("auth/", "health/checks/", "understudy/group")
+SKIPPED = ("auth/", "health/checks/", "understudy/group", "understudy/transactions/{vhost}/{xid}")
 # One object, but its figures are sums over all its queues.
 SUMS = ("overview", "vhosts/{name}")
 USER = "admin"
@@ -58,7 +58,19 @@ class Filled:
             if time.monotonic() > deadline:
                 raise RuntimeError("the shovels do not run")
             time.sleep(0.1)
+                # This queue has no consumer or shovel, so the message stays in it.
+        queue = f"o{count - 1}"
+        message = {"properties": {}, "routing_key": queue, "payload": "text", "payload_encoding": "string"}
+        cluster.must(USER, "POST", "exchanges/%2F/amq.default/publish", message)
+        search = f"queues/%2F/{queue}/search?text=text"
+        found = cluster.must(USER, "GET", search)["items"][0]
+        self._paths = {
+            "vhosts/{name}": "vhosts/%2F",
+            "queues/{vhost}/{name}/search": search,
+            "queues/{vhost}/{name}/message": f"queues/%2F/{queue}/message?id={found['id']}",
+        }
         channel = cluster.must(USER, "GET", "channels")[0]
+
         self._values = {"vhost": "/", "kind": "q", "component": "shovel", "node": cluster.primary}
         self._values |= {"channel": channel["name"], "connection": channel["connection_details"]["name"]}
 
@@ -76,7 +88,7 @@ class Filled:
         return (time.clock_gettime(self._clock.value) - before) / requests * 1000
 
     def _path(self, route: str) -> str:
-        given = "vhosts/{vhost}" if route == "vhosts/{name}" else route
+        given = self._paths.get(route, route)
         return re.sub(r"\{(\w+)\}", lambda found: quote(self._values.get(found[1], "o0"), safe=""), given)
 
 
