@@ -15,6 +15,7 @@ from collections import Counter, deque
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from fuzz_messages import MessageRequests
 from fuzz_requests import Request, Requests
 from probed import Probed
 
@@ -33,6 +34,7 @@ LATE = b"no answer within 60 s;"
 
 class Run:
     def __init__(self, cluster: Probed, seconds: float) -> None:
+        self._messages = MessageRequests(cluster, "guest")
         self.cluster, self.end = cluster, time.monotonic() + seconds
         self.statuses: Counter[int] = Counter()
         self.failures: list[str] = []
@@ -69,7 +71,7 @@ class Run:
     def act(self, user: str, seed: int) -> None:
         requests = Requests(seed)
         while self.is_running():
-            request = requests.next()
+            request = self._messages.next(requests.random) if requests.chance(0.15) else requests.next()
             self.recent.append(request)
             if requests.chance(0.01):
                 with ThreadPoolExecutor(BURST) as pool:

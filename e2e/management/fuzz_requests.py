@@ -148,6 +148,8 @@ class Requests:
         if action == "publish":
             payload = "\x01" * self.random.choice([1] * 20 + [100_000, 1_500_000])
             return {"routing_key": self.name(), "payload": payload, "properties": {"headers": self.arguments()}}
+        if action == "trace":
+            return {"routing_key": self.name(), "headers": self.arguments()}
         if "definitions" in route:
             return self.definitions()
         if subject.endswith("policies"):

@@ -58,7 +58,7 @@ class Filled:
             if time.monotonic() > deadline:
                 raise RuntimeError("the shovels do not run")
             time.sleep(0.1)
-                # This queue has no consumer or shovel, so the message stays in it.
+        # This queue has no consumer or shovel, so the message stays in it.
         queue = f"o{count - 1}"
         message = {"properties": {}, "routing_key": queue, "payload": "text", "payload_encoding": "string"}
         cluster.must(USER, "POST", "exchanges/%2F/amq.default/publish", message)
