@@ -70,7 +70,6 @@ class Filled:
             "queues/{vhost}/{name}/message": f"queues/%2F/{queue}/message?id={found['id']}",
         }
         channel = cluster.must(USER, "GET", "channels")[0]
-
         self._values = {"vhost": "/", "kind": "q", "component": "shovel", "node": cluster.primary}
         self._values |= {"channel": channel["name"], "connection": channel["connection_details"]["name"]}
 
