@@ -207,7 +207,7 @@ pub const BINDINGS_PER_SLICE: usize = 512;
 /// them all at once, so this is a fraction of the data that may be in flight to the disk and the backups.
 pub const MAX_TRANSACTION_BYTES: u64 = 16 << 20;
 
-/// The same for all channels together, so that thousands of clients that never commit cannot exhaust memory. It fits
+/// The same for all channels of a virtual host, however large the [allowance](crate::Core::set_memory_allowance) is. It fits
 /// eight transactions of the maximum size, or thousands of ordinary ones.
 pub const MAX_OPEN_TRANSACTIONS_BYTES: u64 = 128 << 20;
 
@@ -306,10 +306,11 @@ pub const MAX_STORED_OFFSETS: usize = 10_000;
 /// The cluster version from which the branches of distributed transactions are logged.
 pub const BRANCHES_SINCE: u32 = 5;
 
-/// Prepared branches and heuristic decisions per cluster.
+/// Prepared branches and heuristic decisions per virtual host. For this limit and the next two, all virtual hosts together
+/// may have a quarter more.
 pub const MAX_BRANCHES: usize = 10_000;
 
-/// Memory for all prepared branches, in bytes. Every replica holds it, and every snapshot has it in its topology.
+/// Memory for prepared branches, in bytes. Every replica holds it, and every snapshot has it in its topology.
 pub const MAX_BRANCH_MEMORY_BYTES: u64 = 64 << 20;
 
 /// Disk space for the parts of their large messages, in bytes.

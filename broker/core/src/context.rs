@@ -48,6 +48,9 @@ pub(crate) struct Context {
     pub(crate) marks_trusted_from: Index,
     pub(crate) in_switchover: bool,
     pub(crate) is_serving: bool,
+    pub(crate) state_allowance: u64,
+    pub(crate) transaction_allowance: u64,
+    pub(crate) has_memory_alarm: bool,
     /// The source of generated names.
     pub(crate) rng: StdRng,
 }
@@ -69,6 +72,9 @@ impl Context {
             marks_trusted_from: Index(0),
             in_switchover: false,
             is_serving: true,
+            state_allowance: u64::MAX,
+            transaction_allowance: u64::MAX,
+            has_memory_alarm: false,
             rng: StdRng::seed_from_u64(seed),
         }
     }

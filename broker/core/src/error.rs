@@ -190,8 +190,8 @@ pub(crate) fn transaction_too_wide(copies: usize) -> Failure {
 
 pub(crate) fn too_many_transactions(bytes: u64) -> Failure {
     precondition_failed(format!(
-        "the open transactions of all channels have reached their limit of {} MiB; try again, and \
-         commit more often",
+        "the open transactions of this vhost hold {} MiB, which is their share of memory; commit more often, \
+         and close channels that never commit",
         bytes >> 20
     ))
 }

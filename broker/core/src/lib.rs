@@ -39,6 +39,7 @@
 //! | --- | --- |
 //! | `bounds` | Limits, and the cluster versions that introduced features |
 //! | `work` | A deterministic measure of CPU time |
+//! | `memory` | The weights of replicated state, and the rule for sharing memory |
 //! | `context` | Settings, time and commit position, as given by the caller |
 //! | `command` | Client commands and connection details |
 //! | `effect` | Outputs: replies, deliveries, records and load requests |
@@ -100,6 +101,7 @@ mod effect;
 mod error;
 mod group_repair;
 mod inspection;
+mod memory;
 mod move_command;
 mod pause_command;
 mod policy;
@@ -135,6 +137,7 @@ pub use inspection::{
     ExchangeDescription, FragmentDemand, ObjectCounts, QueueDescription, QueueFigures, SessionDescription,
     StreamFigures, Traffic, UserAccess,
 };
+pub use memory::{MemoryUse, VhostBlock};
 pub use move_command::{
     MoveCursor, MoveOutcome, MoveProgress, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget, SkipReason,
 };

@@ -54,7 +54,8 @@ impl MoveSelection {
         Ok(Self::Cursor(MoveCursor { deletes: true, ..MoveCursor::new(epoch, queue, total, total, ranges) }))
     }
 
-    pub(crate) fn is_deletion(&self) -> bool {
+    /// Whether it comes from [`Self::deletion`].
+    pub fn is_deletion(&self) -> bool {
         matches!(self, Self::Cursor(cursor) if cursor.deletes)
     }
 }

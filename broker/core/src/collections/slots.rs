@@ -42,6 +42,11 @@ impl<T> Slots<T> {
         self.live
     }
 
+    /// The live items, and an estimate of the unused slots in the last ring.
+    pub(crate) fn estimated_slots(&self) -> u64 {
+        (self.live + self.live.min(RING_SLOTS)) as u64
+    }
+
     pub(crate) fn first_key(&self) -> Option<u64> {
         self.rings.front()?.first_key()
     }
@@ -194,8 +199,8 @@ impl<T> Slots<T> {
         self.rings.retain(|ring| ring.live > 0);
     }
 
-    /// Merges neighbouring rings around `from..=to` whose items fit into one. A ring otherwise keeps its capacity, even if
-    /// only one item is left.
+    /// Merges neighbouring rings around `from..=to` whose items fit into one. A ring otherwise keeps spare capacity, even
+    /// if only one item is left.
     pub(crate) fn merge_rings(&mut self, from: u64, to: u64) {
         let mut at = self.ring_of(from).unwrap_or(0).max(1);
         while self.rings.get(at).and_then(Ring::first_key).is_some_and(|first| first <= to) {
@@ -285,6 +290,9 @@ impl<T> Ring<T> {
         if self.slots.len() > 2 * self.live + SPARE_TOMBSTONES {
             self.slots.retain(|slot| slot.1.is_some());
             self.slots.shrink_to(2 * self.live + SPARE_PLACES);
+        } else if self.slots.len() < SPARE_PLACES / 4 && self.slots.capacity() > SPARE_PLACES {
+            // Otherwise every drained queue would keep a whole ring.
+            self.slots.shrink_to(SPARE_PLACES);
         }
     }
 }

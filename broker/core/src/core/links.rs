@@ -74,9 +74,10 @@ impl Core {
         self.primary().is_some_and(Primary::has_pull_receipts)
     }
 
-    /// An estimate of how many more messages the queue's length limits allow.
+    /// An estimate of how many more messages the queue's length limits allow. 0 while its virtual host is blocked.
     pub fn fragment_room(&self, queue: QueueId) -> u64 {
-        self.state().queue(queue).map_or(0, |queue| queue.room())
+        let is_blocked = |vhost| self.primary().is_some_and(|it| it.shares().blocks().contains_key(&vhost));
+        self.state().queue(queue).filter(|queue| !is_blocked(queue.vhost)).map_or(0, |queue| queue.room())
     }
 
     /// The change that every set needs before a client's command in a spread virtual host can succeed. `None` if there is

@@ -8,6 +8,7 @@ mod group;
 pub(crate) mod inspect;
 mod line_endings;
 mod links;
+mod memory;
 pub(crate) mod message_tools;
 mod patterns;
 pub(crate) mod queue_filter;

@@ -115,6 +115,7 @@ impl Core {
         let (Role::Primary(primary), origin) = (&mut self.role, Origin { connection: id, channel }) else { return };
         primary.write_batch_before(origin, &command, out);
         primary.handle(origin, command, out);
+        primary.note_growth();
     }
 
     /// Writes what [`Self::handle_in_batch`] has collected.
@@ -163,6 +164,7 @@ impl Core {
     pub fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<bool, Refusal> {
         let before = self.last_index();
         self.on_primary(|primary| Some(primary.administer(command, out))).unwrap_or_else(|| refused(NOT_PRIMARY))?;
+        self.on_primary(Primary::note_growth);
         Ok(self.last_index() > before)
     }
 

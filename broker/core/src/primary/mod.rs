@@ -32,6 +32,7 @@ use crate::primary::features::moves::Moves;
 use crate::primary::features::retries::Retries;
 use crate::primary::features::router::Router;
 use crate::primary::features::settlements::Settlements;
+use crate::primary::features::shares::Shares;
 use crate::primary::features::streams::batch::PublishBatch;
 use crate::primary::features::streams::offsets::StoredOffsets;
 use crate::primary::features::streams::packing::Packing;
@@ -75,6 +76,7 @@ pub(crate) struct Primary {
     retries: Retries,
     expiries: Expiries,
     length_limits: LengthLimits,
+    shares: Shares,
     unused: Unused,
     fragments: Fragments,
     batch: PublishBatch,
@@ -118,6 +120,7 @@ impl Primary {
             retries: Retries::default(),
             expiries: Expiries::default(),
             length_limits: LengthLimits::default(),
+            shares: Shares::default(),
             unused: Unused::default(),
             fragments: Fragments::default(),
             batch: PublishBatch::default(),
@@ -154,6 +157,10 @@ impl Primary {
 
     pub(crate) fn consumers(&self) -> &Consumers {
         &self.consumers
+    }
+
+    pub(crate) fn shares(&self) -> &Shares {
+        &self.shares
     }
 
     pub(crate) fn retention(&self) -> &Retention {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
 use crate::collections::slots::Slots;
+use crate::memory::TREE_ENTRY_BYTES;
 
 /// Maps message indexes to deadlines, in Unix milliseconds.
 #[derive(Debug, Default)]
@@ -94,6 +95,10 @@ impl Deadlines {
             None => chain.next(),
         });
         merged.take_while(move |(deadline, _)| deadline.get() <= now).map(|(_, index)| index)
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.chain.estimated_slots() * size_of::<[u64; 2]>() as u64 + self.early.len() as u64 * TREE_ENTRY_BYTES
     }
 
     pub(crate) fn is_empty(&self) -> bool {

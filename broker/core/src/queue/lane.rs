@@ -16,6 +16,7 @@ use understudy_record::{Index, Message};
 
 use crate::collections::runs::Runs;
 use crate::collections::slots::Slots;
+use crate::memory::ENTRY_BYTES;
 use crate::queue::deadlines::Deadlines;
 use crate::queue::entry::Entry;
 use crate::queue::lane_mark::LaneMark;
@@ -79,6 +80,13 @@ impl Lane {
 
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The estimated memory of its entries, without their content.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.entries.estimated_slots() * ENTRY_BYTES
+            + self.deadlines.as_ref().map_or(0, |deadlines| deadlines.memory_bytes())
+            + self.property_sizes.as_ref().map_or(0, |sizes| sizes.memory_bytes())
     }
 
     pub(crate) fn unacked(&self) -> usize {

@@ -5,8 +5,10 @@
 pub(crate) mod claims;
 pub(crate) mod copied;
 pub(crate) mod deadlines;
+pub(crate) mod detach;
 pub(crate) mod entry;
 pub(crate) mod evict;
+pub(crate) mod footprint;
 pub(crate) mod image;
 pub(crate) mod internal;
 pub(crate) mod lane;

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 use understudy_record::Index;
 
+const SIZE_BYTES: u64 = 30;
+
 #[derive(Debug, Default)]
 pub(crate) struct PropertySizes {
     sizes: BTreeMap<Index, u32>,
@@ -21,6 +23,10 @@ impl PropertySizes {
     /// 0 if none is recorded.
     pub(crate) fn get(&self, index: Index) -> u32 {
         self.sizes.get(&index).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.sizes.len() as u64 * SIZE_BYTES
     }
 
     pub(crate) fn ready_bytes(&self) -> u64 {

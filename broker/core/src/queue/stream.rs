@@ -11,6 +11,7 @@ use understudy_record::stream::{StoredOffset, StreamBlock, StreamChange};
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{Index, ShortStr};
 
+use crate::memory::{OFFSET_BYTES, TREE_ENTRY_BYTES};
 use crate::queue::Queue;
 
 /// Blocks or stored offsets in one record: at most 273 KiB.
@@ -29,6 +30,10 @@ pub(crate) struct Stream {
 impl Stream {
     pub(crate) fn first_offset(&self) -> u64 {
         self.blocks.front().map_or(self.next_offset, |block| block.offset)
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.blocks.len() as u64 * TREE_ENTRY_BYTES + self.offsets.len() as u64 * OFFSET_BYTES
     }
 
     pub(crate) fn next_offset(&self) -> u64 {

@@ -1,13 +1,14 @@
-//! All queues by ID, with the totals of their messages.
+//! All queues by ID, with the totals of their messages and memory.
 //!
 //! The next [`Queues::recount`] recounts each queue that was borrowed mutably, so idle queues cost nothing and code
 //! that changes a queue need not maintain the totals. A mutable borrow also copies the queue for scans that have not
 //! read it yet.
 
 use hashbrown::HashMap;
-use understudy_record::QueueId;
+use understudy_record::{QueueId, VhostId};
 
 use crate::queue::Queue;
+use crate::queue::footprint::Footprint;
 use crate::queue::image::{QueueImage, SnapshotScope};
 use crate::queue::scan::{ScanHandle, Scans};
 
@@ -19,6 +20,8 @@ pub(crate) struct Queues {
     changed: Vec<QueueId>,
     /// The sum of the slots' counts.
     counted: Depth,
+    /// The sums of the slots' footprints, for each virtual host that has a queue.
+    footprints: HashMap<VhostId, Footprint>,
     scans: Scans,
 }
 
@@ -36,6 +39,7 @@ pub(crate) struct Depth {
 struct Slot {
     is_changed: bool,
     counted: Depth,
+    footprint: Footprint,
     queue: Queue,
 }
 
@@ -120,13 +124,20 @@ impl Queues {
     pub(crate) fn insert(&mut self, queue: Queue) {
         let counted = Depth::of(&queue);
         self.counted = self.counted.replacing(Depth::default(), counted);
-        self.by_id.insert(queue.id, Box::new(Slot { is_changed: false, counted, queue }));
+        let footprint = Footprint::of(&queue);
+        self.footprints.entry(queue.vhost).or_default().replace(Footprint::default(), footprint);
+        self.by_id.insert(queue.id, Box::new(Slot { is_changed: false, counted, footprint, queue }));
     }
 
     pub(crate) fn remove(&mut self, id: &QueueId) -> Option<Queue> {
         let slot = self.by_id.remove(id)?;
         self.scans.preserve(&slot.queue);
         self.counted = self.counted.replacing(slot.counted, Depth::default());
+        let total = self.footprints.entry(slot.queue.vhost).or_default();
+        total.replace(slot.footprint, Footprint::default());
+        if total.fixed == 0 {
+            self.footprints.remove(&slot.queue.vhost);
+        }
         if self.changed.len() > 2 * self.by_id.len() {
             self.recount();
         }
@@ -139,11 +150,18 @@ impl Queues {
         changed.fold(self.counted, |total, slot| total.replacing(slot.counted, Depth::of(&slot.queue)))
     }
 
+    /// As of the last [`Self::recount`].
+    pub(crate) fn footprint(&self, vhost: VhostId) -> Footprint {
+        self.footprints.get(&vhost).copied().unwrap_or_default()
+    }
+
     pub(crate) fn recount(&mut self) {
         for id in self.changed.drain(..) {
             let Some(slot) = self.by_id.get_mut(&id) else { continue };
             let depth = Depth::of(&slot.queue);
             self.counted = self.counted.replacing(std::mem::replace(&mut slot.counted, depth), depth);
+            let old = std::mem::replace(&mut slot.footprint, Footprint::of(&slot.queue));
+            self.footprints.entry(slot.queue.vhost).or_default().replace(old, slot.footprint);
             slot.is_changed = false;
         }
     }
@@ -151,6 +169,12 @@ impl Queues {
     pub(crate) fn assert_consistent(&self) {
         let sum = self.values().fold(Depth::default(), |sum, queue| sum.replacing(Depth::default(), Depth::of(queue)));
         assert_eq!(self.depth(), sum, "messages in all queues");
+        let mut footprints: HashMap<VhostId, Footprint> = HashMap::new();
+        for slot in self.by_id.values() {
+            let footprint = if slot.is_changed { slot.footprint } else { Footprint::of(&slot.queue) };
+            footprints.entry(slot.queue.vhost).or_default().replace(Footprint::default(), footprint);
+        }
+        assert_eq!(self.footprints, footprints, "memory of all queues");
         self.values().for_each(Queue::assert_consistent);
     }
 }

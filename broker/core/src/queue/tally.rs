@@ -5,14 +5,19 @@
 use std::sync::{Arc, Weak};
 
 use hashbrown::HashMap;
-use understudy_record::{Index, Message};
+use understudy_record::{Index, Message, VhostId};
 
 use crate::queue::entry::Entry;
+
+/// A table of this capacity is not worth shrinking.
+const SPARE_COPIES: usize = 1 << 14;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     /// Messages that were published to several queues and are still in at least one.
     copies: HashMap<Index, Copies>,
+    /// Their number in each virtual host. None is 0.
+    shared: HashMap<VhostId, u64>,
     bytes: u64,
     resident_bytes: u64,
     resident_messages: u64,
@@ -20,6 +25,7 @@ pub(crate) struct Tally {
 
 #[derive(Debug)]
 struct Copies {
+    vhost: VhostId,
     /// The number of queues that hold the message.
     held: u32,
     /// The number of queues in which it is resident.
@@ -41,9 +47,21 @@ impl Tally {
         self.resident_messages
     }
 
+    /// The number of the virtual host's messages that were published to several queues.
+    pub(crate) fn shared_messages(&self, vhost: VhostId) -> u64 {
+        self.shared.get(&vhost).copied().unwrap_or(0)
+    }
+
     /// Counts a message published to `queues` queues. If it is resident, `message` has its content and its size in
     /// memory.
-    pub(crate) fn publish(&mut self, index: Index, queues: usize, bytes: u32, message: Option<&(Arc<Message>, u32)>) {
+    pub(crate) fn publish(
+        &mut self,
+        index: Index,
+        vhost: impl FnOnce() -> VhostId,
+        queues: usize,
+        bytes: u32,
+        message: Option<&(Arc<Message>, u32)>,
+    ) {
         if queues == 0 {
             return;
         }
@@ -55,7 +73,9 @@ impl Tally {
         if let Ok(held @ 2..) = u32::try_from(queues) {
             let resident = if message.is_some() { held } else { 0 };
             let message = message.map_or_else(Weak::new, |(message, _)| Arc::downgrade(message));
-            self.copies.insert(index, Copies { held, resident, message });
+            let vhost = vhost();
+            *self.shared.entry(vhost).or_default() += 1;
+            self.copies.insert(index, Copies { vhost, held, resident, message });
         }
     }
 
@@ -74,7 +94,14 @@ impl Tally {
             if copies.held > 0 {
                 return;
             }
+            match self.shared.get_mut(&copies.vhost) {
+                Some(count @ 2..) => *count -= 1,
+                _ => _ = self.shared.remove(&copies.vhost),
+            }
             self.copies.remove(&index);
+            if self.copies.capacity() > SPARE_COPIES + 8 * self.copies.len() {
+                self.copies.shrink_to(2 * self.copies.len());
+            }
         }
         self.bytes -= u64::from(entry.bytes());
     }
@@ -130,6 +157,7 @@ impl Tally {
         assert_eq!(self.bytes, bytes, "bytes of all messages");
         assert_eq!(self.resident_bytes, resident_bytes, "bytes of all messages in memory");
         assert_eq!(self.resident_messages, resident_messages, "messages in memory");
+        assert_eq!(self.shared.values().sum::<u64>(), self.copies.len() as u64, "messages in several queues");
         for (index, copies) in &self.copies {
             assert_eq!(Some(&(copies.held, copies.resident)), seen.get(index), "queues that hold message {index}");
         }

@@ -10,6 +10,7 @@ use hashbrown::HashMap;
 use understudy_record::{Binding, Destination, ShortStr};
 
 use crate::collections::arc_set::{ArcSet, remove_from};
+use crate::memory::binding_bytes;
 use crate::routing::binding_list::{BindingList, Bound, End, Hidden};
 use crate::routing::exchange::Exchange;
 
@@ -35,7 +36,8 @@ impl BindingIndex {
     /// The binding's source must be in `exchanges` and must have no equal live binding.
     pub(crate) fn insert(&mut self, exchanges: &mut Exchanges, binding: Binding, destination_name: &ShortStr) {
         let Some(source) = exchanges.get_mut(&binding.source) else { return };
-        let bound = self.list.push(binding);
+        let bytes = binding_bytes(&binding, source.is_topic());
+        let bound = self.list.push(binding, bytes);
         source.bind(&bound, destination_name);
         self.by_destination.entry(bound.destination.clone()).or_default().insert(bound);
     }
@@ -87,6 +89,10 @@ impl BindingIndex {
     /// Including those that are not freed yet.
     pub(crate) fn len(&self) -> usize {
         self.list.len()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.list.memory_bytes()
     }
 
     pub(crate) fn has_deleted(&self) -> bool {

@@ -22,6 +22,7 @@ pub(crate) struct Bound {
     number: u64,
     binding: Binding,
     filter: Option<Box<Filter>>,
+    memory_bytes: u64,
 }
 
 /// Looks a binding up in a set of [`Bound`].
@@ -45,6 +46,7 @@ pub(crate) struct Hidden {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BindingList {
     next_number: u64,
+    memory_bytes: u64,
     chunks: BTreeMap<u64, Arc<Chunk>>,
     hidden: HiddenEnds,
 }
@@ -61,13 +63,14 @@ struct HiddenEnds {
 }
 
 impl BindingList {
-    pub(crate) fn push(&mut self, binding: Binding) -> Arc<Bound> {
+    pub(crate) fn push(&mut self, binding: Binding, memory_bytes: u64) -> Arc<Bound> {
+        self.memory_bytes += memory_bytes;
         let number = self.next_number;
         self.next_number += 1;
         let table = Some(&binding.arguments).filter(|it| !it.is_empty()).and_then(arguments::decode);
         // An earlier release may have stored an invalid one.
         let filter = table.and_then(|table| Filter::of_arguments(&table).ok()?).map(Box::new);
-        let bound = Arc::new(Bound { number, binding, filter });
+        let bound = Arc::new(Bound { number, binding, filter, memory_bytes });
         Arc::make_mut(self.chunks.entry(number / CHUNK_NUMBERS).or_default()).push((number, bound.clone()));
         bound
     }
@@ -79,6 +82,7 @@ impl BindingList {
         let Ok(at) = chunk.binary_search_by_key(&bound.number, |(number, _)| *number) else { return };
         let chunk = Arc::make_mut(chunk);
         chunk.remove(at);
+        self.memory_bytes -= bound.memory_bytes;
         if chunk.is_empty() {
             self.chunks.remove(&key);
         } else if chunk.len() * 8 <= chunk.capacity() {
@@ -110,6 +114,11 @@ impl BindingList {
     /// Including hidden ones.
     pub(crate) fn len(&self) -> usize {
         self.chunks.values().map(|chunk| chunk.len()).sum()
+    }
+
+    /// Including hidden ones.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
     }
 
     pub(crate) fn is_live(&self, bound: &Bound) -> bool {

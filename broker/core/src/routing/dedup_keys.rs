@@ -56,6 +56,12 @@ struct StoredKey {
     expires_ms: u64,
 }
 
+impl StoredKey {
+    fn is_due(&self, now_ms: u64) -> bool {
+        (1..=now_ms).contains(&self.expires_ms)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Keys {
     rules: KeyRules,
@@ -152,14 +158,22 @@ impl Keys {
         if let Some(size) = self.rules.size {
             let former = self.places_of(held.key).next();
             former.into_iter().for_each(|former| self.forget(former));
-            let due = |kept: &StoredKey| (1..=now_ms).contains(&kept.expires_ms);
             while let Some((first, kept)) = self.kept.first_key_value()
-                && (self.kept.len() >= size || due(kept))
+                && (self.kept.len() >= size || kept.is_due(now_ms))
             {
                 self.forget(*first);
             }
         }
         self.put(held);
+    }
+
+    /// Whether adding a key at `now_ms` would drop at least `count` expired ones.
+    pub(crate) fn has_expired(&self, count: usize, now_ms: u64) -> bool {
+        self.kept.len() > count && self.kept.values().take(count).all(|kept| kept.is_due(now_ms))
+    }
+
+    pub(crate) fn newest(&self) -> Option<HeldKey> {
+        self.held_from(*self.kept.last_key_value()?.0).next()
     }
 
     /// Inserts a key as given, for example from a snapshot, without dropping older keys.

@@ -169,6 +169,10 @@ impl Exchange {
         BUILT_IN.iter().any(|(name, _)| name.as_bytes() == self.spec.name.as_bytes())
     }
 
+    pub(crate) fn is_topic(&self) -> bool {
+        matches!(self.routes, Routes::Topic(_))
+    }
+
     pub(crate) fn is_failover(&self) -> bool {
         matches!(self.routes, Routes::Closed)
     }
@@ -299,7 +303,7 @@ mod tests {
             for routing_key in ["a", "b"].map(ShortStr::from_static) {
                 let (source, destination) = (exchange.spec.name.clone(), Destination::Queue(QueueId(Index(1))));
                 let binding = Binding { source, destination, routing_key, arguments: Bytes::new() };
-                exchange.bind(&BindingList::default().push(binding), &ShortStr::from_static("q"));
+                exchange.bind(&BindingList::default().push(binding, 0), &ShortStr::from_static("q"));
             }
             let mut found = Vec::new();
             exchange.for_each_match(&routed, |_| true, |binding| found.push(binding.routing_key.to_string()));

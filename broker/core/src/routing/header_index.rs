@@ -155,12 +155,15 @@ mod tests {
     }
 
     fn binding(number: usize, arguments: &FieldTable) -> Arc<Bound> {
-        BindingList::default().push(Binding {
-            source: ShortStr::from_static("h"),
-            destination: Destination::Queue(QueueId(Index(number as u64))),
-            routing_key: ShortStr::EMPTY,
-            arguments: arguments::encode(arguments),
-        })
+        BindingList::default().push(
+            Binding {
+                source: ShortStr::from_static("h"),
+                destination: Destination::Queue(QueueId(Index(number as u64))),
+                routing_key: ShortStr::EMPTY,
+                arguments: arguments::encode(arguments),
+            },
+            0,
+        )
     }
 
     proptest! {

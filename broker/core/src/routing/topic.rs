@@ -66,6 +66,9 @@ impl TopicTrie {
             }
             self.remove_child(path[depth - 1], pattern[depth - 1], path[depth]);
         }
+        if self.node(ROOT).is_empty() {
+            *self = Self::default(); // frees the unused nodes
+        }
     }
 
     /// Calls `found` once for each binding whose pattern matches `key`. Returns the number of nodes visited.
@@ -198,7 +201,7 @@ mod tests {
     fn binding(pattern: &str) -> Arc<Bound> {
         let (source, routing_key) = (ShortStr::from_static("t"), ShortStr::try_from(pattern).unwrap());
         let destination = Destination::Queue(QueueId(Index(1)));
-        BindingList::default().push(Binding { source, destination, routing_key, arguments: Bytes::new() })
+        BindingList::default().push(Binding { source, destination, routing_key, arguments: Bytes::new() }, 0)
     }
 
     fn matches(trie: &TopicTrie, key: &str) -> Vec<String> {

@@ -10,12 +10,14 @@ use understudy_record::{Admin, Index, Message, QueueId, Record, VhostId};
 
 use crate::bounds::MESSAGES_PER_SLICE;
 use crate::queue::Queue;
+use crate::queue::detach::detached;
 use crate::queue::entry::{Entry, message_bytes};
 use crate::routing::dedup_keys::headers_of;
 use crate::state::State;
 use crate::state::apply_topology::TOPOLOGY_WORK;
 use crate::state::error::ApplyError;
 use crate::state::incoming::{Arriving, Placement, Residency, release_time};
+use crate::state::memory::ASSUMED_BYTES;
 use crate::state::parts::release;
 use crate::state::vhost::Vhost;
 
@@ -186,15 +188,24 @@ impl State {
 
     /// Adds a message to its queues. Each queue must exist and be in only one of the lists.
     pub(crate) fn take_in(&mut self, index: Index, targets: &[QueueId], here: &[QueueId], arriving: Arriving<'_>) {
-        let Arriving { bytes, parts, placement, properties, resident } = arriving;
+        let Arriving { bytes, parts, placement, properties, mut resident } = arriving;
         if let Some(parts) = parts {
             self.parts.claim(index, parts, targets.len() + here.len());
         }
         self.work.add(targets.len() + here.len());
+        self.grown_bytes += (targets.len() + here.len()) as u64 * ASSUMED_BYTES;
+        match (&mut resident, targets, here) {
+            (None, ..) => {}
+            (Some(_), [only], []) | (Some(_), [], [only]) => self.attached.add(*only, index),
+            // Its queues share one copy, which could not be replaced later.
+            (Some(message), ..) => *message = Arc::new(detached(message)),
+        }
         let stored = || Entry::stored(bytes, 0, parts.is_some());
         let headers = OnceCell::new();
         let resident = resident.map(|message| (message, stored().memory_bytes()));
-        self.tally.publish(index, targets.len() + here.len(), bytes, resident.as_ref());
+        let vhost =
+            || targets.iter().chain(here).find_map(|id| self.queues.get(id)).map_or(VhostId::DEFAULT, |it| it.vhost);
+        self.tally.publish(index, vhost, targets.len() + here.len(), bytes, resident.as_ref());
         for target in targets.iter().chain(here) {
             let Some(queue) = self.queues.get_mut(target) else { continue };
             let expires = match queue.is_internal() {

@@ -4,6 +4,8 @@ use understudy_record::{
     DeathReason as Reason, DeliveryMark, HeldKey, Index, KeyedBy, QueueId, Rejection, SeenKey, VhostId,
 };
 
+use crate::bounds::KEY_BYTES;
+use crate::routing::dedup_keys::Keys;
 use crate::state::State;
 use crate::state::error::ApplyError;
 use crate::state::parts::release;
@@ -113,27 +115,28 @@ impl State {
 
     fn remember(&mut self, seen: impl Iterator<Item = SeenKey>) {
         for SeenKey { vhost, exchange, key, expires_ms } in seen {
-            let exchange = self.vhosts.get_mut(vhost).and_then(|vhost| vhost.exchanges.get_mut(&exchange));
-            let Some(keys) = exchange.and_then(|exchange| exchange.keys.as_deref_mut()) else { continue };
-            let before = keys.len();
-            keys.pass(key, expires_ms, self.wall_ms);
-            self.remembered = self.remembered + keys.len() - before;
+            self.grown_bytes += KEY_BYTES;
+            let pass = |keys: &mut Keys| keys.pass(key, expires_ms, self.wall_ms);
+            if let Some([before, after]) = self.vhosts.get_mut(vhost).and_then(|it| it.change_keys(&exchange, pass)) {
+                self.remembered = self.remembered + after - before;
+            }
         }
     }
 
     /// Restores deduplication keys from a snapshot piece.
     pub(crate) fn take_keys(&mut self, vhost: VhostId, of: KeyedBy, held: &[HeldKey]) -> Result<(), ApplyError> {
-        let keys = match of {
-            KeyedBy::Queue(queue) => self.queues.get_mut(&queue).and_then(|queue| queue.keys.as_deref_mut()),
-            KeyedBy::Exchange(name) => {
-                let exchange = self.vhosts.get_mut(vhost).and_then(|vhost| vhost.exchanges.get_mut(&name));
-                exchange.and_then(|exchange| exchange.keys.as_deref_mut())
-            }
+        let put = |keys: &mut Keys| held.iter().for_each(|held| keys.put(*held));
+        let counts = match of {
+            KeyedBy::Queue(queue) => self.queues.get_mut(&queue).and_then(|queue| {
+                let before = queue.remembered();
+                put(queue.keys.as_deref_mut()?);
+                Some([before, queue.remembered()])
+            }),
+            KeyedBy::Exchange(name) => self.vhosts.get_mut(vhost).and_then(|vhost| vhost.change_keys(&name, put)),
         };
-        let keys = keys.ok_or(ApplyError::Base { what: "keys of a queue or exchange without deduplication" })?;
-        let before = keys.len();
-        held.iter().for_each(|held| keys.put(*held));
-        self.remembered = self.remembered + keys.len() - before;
+        let [before, after] =
+            counts.ok_or(ApplyError::Base { what: "keys of a queue or exchange without deduplication" })?;
+        self.remembered = self.remembered + after - before;
         Ok(())
     }
 }

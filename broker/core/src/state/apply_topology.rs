@@ -4,7 +4,9 @@ use understudy_record::{
     Admin, Binding, Destination, ExchangeSpec, Index, QueueId, QueueSpec, Record, ShortStr, VhostId,
 };
 
+use crate::memory::{binding_bytes, exchange_bytes};
 use crate::queue::Queue;
+use crate::queue::footprint::Footprint;
 use crate::queue::rules::QueueRules;
 use crate::state::State;
 use crate::state::error::ApplyError;
@@ -41,6 +43,7 @@ impl State {
 
     pub(super) fn add_exchange(&mut self, index: Index, vhost: VhostId, spec: &ExchangeSpec) -> Result<(), ApplyError> {
         let unknown = ApplyError::UnknownVhost { index, vhost };
+        self.grown_bytes += exchange_bytes(spec);
         self.vhosts.get_mut(vhost).ok_or(unknown)?.declare_exchange(index, spec, &self.work)
     }
 
@@ -51,6 +54,7 @@ impl State {
             queue.rules = QueueRules::of_queue(&queue.spec, queue.policies.settings());
         }
         self.counts.add(&queue);
+        self.grown_bytes += Footprint::of(&queue).fixed;
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
             if let Some(exchange) = queue.delaying_exchange().and_then(|name| vhost.exchanges.get_mut(name)) {
                 exchange.delay_queue = Some(queue.id);
@@ -127,6 +131,7 @@ impl State {
             },
             Destination::Exchange(name) => name.clone(),
         };
+        self.grown_bytes += binding_bytes(binding, true);
         self.vhost_mut(index, vhost)?.bind(index, binding, &destination_name)
     }
 

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use understudy_record::branch::{BranchRecord, BranchSpec, Decision, Xid};
 use understudy_record::{BasePiece, Index, Message, PartRef, QueueId, VhostId};
 
+use crate::queue::detach::detached;
 use crate::state::State;
 use crate::state::error::ApplyError;
 use crate::state::parts::part_bytes;
@@ -23,6 +23,8 @@ pub(crate) struct BranchTable {
     /// No inner map is empty.
     by_vhost: BTreeMap<VhostId, BTreeMap<Xid, Arc<Branch>>>,
     size: BranchSize,
+    /// It has the same keys as `by_vhost`.
+    sizes: BTreeMap<VhostId, BranchSize>,
     /// The number of branches for each queue. None is 0.
     uses: BTreeMap<QueueId, usize>,
     staged_messages: Vec<(Vec<QueueId>, Message)>,
@@ -43,6 +45,24 @@ pub(crate) struct BranchSize {
     pub(crate) branches: usize,
     pub(crate) memory_bytes: u64,
     pub(crate) part_bytes: u64,
+}
+
+impl BranchSize {
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            branches: self.branches + other.branches,
+            memory_bytes: self.memory_bytes + other.memory_bytes,
+            part_bytes: self.part_bytes + other.part_bytes,
+        }
+    }
+
+    fn minus(self, other: Self) -> Self {
+        Self {
+            branches: self.branches - other.branches,
+            memory_bytes: self.memory_bytes - other.memory_bytes,
+            part_bytes: self.part_bytes - other.part_bytes,
+        }
+    }
 }
 
 impl Branch {
@@ -104,6 +124,10 @@ impl BranchTable {
         self.size
     }
 
+    pub(crate) fn size_of(&self, vhost: VhostId) -> BranchSize {
+        self.sizes.get(&vhost).copied().unwrap_or_default()
+    }
+
     pub(crate) fn uses(&self, queue: QueueId) -> usize {
         self.uses.get(&queue).copied().unwrap_or(0)
     }
@@ -128,10 +152,8 @@ impl BranchTable {
     }
 
     fn insert(&mut self, branch: Branch) {
-        let size = branch.size();
-        self.size.branches += 1;
-        self.size.memory_bytes += size.memory_bytes;
-        self.size.part_bytes += size.part_bytes;
+        self.size = self.size.plus(branch.size);
+        self.sizes.insert(branch.spec.vhost, self.size_of(branch.spec.vhost).plus(branch.size));
         branch.queues().for_each(|queue| *self.uses.entry(queue).or_default() += 1);
         self.by_vhost.entry(branch.spec.vhost).or_default().insert(branch.spec.xid.clone(), Arc::new(branch));
     }
@@ -141,11 +163,10 @@ impl BranchTable {
         let branch = of_vhost.remove(xid)?;
         if of_vhost.is_empty() {
             self.by_vhost.remove(&vhost);
+            self.sizes.remove(&vhost);
         }
-        let size = branch.size();
-        self.size.branches -= 1;
-        self.size.memory_bytes -= size.memory_bytes;
-        self.size.part_bytes -= size.part_bytes;
+        self.size = self.size.minus(branch.size);
+        self.sizes.entry(vhost).and_modify(|size| *size = size.minus(branch.size));
         for queue in branch.queues() {
             match self.uses.get_mut(&queue) {
                 Some(count @ 2..) => *count -= 1,
@@ -178,7 +199,9 @@ impl State {
                     return Err(ApplyError::AmidTransaction { index });
                 }
                 let messages = std::mem::take(&mut self.branches.staged_messages);
-                self.branches.insert(Branch::new(spec.clone(), messages));
+                let branch = Branch::new(spec.clone(), messages);
+                self.grown_bytes += branch.size.memory_bytes;
+                self.branches.insert(branch);
             }
             BranchRecord::Decide { vhost, xid, heuristic } => {
                 self.branches.staged_decision = Some((*vhost, xid.clone(), *heuristic));
@@ -199,17 +222,5 @@ impl State {
             self.branches.remove(vhost, &branch.spec.xid);
             self.parts.set_aside(&Vec::from_iter(branch.parts().copied()));
         }
-    }
-}
-
-/// A copy that keeps no read buffer in memory.
-fn detached(message: &Message) -> Message {
-    Message {
-        exchange: message.exchange.detached(),
-        routing_key: message.routing_key.detached(),
-        properties: Bytes::copy_from_slice(&message.properties),
-        persistent: message.persistent,
-        parts: message.parts.clone(),
-        body: Bytes::copy_from_slice(&message.body.to_contiguous()).into(),
     }
 }

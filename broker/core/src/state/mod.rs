@@ -19,6 +19,7 @@ pub(crate) mod divergence;
 pub(crate) mod error;
 pub(crate) mod export;
 pub(crate) mod incoming;
+mod memory;
 pub(crate) mod parameters;
 pub(crate) mod parts;
 pub(crate) mod pull_key;
@@ -40,6 +41,7 @@ use crate::collections::slots::Slots;
 use crate::policy::name_pattern::PatternCompiler;
 use crate::policy::pattern_cache::PatternCache;
 use crate::queue::Queue;
+use crate::queue::detach::Attached;
 use crate::queue::entry::Entry;
 use crate::queue::evict::Evictable;
 use crate::queue::table::Queues;
@@ -80,6 +82,9 @@ pub(crate) struct State {
     tally: Tally,
     parts: Parts,
     evictable: Evictable,
+    attached: Attached,
+    /// See [`Self::growth`].
+    grown_bytes: u64,
     counts: QueueCounts,
     /// The stores of the previous and the latest epoch's primaries, if known.
     writers: [Option<StoreId>; 2],

@@ -14,8 +14,9 @@ use understudy_record::{
     VhostId, VhostLimits, VhostPlacement, VhostRole, VhostSpec,
 };
 
-use crate::bounds::BINDINGS_PER_SLICE;
+use crate::bounds::{BINDINGS_PER_SLICE, KEY_BYTES};
 use crate::command::DEFAULT_VHOST;
+use crate::memory::{MemoryUse, exchange_bytes};
 use crate::policy::name_prefix::SortedNames;
 use crate::policy::selection::{Policies, Target};
 use crate::routing::binding_index::{BindingIndex, Exchanges};
@@ -48,6 +49,11 @@ pub(crate) struct Vhost {
     /// How many of them store the direct replies of sessions.
     pub(super) reply_queues: usize,
     bindings: BindingIndex,
+    /// The estimated memory of the declared exchanges.
+    exchange_bytes: u64,
+    /// The exchanges that deduplicate, and the number of their keys.
+    deduplicating: BTreeSet<ShortStr>,
+    exchange_keys: usize,
 }
 
 impl Vhost {
@@ -67,6 +73,9 @@ impl Vhost {
             sorted_names: SortedNames::default(),
             reply_queues: 0,
             bindings: BindingIndex::default(),
+            exchange_bytes: 0,
+            deduplicating: BTreeSet::new(),
+            exchange_keys: 0,
         }
     }
 
@@ -84,6 +93,8 @@ impl Vhost {
             return Err(ApplyError::Exists { index, name: spec.name.clone() });
         }
         let spec = ExchangeSpec { name: spec.name.detached(), arguments: detached(&spec.arguments), ..*spec };
+        self.exchange_bytes += exchange_bytes(&spec);
+        self.deduplicating.extend(spec.deduplicates.then(|| spec.name.clone()));
         let mut exchange = Exchange::new(spec, index);
         exchange.set_policies(self.policies.of(Target::Exchange, &exchange.spec.name, work).to_applied());
         self.exchanges.insert(exchange.spec.name.clone(), exchange);
@@ -98,6 +109,9 @@ impl Vhost {
         };
         let exchange = exchange.ok_or_else(|| ApplyError::UnknownExchange { index, name: name.clone() })?;
         let remembered = exchange.keys.as_ref().map_or(0, |keys| keys.len());
+        self.exchange_bytes -= exchange_bytes(&exchange.spec);
+        self.exchange_keys -= remembered;
+        self.deduplicating.remove(name);
         self.bindings.delete_source(&mut self.exchanges, exchange, BINDINGS_PER_SLICE);
         self.unbind_destination(Destination::Exchange(name.detached()));
         Ok(remembered)
@@ -454,15 +468,37 @@ pub(crate) fn detached(bytes: &Bytes) -> Bytes {
 impl Vhost {
     /// The snapshot pieces for the exchanges' deduplication keys.
     pub(crate) fn key_pieces(&self) -> Vec<BasePiece> {
-        let mut exchanges: Vec<_> = self.exchanges.values().filter(|exchange| exchange.keys.is_some()).collect();
-        exchanges.sort_unstable_by_key(|exchange| &exchange.spec.name);
-        let keys = exchanges.into_iter().filter_map(|exchange| Some((&exchange.spec.name, exchange.keys.as_deref()?)));
-        let pieces = keys.flat_map(|(name, keys)| keys.pieces(KeyedBy::Exchange(name.clone())));
+        let pieces = self.key_caches().flat_map(|(name, keys)| keys.pieces(KeyedBy::Exchange(name.clone())));
         pieces.map(|piece| piece.within(self.id)).collect()
     }
 
     /// The number of deduplication keys in all exchanges.
     pub(crate) fn remembered(&self) -> usize {
-        self.exchanges.values().filter_map(|exchange| exchange.keys.as_deref()).map(Keys::len).sum()
+        debug_assert_eq!(self.exchange_keys, self.key_caches().map(|(_, keys)| keys.len()).sum::<usize>());
+        self.exchange_keys
+    }
+
+    /// The keys of the deduplicating exchanges, in the order of their names.
+    pub(crate) fn key_caches(&self) -> impl Iterator<Item = (&ShortStr, &Keys)> {
+        self.deduplicating.iter().filter_map(|name| Some((name, self.exchanges.get(name)?.keys.as_deref()?)))
+    }
+
+    /// Returns the exchange's number of keys before and after the change. `None` if it does not deduplicate.
+    pub(super) fn change_keys(&mut self, exchange: &ShortStr, change: impl FnOnce(&mut Keys)) -> Option<[usize; 2]> {
+        let keys = self.exchanges.get_mut(exchange)?.keys.as_deref_mut()?;
+        let before = keys.len();
+        change(keys);
+        self.exchange_keys = self.exchange_keys + keys.len() - before;
+        Some([before, keys.len()])
+    }
+
+    /// The memory of the exchanges, with their bindings and keys.
+    pub(super) fn routing_memory(&self) -> MemoryUse {
+        MemoryUse {
+            exchanges: self.exchange_bytes,
+            bindings: self.bindings.memory_bytes(),
+            keys: self.exchange_keys as u64 * KEY_BYTES,
+            ..MemoryUse::default()
+        }
     }
 }

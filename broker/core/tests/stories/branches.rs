@@ -248,14 +248,17 @@ fn an_older_cluster_version_is_refused() {
 }
 
 #[test]
-fn the_number_and_the_memory_of_branches_are_limited() {
-    for (branches, body_bytes, cause) in [(MAX_BRANCHES, 0, "10000 branches"), (64, 1 << 20, "64 MiB")] {
+fn the_number_and_the_memory_of_branches_are_limited_for_the_vhost_that_holds_them() {
+    let limits = [(MAX_BRANCHES, 0, "10000 branches"), (64, 1 << 20, "64 MiB")];
+    for ((branches, body_bytes, cause), is_own) in limits.into_iter().flat_map(|it| [(it, true), (it, false)]) {
         let (mut core, mut out) = (started_with(&[], &[]).core, Outputs::default());
+        core.administer(add_vhost("other"), &mut out).unwrap();
+        let holder = if is_own { VhostId::DEFAULT } else { VhostId(core.last_index()) };
         let (properties, body) = (arguments(&[]), bytes::Bytes::from(vec![0; body_bytes]).into());
         let message =
             Message { exchange: short(""), routing_key: short(""), properties, persistent: true, parts: None, body };
         for number in 1..=branches {
-            let spec = BranchSpec::new(VhostId::DEFAULT, xid(number), short("bert"), 0);
+            let spec = BranchSpec::new(holder, xid(number), short("bert"), 0);
             for record in
                 [BranchRecord::Message { targets: Vec::new(), message: message.clone() }, BranchRecord::Add(spec)]
             {
@@ -263,7 +266,7 @@ fn the_number_and_the_memory_of_branches_are_limited() {
             }
         }
         core.handle(ConnectionId(2), ChannelId(1), xa(XaRequest::Prepare), &mut out);
-        assert!(core.take_warnings().concat().contains(cause));
-        assert_eq!(core.branch_figures().in_doubt, branches);
+        assert_eq!(core.take_warnings().concat().contains(cause), is_own);
+        assert_eq!(core.branch_figures().in_doubt, branches + usize::from(!is_own));
     }
 }

@@ -48,6 +48,7 @@ mod selective;
 mod sessions;
 mod settings;
 mod settling;
+mod shares;
 mod single_active;
 mod snapshots;
 mod streams;

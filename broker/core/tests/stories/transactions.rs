@@ -254,7 +254,7 @@ fn a_transaction_is_bounded_in_messages_and_bytes_and_so_are_all_together() {
     }
     story.skip().say(3, 1, [TxSelect]).say(3, 1, std::iter::repeat_n(publish_bytes("b", &body), 3)).expect(expect![[r#"
         3/1 > tx.select-ok
-        3/1 > channel.close 406 PRECONDITION_FAILED - the open transactions of all channels have reached their limit of 128 MiB; try again, and commit more often (60,40)
+        3/1 > channel.close 406 PRECONDITION_FAILED - the open transactions of this vhost hold 124 MiB, which is their share of memory; commit more often, and close channels that never commit (60,40)
     "#]]);
     (1..=fit).for_each(|channel| _ = story.say(2, channel, [TxCommit]));
     assert_eq!(story.core.transaction_bytes(), 0);

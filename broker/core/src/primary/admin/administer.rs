@@ -74,7 +74,7 @@ impl Primary {
                 };
                 let binding = binding.map_err(|failure| refusal(false, &failure))?;
                 if binding.arguments.is_empty() || !has_equivalent_binding(&self.state, vhost, &binding) {
-                    self.state.write_bind(vhost, binding, out);
+                    self.add_binding(vhost, binding, out).map_err(|failure| refusal(false, &failure))?;
                 }
             }
             AdminCommand::CloseConnection { id, reason } => {

@@ -5,7 +5,7 @@
 //!
 //! `close-ok` and `tx.commit-ok` wait until the messages that their channel rejected have been dead-lettered.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
@@ -28,6 +28,8 @@ pub(crate) struct DeadLetters {
     pending: HashMap<QueueId, PendingLetters>,
     /// Queues that can continue, in turn; each at most once.
     runnable: VecDeque<QueueId>,
+    /// Queues whose first letter waits for memory.
+    postponed: BTreeSet<QueueId>,
     /// Records that are written and not committed, with their bytes.
     uncommitted: VecDeque<(Index, u64)>,
     uncommitted_bytes: u64,
@@ -109,6 +111,14 @@ impl DeadLetters {
         if self.pending.get_mut(&id).is_some_and(|pending| !std::mem::replace(&mut pending.is_runnable, true)) {
             self.runnable.push_back(id);
         }
+    }
+
+    pub(crate) fn postpone(&mut self, id: QueueId) {
+        self.postponed.insert(id);
+    }
+
+    pub(crate) fn wake_postponed(&mut self) {
+        std::mem::take(&mut self.postponed).into_iter().for_each(|id| self.wake(id));
     }
 
     pub(crate) fn has_runnable(&self) -> bool {
@@ -216,6 +226,7 @@ impl DeadLetters {
             assert!(state.queue(*id).is_some(), "the dead letters of deleted queue {id} are kept");
             assert_eq!(pending.order.len(), pending.known.len(), "the pending dead letters of queue {id}");
             let continues = pending.copy.as_ref().is_some_and(PartCopy::is_reading)
+                || self.postponed.contains(id)
                 || pending.is_runnable && self.runnable.contains(id)
                 || pending.first().is_some_and(|(index, _)| awaits_load(*id, index));
             assert!(continues, "the pending dead letters of queue {id} are stuck");

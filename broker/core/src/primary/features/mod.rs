@@ -16,6 +16,7 @@ pub(crate) mod part_copy;
 pub(crate) mod retries;
 pub(crate) mod router;
 pub(crate) mod settlements;
+pub(crate) mod shares;
 pub(crate) mod streams;
 pub(crate) mod transfers;
 pub(crate) mod unused;

@@ -14,6 +14,9 @@ use crate::primary::features::router::{Obstacle, Routing};
 use crate::queue::entry::message_bytes;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
 
+/// The entries of this many messages take about as much memory as their empty queue.
+const NEARLY_EMPTY: usize = 64;
+
 /// The next action for a queue's first pending message.
 enum Next {
     /// It was routed, with this many `CC` and `BCC` keys.
@@ -54,7 +57,9 @@ impl Primary {
         while work > 0
             && let Some(id) = self.dead_letters.pop_runnable()
         {
-            work -= self.write_turn(id, DEAD_LETTERS_PER_TURN.min(work), out).clamp(1, work);
+            let is_full = self.state.queue(id).is_some_and(|queue| self.shares.is_full(queue.vhost, &self.cx));
+            work -= self.write_turn(id, DEAD_LETTERS_PER_TURN.min(work), is_full, out).clamp(1, work);
+            self.note_growth();
         }
         let finished = self.dead_letters.finish_rejections();
         if !finished.is_empty() {
@@ -66,14 +71,14 @@ impl Primary {
 
     /// Gives a queue that is about to be deleted one turn at once, which writes the letters that are small and in memory.
     pub(in crate::primary) fn write_last_letters(&mut self, id: QueueId, out: &mut Outputs) {
-        let done = self.write_turn(id, DEAD_LETTERS_PER_TURN, out);
+        let done = self.write_turn(id, DEAD_LETTERS_PER_TURN, false, out);
         self.state.work().add(done);
     }
 
-    /// Returns how much of `share` it used.
-    fn write_turn(&mut self, id: QueueId, share: usize, out: &mut Outputs) -> usize {
+    /// Returns how much of `share` it used. `may_wait`: the turn ends at a letter that needs more memory.
+    fn write_turn(&mut self, id: QueueId, share: usize, may_wait: bool, out: &mut Outputs) -> usize {
         let Some(mut pending) = self.dead_letters.take(id) else { return 0 };
-        let (done, continues) = self.write_letters(id, &mut pending, share, out);
+        let (done, continues) = self.write_letters(id, &mut pending, share, may_wait, out);
         let first = pending.first();
         if first.is_some() {
             self.dead_letters.put_back(id, pending);
@@ -100,6 +105,7 @@ impl Primary {
         id: QueueId,
         pending: &mut PendingLetters,
         share: usize,
+        may_wait: bool,
         out: &mut Outputs,
     ) -> (usize, bool) {
         let (mut turn, mut done) = (Replacement::default(), 0);
@@ -110,6 +116,11 @@ impl Primary {
                 break true;
             }
             let work_before = self.state.work().units();
+            if may_wait && self.letter_needs_memory(id, pending) {
+                done += self.state.work().units() - work_before;
+                self.dead_letters.postpone(id);
+                break false;
+            }
             match self.route_first(id, index, reason, pending, &batch) {
                 Next::Routed(Ok(routed), more_keys) => {
                     done += more_keys.max(self.state.work().units() - work_before) + routed.len().saturating_sub(1);
@@ -131,6 +142,21 @@ impl Primary {
         };
         self.write_replacement(id, turn, &batch, out);
         (done, continues)
+    }
+
+    /// Whether the first letter would replace its message's entry with several. If its targets are nearly empty it does not
+    /// count, because a virtual host that is full of delayed messages could otherwise never drain.
+    fn letter_needs_memory(&self, id: QueueId, pending: &PendingLetters) -> bool {
+        let route = || {
+            let (queue, (index, reason), router) = (self.state.queue(id)?, pending.first()?, self.router());
+            let entry = queue.entry(index).filter(|_| router.route_without_exchange(queue).is_none())?;
+            let letter = router.letter(queue, pending.message(index, entry)?, reason);
+            // A batch of its own, so that no exchange remembers the key of a letter that is not written.
+            router.route_letter(queue, index, letter, &RoutingBatch::at(self.cx.time.wall_ms)).ok()
+        };
+        let targets: Vec<QueueId> = route().into_iter().flatten().flat_map(|routed| routed.targets).collect();
+        let has_backlog = |id: &QueueId| self.state.queue(*id).is_some_and(|queue| queue.len() >= NEARLY_EMPTY);
+        targets.len() > 1 && targets.iter().any(has_backlog)
     }
 
     fn route_first(

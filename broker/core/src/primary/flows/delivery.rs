@@ -69,6 +69,7 @@ impl Primary {
             &self.cx,
             out,
         );
+        self.maintain_memory(out);
         let more_letters = self.write_dead_letters(out);
         let more_unused = self.delete_unused(out);
         for (origin, timeout) in self.ack_timeouts.overdue(&mut self.sessions, &self.state, &self.cx) {

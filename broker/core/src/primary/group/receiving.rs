@@ -50,6 +50,10 @@ impl Primary {
                 self.begin_import(id, generation, from, out);
             }
             (TransferStep::Records(records), VhostRole::Receiving { .. }) if is_current => {
+                self.note_growth();
+                if let Some(block) = self.shares.blocks().get(&id).filter(|block| !block.admits_workers) {
+                    return Err(format!("the target has no room for the copy ({})", block.reason));
+                }
                 self.import(id, records, out)?
             }
             (TransferStep::Finish(counts), VhostRole::Receiving { .. }) if is_current => {
@@ -92,6 +96,7 @@ impl Primary {
         self.clear_vhost(vhost, out);
         self.revoke_earlier_sessions(&self.state.vhost(vhost).name().clone(), out);
         self.transfers.put_import(vhost, Import::default());
+        self.review_memory();
     }
 
     /// After an error the attempt cannot continue.

@@ -102,7 +102,7 @@ impl Primary {
         let binding = self.queue_binding(caller.vhost, Some(caller.origin), &queue, &request)?;
         let subscriber = Self::announced_to(&binding);
         if !self.has_spread_binding(caller.vhost, &binding) {
-            self.state.write_bind(caller.vhost, binding, out);
+            self.add_binding(caller.vhost, binding, out)?;
         }
         if let Some(queue) = subscriber {
             self.write_announcement(vec![queue], out);

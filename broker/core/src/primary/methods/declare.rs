@@ -77,6 +77,7 @@ impl Primary {
         }
         refuse_proxy(by, self.state.proxy_upstream(vhost, Target::Exchange, &wanted.name), &object)?;
         check_exchange_type(&self.cx, kind, &table, &object)?;
+        self.check_topology_room(vhost)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         if delay_target(&wanted.name).is_none() {
             self.check_forwarding(by, Kind::Exchange, &wanted.name, table.get(ALTERNATE_EXCHANGE))?;
@@ -245,6 +246,7 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<QueueId, Failure> {
         self.check_new_queue(vhost, by, &spec.name, table, object)?;
+        self.check_topology_room(vhost)?;
         if arguments::is_stream(table) {
             self.check_new_stream(&spec, table, object)?;
             spec.replicate = Replicate::All;

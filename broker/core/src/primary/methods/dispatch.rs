@@ -108,7 +108,7 @@ impl Primary {
                 let binding =
                     BindRequest { source, routing_key, arguments }.to_exchange(&self.state, vhost, destination)?;
                 if !self.has_spread_binding(vhost, &binding) {
-                    self.state.write_bind(vhost, binding, out);
+                    self.add_binding(vhost, binding, out)?;
                 }
                 (self.state.topology_index(), no_wait, EffectKind::ExchangeBindOk)
             }

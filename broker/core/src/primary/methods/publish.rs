@@ -50,6 +50,7 @@ impl Primary {
         let Checked { more_keys, stored, replicate } =
             checked.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
         self.traffic.note_published();
+        self.state.note_input(publish.properties.len() + publish.body.len());
         let batch = RoutingBatch::at(self.cx.time.wall_ms);
         let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &batch);
         let mut targets = self.state.route(vhost, &publish.exchange, &routed);
@@ -82,7 +83,7 @@ impl Primary {
                 immediate,
                 reroute_with,
             };
-            let result = self.transactions.hold_publish(self.sessions.channel(origin), held);
+            let result = self.transactions.hold_publish(self.sessions.channel(origin), vhost, held, &self.cx);
             return result.inspect_err(|_| self.state.write_discard(parts.as_ref(), out));
         }
         let is_unrouted = targets.is_empty();

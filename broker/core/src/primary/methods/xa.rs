@@ -20,6 +20,7 @@ use crate::bounds::{
 };
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{Failure, precondition_failed};
+use crate::memory::is_within_share;
 use crate::primary::Primary;
 use crate::primary::session::connection::{HeldPublish, Transaction};
 use crate::primary::session::deliveries::{Settlement, Unacked};
@@ -196,22 +197,24 @@ impl Primary {
     }
 
     fn check_room(&self, branch: &Branch) -> Result<(), String> {
-        let (table, size) = (self.state.branches(), branch.size());
+        let table = self.state.branches();
+        let [own, all] = [table.size_of(branch.spec.vhost), table.size()].map(|size| size.plus(branch.size()));
         let limit = if table.get(branch.spec.vhost, &branch.spec.xid).is_some() {
             return Err("a branch with this XID is prepared already; use a new XID".to_owned());
         } else if self.transfers.attempt().is_some_and(|it| it.vhost == branch.spec.vhost && it.awaits_branches) {
             return Err("the virtual host is about to move to another set; try again".to_owned());
-        } else if table.size().branches >= MAX_BRANCHES {
+        } else if !is_within_share(own.branches as u64, all.branches as u64, MAX_BRANCHES as u64) {
             format!("{MAX_BRANCHES} branches")
-        } else if table.size().memory_bytes + size.memory_bytes > MAX_BRANCH_MEMORY_BYTES {
+        } else if !is_within_share(own.memory_bytes, all.memory_bytes, MAX_BRANCH_MEMORY_BYTES) {
             format!("{} MiB of memory", MAX_BRANCH_MEMORY_BYTES >> 20)
-        } else if table.size().part_bytes + size.part_bytes > MAX_BRANCH_PART_BYTES {
+        } else if !is_within_share(own.part_bytes, all.part_bytes, MAX_BRANCH_PART_BYTES) {
             format!("{} MiB of large messages", MAX_BRANCH_PART_BYTES >> 20)
         } else {
             return Ok(());
         };
         Err(format!(
-            "prepared transactions would exceed the limit of {limit}; decide those in `understudy transaction list`"
+            "prepared transactions would exceed this vhost's share of {limit}; decide those in `understudy \
+             transaction list`"
         ))
     }
 }

@@ -77,6 +77,8 @@ pub(crate) struct Transaction {
     pub(crate) settled: Vec<(u64, Unacked, Settlement)>,
     /// Memory taken by its messages.
     pub(super) bytes: u64,
+    /// What its virtual host is charged for them and for their future entries.
+    pub(super) charge: Option<(VhostId, u64)>,
     /// Log space taken by the parts of its large messages.
     pub(super) part_bytes: u64,
     /// Its messages, counted once for each target queue.

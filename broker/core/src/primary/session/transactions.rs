@@ -1,32 +1,39 @@
 //! Keeps the open transactions of all channels within their limits, and tracks those that are written but not committed.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use understudy_protocol::DeliveryTag;
-use understudy_record::Index;
 use understudy_record::branch::Xid;
+use understudy_record::{Index, VhostId};
 
 use crate::bounds::{
     MAX_OPEN_TRANSACTIONS_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_COPIES, MAX_TRANSACTION_MESSAGES,
 };
+use crate::context::Context;
 use crate::error::{self, Failure, precondition_failed};
+use crate::memory::{ENTRY_BYTES, SHARE_FACTOR, is_within_share};
 use crate::primary::session::connection::{Channel, HeldPublish, OpenBranch, Transaction};
 use crate::primary::session::deliveries::{Settlement, Unacked};
 use crate::primary::session::origin::Origin;
 use crate::primary::session::sessions::Sessions;
+use crate::queue::detach::detached;
 use crate::routing::batch::RoutedMessage;
 use crate::state::parts::part_bytes;
 
 /// Approximate memory of a held message beside its body and properties, in bytes.
 const HELD_OVERHEAD_BYTES: u64 = 256;
 
+/// Each queue after the first takes an ID now, and an entry at the commit, which never waits for memory.
+const FURTHER_TARGET_BYTES: u64 = 8 + ENTRY_BYTES;
+
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
     /// Channels in transactional mode.
     channels: usize,
-    /// Memory taken by their messages.
+    /// Memory charged for their messages, in total and by virtual host. No entry is 0.
     bytes: u64,
+    by_vhost: BTreeMap<VhostId, u64>,
     /// The first record and the decision of each uncommitted transaction. The caller bounds the records in flight.
     uncommitted: VecDeque<(Index, Index)>,
     /// The deadlines of the branches that are not prepared.
@@ -43,6 +50,10 @@ impl Transactions {
         self.bytes
     }
 
+    pub(crate) fn bytes_of(&self, vhost: VhostId) -> u64 {
+        self.by_vhost.get(&vhost).copied().unwrap_or(0)
+    }
+
     pub(crate) fn select(&mut self, channel: &mut Channel) -> Result<(), Failure> {
         if channel.confirms.is_some() {
             return Err(precondition_failed("cannot switch from confirm to tx mode"));
@@ -53,7 +64,13 @@ impl Transactions {
     }
 
     /// Holds a publish until the commit. Fails if that would exceed a limit.
-    pub(crate) fn hold_publish(&mut self, channel: &mut Channel, held: HeldPublish) -> Result<(), Failure> {
+    pub(crate) fn hold_publish(
+        &mut self,
+        channel: &mut Channel,
+        vhost: VhostId,
+        mut held: HeldPublish,
+        cx: &Context,
+    ) -> Result<(), Failure> {
         let Some(transaction) = &mut channel.transaction else { return Ok(()) };
         let RoutedMessage { message, targets, .. } = &held.routed;
         let parts = message.parts.as_deref().unwrap_or_default();
@@ -65,13 +82,19 @@ impl Transactions {
         if transaction.copies + targets.len() > MAX_TRANSACTION_COPIES {
             return Err(error::transaction_too_wide(MAX_TRANSACTION_COPIES));
         }
-        if self.bytes + bytes > MAX_OPEN_TRANSACTIONS_BYTES {
-            return Err(error::too_many_transactions(MAX_OPEN_TRANSACTIONS_BYTES));
+        let charge = bytes + targets.len().saturating_sub(1) as u64 * FURTHER_TARGET_BYTES;
+        let alone = MAX_OPEN_TRANSACTIONS_BYTES.min(cx.transaction_allowance / (SHARE_FACTOR + 1) * SHARE_FACTOR);
+        // Waiting would not help, because only a commit frees this memory.
+        if !is_within_share(self.bytes_of(vhost) + charge, self.bytes + charge, alone) {
+            return Err(error::too_many_transactions(self.bytes_of(vhost)));
         }
-        self.bytes += bytes;
+        self.bytes += charge;
+        *self.by_vhost.entry(vhost).or_default() += charge;
+        transaction.charge.get_or_insert((vhost, 0)).1 += charge;
         transaction.bytes += bytes;
         transaction.copies += targets.len();
         transaction.part_bytes += part_bytes(parts);
+        held.routed.message = detached(message);
         transaction.published.push(held);
         Ok(())
     }
@@ -93,8 +116,17 @@ impl Transactions {
     }
 
     fn forget(&mut self, transaction: &Transaction) {
-        self.bytes -= transaction.bytes;
+        self.refund(transaction.charge);
         transaction.branch.iter().for_each(|branch| _ = self.timeouts.remove(&branch.timer));
+    }
+
+    fn refund(&mut self, charge: Option<(VhostId, u64)>) {
+        let Some((vhost, bytes)) = charge else { return };
+        self.bytes -= bytes;
+        match self.bytes_of(vhost) - bytes {
+            0 => self.by_vhost.remove(&vhost),
+            left => self.by_vhost.insert(vhost, left),
+        };
     }
 
     pub(crate) fn start_branch(
@@ -121,8 +153,8 @@ impl Transactions {
     pub(crate) fn time_out(&mut self, channel: &mut Channel) -> (Vec<HeldPublish>, Vec<Unacked>) {
         let Some(transaction) = channel.transaction.as_deref_mut() else { return Default::default() };
         transaction.branch.iter_mut().for_each(|branch| branch.has_timed_out = true);
-        self.bytes -= std::mem::take(&mut transaction.bytes);
-        (transaction.part_bytes, transaction.copies) = (0, 0);
+        self.refund(transaction.charge.take());
+        (transaction.bytes, transaction.part_bytes, transaction.copies) = (0, 0, 0);
         let deliveries =
             transaction.settled.iter_mut().map(|(_, unacked, _)| std::mem::replace(unacked, Unacked::VOID));
         (std::mem::take(&mut transaction.published), deliveries.collect())
@@ -143,7 +175,8 @@ impl Transactions {
     pub(crate) fn assert_consistent(&self, sessions: &Sessions) {
         let open = || sessions.channels().filter_map(Channel::transaction);
         assert_eq!(self.channels, open().count(), "channels in transactional mode");
-        assert_eq!(self.bytes, open().map(|transaction| transaction.bytes).sum::<u64>(), "bytes of transactions");
+        let charged: u64 = open().filter_map(|transaction| transaction.charge).map(|(_, bytes)| bytes).sum();
+        assert_eq!([self.bytes, self.by_vhost.values().sum()], [charged; 2], "bytes of transactions");
     }
 }
 

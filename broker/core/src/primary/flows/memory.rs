@@ -1,0 +1,92 @@
+//! Applies the virtual hosts' shares of memory to commands, and frees what has expired.
+
+use understudy_record::{Binding, HeldKey, Record, SeenKey, VhostId};
+
+use crate::command::{Command, ConnectionId};
+use crate::effect::Outputs;
+use crate::error::Failure;
+use crate::primary::Primary;
+use crate::state::vhost::Vhost;
+
+/// Fewer expired keys take less memory than their exchange, and are not worth a record.
+const MIN_EXPIRED_KEYS: usize = 8;
+
+/// No further exchange is swept in a step once this many keys are dropped, which takes about ten milliseconds.
+const KEYS_PER_SWEEP: usize = 1 << 14;
+
+impl Primary {
+    #[inline]
+    pub(crate) fn waits_for_memory(&self, id: ConnectionId, command: &Command) -> bool {
+        !self.shares.have_room(&self.cx)
+            && matches!(command, Command::BasicPublish(_))
+            && self.sessions.get(id).is_some_and(|it| !it.failed && self.shares.is_full(it.vhost, &self.cx))
+    }
+
+    /// Call it after anything that may have added to the state.
+    #[inline]
+    pub(crate) fn note_growth(&mut self) {
+        if self.shares.are_outdated(&self.state) {
+            self.review_memory();
+        }
+    }
+
+    pub(crate) fn review_memory(&mut self) {
+        self.shares.review(&mut self.state, &self.cx);
+    }
+
+    /// The timed work of one step.
+    pub(super) fn maintain_memory(&mut self, out: &mut Outputs) {
+        if self.shares.poll_interval(self.cx.time.steady) {
+            self.drop_expired_keys(out);
+            self.review_memory();
+            self.dead_letters.wake_postponed();
+        }
+        self.note_growth();
+        self.state.detach_messages(self.cx.time.steady);
+    }
+
+    /// Every set must take what the group has added to a spread virtual host. A client's own set checks before that.
+    pub(in crate::primary) fn check_topology_room(&self, vhost: VhostId) -> Result<(), Failure> {
+        if self.state.vhost(vhost).is_spread() { Ok(()) } else { self.shares.check_topology(vhost) }
+    }
+
+    /// Succeeds without a record if the binding exists.
+    pub(in crate::primary) fn add_binding(
+        &mut self,
+        vhost: VhostId,
+        binding: Binding,
+        out: &mut Outputs,
+    ) -> Result<(), Failure> {
+        match self.check_topology_room(vhost) {
+            Ok(()) => self.state.write_bind(vhost, binding, out),
+            Err(_) if self.state.vhost(vhost).is_bound(&binding) => {}
+            Err(failure) => return Err(failure),
+        }
+        Ok(())
+    }
+
+    /// Replicas drop an exchange's expired keys when they add a key to it. So this logs the time and the newest key again, with
+    /// its own expiry, which changes nothing else.
+    fn drop_expired_keys(&mut self, out: &mut Outputs) {
+        let (before, wall_ms): (usize, u64) = (self.state.remembered_keys(), self.cx.time.wall_ms);
+        if before == 0 || !self.cx.is_serving || self.cx.in_switchover {
+            return;
+        }
+        let mut repeated: Vec<SeenKey> = Vec::new();
+        let has_caches = |vhost: &&Vhost| vhost.key_caches().next().is_some() && self.check_served(vhost.id).is_ok();
+        for vhost in self.state.vhosts().iter().filter(has_caches) {
+            for (exchange, keys) in vhost.key_caches().filter(|(_, keys)| keys.has_expired(MIN_EXPIRED_KEYS, wall_ms)) {
+                let Some(HeldKey { key, expires_ms, .. }) = keys.newest() else { continue };
+                repeated.push(SeenKey { vhost: vhost.id, exchange: exchange.clone(), key, expires_ms });
+            }
+        }
+        if !repeated.is_empty() {
+            self.state.write(Record::Time { wall_ms }, out);
+        }
+        while before - self.state.remembered_keys() < KEYS_PER_SWEEP
+            && let Some(key) = repeated.pop()
+        {
+            self.state.write_seen(vec![key], true, out);
+        }
+    }
+}

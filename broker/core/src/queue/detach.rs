@@ -1,0 +1,83 @@
+//! Copies resident messages out of the read buffers in which they arrived.
+//!
+//! A message keeps its whole buffer alive, but the cache is charged only for the message. Most messages are consumed at once, so
+//! only those are copied that are still resident after a whole *generation* of later input.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use understudy_record::{Index, Message, QueueId, ShortStr};
+
+use crate::queue::table::Queues;
+
+/// More than a busy publisher and consumer have in flight. Copying this much takes a few milliseconds.
+const GENERATION_BYTES: usize = 4 << 20;
+
+/// A publish counts for this much beyond its content, which bounds the messages of one generation.
+const PUBLISH_BYTES: usize = 256;
+
+/// Other commands fill read buffers too, so a generation also ends after this time.
+const GENERATION_TIME: Duration = Duration::from_secs(1);
+
+/// The messages that may still share a read buffer. Each is in one queue only.
+#[derive(Debug, Default)]
+pub(crate) struct Attached {
+    current: Vec<(QueueId, Index)>,
+    previous: Vec<(QueueId, Index)>,
+    input_bytes: usize,
+    ends_at: Duration,
+}
+
+impl Attached {
+    pub(crate) fn add(&mut self, queue: QueueId, index: Index) {
+        self.current.push((queue, index));
+    }
+
+    /// Call it for every publish, even if it reaches no queue.
+    pub(crate) fn note_input(&mut self, bytes: usize) {
+        self.input_bytes += PUBLISH_BYTES + bytes;
+    }
+
+    /// Copies the previous generation if the current one is complete.
+    pub(crate) fn detach_due(&mut self, queues: &mut Queues, now: Duration) {
+        let bytes: usize = self.input_bytes.max(self.current.len() * PUBLISH_BYTES);
+        if bytes < GENERATION_BYTES && now < self.ends_at {
+            return;
+        }
+        (self.input_bytes, self.ends_at) = (0, now + GENERATION_TIME);
+        let due = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
+        for run in due.chunk_by(|one, next| one.0 == next.0) {
+            let Some(queue) = queues.get_mut(&run[0].0) else { continue };
+            let Some(oldest) = queue.lanes().filter_map(|lane| lane.entries.first_key()).min() else { continue };
+            for (_, index) in &run[run.partition_point(|(_, index)| index.0 < oldest)..] {
+                if let Some(entry) = queue.lane_of_mut(*index).entries.get_mut(index.0)
+                    && let Some(copy) = entry.message().map(|message| detached(message))
+                {
+                    entry.load(Arc::new(copy));
+                }
+            }
+        }
+    }
+}
+
+/// A copy that keeps no read buffer in memory.
+pub(crate) fn detached(message: &Message) -> Message {
+    let heads: [&[u8]; 3] = [message.exchange.as_bytes(), message.routing_key.as_bytes(), &message.properties];
+    let mut whole = BytesMut::with_capacity(heads.iter().map(|head| head.len()).sum());
+    heads.iter().for_each(|head| whole.extend_from_slice(head));
+    let mut whole: Bytes = whole.freeze();
+    let [exchange, routing_key, properties] = heads.map(|head| whole.split_to(head.len()));
+    // A separate allocation, because the allocator would round a body of 2^n bytes and its names up by a quarter.
+    let mut body: Vec<u8> = Vec::with_capacity(message.body.len());
+    message.body.pieces().for_each(|piece| body.extend_from_slice(piece));
+    let name = |bytes: Bytes| ShortStr::new(bytes).expect("it is a copy of a short string");
+    Message {
+        exchange: name(exchange),
+        routing_key: name(routing_key),
+        properties,
+        persistent: message.persistent,
+        parts: message.parts.clone(),
+        body: Bytes::from(body).into(),
+    }
+}

@@ -1,0 +1,36 @@
+//! The estimated memory of queues, without the content of their messages.
+
+use crate::bounds::KEY_BYTES;
+use crate::memory::{QUEUE_BYTES, TREE_ENTRY_BYTES};
+use crate::queue::Queue;
+use crate::queue::lane::Lane;
+
+/// For one queue or several, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// What remains when the queues are empty.
+    pub(crate) fixed: u64,
+    pub(crate) messages: u64,
+    pub(crate) keys: u64,
+}
+
+impl Footprint {
+    pub(crate) fn of(queue: &Queue) -> Self {
+        let spec: usize = queue.spec.name.as_bytes().len() + queue.spec.arguments.len();
+        // Lanes are created on demand, but are charged at once, so that a publish cannot fill memory with them.
+        let lanes: usize = usize::from(queue.rules.max_priority) * size_of::<Lane>();
+        Self {
+            fixed: QUEUE_BYTES + (spec + lanes) as u64,
+            messages: queue.lanes().map(Lane::memory_bytes).sum::<u64>()
+                + queue.retained.len() as u64 * TREE_ENTRY_BYTES
+                + queue.stream.as_ref().map_or(0, |stream| stream.memory_bytes()),
+            keys: queue.remembered() as u64 * KEY_BYTES,
+        }
+    }
+
+    pub(super) fn replace(&mut self, old: Self, new: Self) {
+        self.fixed = self.fixed - old.fixed + new.fixed;
+        self.messages = self.messages - old.messages + new.messages;
+        self.keys = self.keys - old.keys + new.keys;
+    }
+}
