@@ -7,6 +7,7 @@ mod group;
 mod known_hosts;
 mod links;
 mod management;
+mod memory;
 #[cfg(test)]
 mod reference;
 mod settings;
@@ -30,15 +31,11 @@ pub(crate) use clients::{Clients, Mechanism, Mechanisms};
 pub use error::ConfigError;
 use known_hosts::KnownHosts;
 use management::Management;
+use memory::MIN_MEMORY_WATERMARK;
+pub(crate) use memory::MemoryFlags;
 pub(crate) use settings::{SettingsError, SettingsFile};
 use standby::Standby;
 pub(crate) use tokens::{KeyLocation, Oidc, TokenSettings, https_url};
-
-/// The default share of the memory limit for message bodies. The rest is for indexes, buffers and data in flight.
-const DEFAULT_BUDGET_PERCENT: u8 = 40;
-
-/// In percent. Below this, the broker's own code would already reach the watermark.
-const MIN_MEMORY_WATERMARK: u8 = 10;
 
 /// A cluster has at most nine replicas, and so eight backups.
 const MAX_CATCH_UPS: usize = 8;
@@ -78,7 +75,7 @@ pub struct Config {
     pub checkpoint_bytes: u64,
     /// The maximum write rate of checkpoints, in bytes per second.
     pub checkpoint_rate: u64,
-    /// Bytes of memory that this process may use.
+    /// Bytes of memory that this process may use, as of its start.
     pub memory_limit: u64,
     /// Publishers are blocked above this percentage of `memory_limit`.
     pub memory_watermark: u8,
@@ -99,6 +96,7 @@ pub struct Config {
     pub exit_with_parent: bool,
     pub seed: u64,
     pub(crate) auto_delete_grace: AutoDeleteGrace,
+    pub(crate) memory: MemoryFlags,
     pub(crate) transient: TransientOptions,
     /// With 0, the core thread serves the clients and the backups.
     pub(crate) io_threads: usize,
@@ -215,9 +213,14 @@ impl TryFrom<Arguments> for Config {
         if given.max_message_size == 0 || given.max_message_size > max as u64 {
             return Err(ConfigError::MessageSize { value: given.max_message_size, max });
         }
-        let limit =
-            given.memory_limit.unwrap_or_else(|| crate::process_memory::memory_limit() / given.memory_sharers.max(1));
-        let memory = Memory::resolve(limit, given.memory_budget, given.memory_watermark)?;
+        let memory = MemoryFlags {
+            limit: given.memory_limit,
+            sharers: given.memory_sharers,
+            budget: given.memory_budget,
+            watermark: given.memory_watermark,
+        };
+        let memory_limit = memory.initial_limit();
+        memory.check(memory_limit)?;
         Ok(Self {
             known_hosts: KnownHosts::new(given.known_hosts, &name, &peers, &clients)?,
             management: given.management,
@@ -246,11 +249,12 @@ impl TryFrom<Arguments> for Config {
             backup_connections: given.backup_connections,
             replicate: given.replicate.into(),
             max_message_size: given.max_message_size,
-            memory_budget: memory.budget,
+            memory_budget: memory.plan(memory_limit).cache,
             segment_bytes: given.segment_bytes,
             checkpoint_bytes: given.checkpoint_bytes,
             checkpoint_rate: given.checkpoint_rate,
-            memory_limit: memory.limit,
+            memory_limit,
+            memory,
             memory_watermark: given.memory_watermark,
             disk_free_watermark: given.disk_free_watermark,
             resume_records: given.resume_records,
@@ -318,29 +322,6 @@ impl Config {
 
     pub fn replicated_only(&self) -> bool {
         self.durability == Durability::Replicated
-    }
-}
-
-/// In bytes.
-#[derive(Debug, PartialEq, Eq)]
-struct Memory {
-    limit: u64,
-    budget: u64,
-}
-
-impl Memory {
-    fn resolve(limit: u64, budget: Option<u64>, watermark: u8) -> Result<Self, ConfigError> {
-        if !(MIN_MEMORY_WATERMARK..=100).contains(&watermark) {
-            return Err(ConfigError::MemoryWatermark(watermark));
-        }
-        let share = |percent: u8| u64::try_from(u128::from(limit) * u128::from(percent) / 100).unwrap_or(u64::MAX);
-        // A low watermark also lowers the default budget.
-        let budget = budget.unwrap_or_else(|| share(DEFAULT_BUDGET_PERCENT.min(watermark / 2)));
-        let mark = share(watermark);
-        if budget >= mark && budget > 0 {
-            return Err(ConfigError::MemoryBudget { budget, mark });
-        }
-        Ok(Self { limit, budget })
     }
 }
 
@@ -430,14 +411,15 @@ mod tests {
     #[test]
     fn the_memory_budget_is_derived_from_the_limit() {
         let table = [
-            ((1000, None, 80), Memory { limit: 1000, budget: 400 }),
-            ((1000, Some(799), 80), Memory { limit: 1000, budget: 799 }),
-            ((1000, None, 20), Memory { limit: 1000, budget: 100 }),
-            ((1000, Some(0), 80), Memory { limit: 1000, budget: 0 }),
-            ((u64::MAX, Some(5), 100), Memory { limit: u64::MAX, budget: 5 }),
+            ((1000, None, 80), 400),
+            ((1000, Some(799), 80), 799),
+            ((500, Some(799), 80), 200), // the limit was lowered after the start
+            ((1000, None, 20), 100),
+            ((1000, Some(0), 80), 0),
+            ((u64::MAX, Some(5), 100), 5),
         ];
         for ((limit, budget, watermark), expected) in table {
-            assert_eq!(Memory::resolve(limit, budget, watermark), Ok(expected));
+            assert_eq!(MemoryFlags { limit: None, sharers: 1, budget, watermark }.plan(limit).cache, expected);
         }
         let given = [&GOOD[..], &["--memory-sharers", "4"]].concat();
         let (alone, shared) = (parse(&GOOD).unwrap(), parse(&given).unwrap());

@@ -1,6 +1,7 @@
 //! Prometheus metrics. Connection and replication tasks update the counters here. The rest is copied at each scrape.
 
 pub(crate) mod amqp10;
+mod memory;
 mod remote;
 mod status;
 
@@ -14,6 +15,7 @@ use understudy_record::{Frame, ReplicaName};
 use understudy_replication::PrimaryMessage;
 
 use self::amqp10::Amqp10Metrics;
+use self::memory::MemoryMetrics;
 use self::remote::RemoteMetrics;
 use self::status::StatusMetrics;
 use understudy_node::Shared;
@@ -32,6 +34,7 @@ pub(crate) struct Metrics {
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
     peer_certificates: IntGaugeVec,
+    memory: MemoryMetrics,
     remote: RemoteMetrics,
     started: Instant,
     /// Locked for a whole scrape, so that another one does not gather between a reset and the new values.
@@ -84,6 +87,7 @@ impl Metrics {
                 &["kind"],
             )?,
             peer_certificates: register(&registry, IntGaugeVec::new(peer_certificates, &["certificate"]))?,
+            memory: MemoryMetrics::register(&registry)?,
             remote: RemoteMetrics::register(&registry)?,
             started: Instant::now(),
             status: Mutex::new(StatusMetrics::register(&registry)?),
@@ -116,6 +120,7 @@ impl Metrics {
     pub(crate) fn render(&self, shared: &Shared) -> prometheus::Result<Vec<u8>> {
         let mut status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
         status.set(shared);
+        self.memory.set(&shared.memory);
         self.remote.set(&shared.remote(), self.started.elapsed());
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
@@ -167,6 +172,7 @@ impl Metrics {
         let metrics = Self::new().unwrap();
         metrics.sent_to(&ReplicaName::new("orders-1"));
         metrics.received_bytes();
+        metrics.memory.add_example();
         metrics.peer_certificate_expiry("cluster");
         metrics.status.lock().unwrap().add_example("orders-1");
         let identity = Identity { name: ReplicaName::new("standby-0"), store: StoreId(1), process: ProcessId(1) };

@@ -2,28 +2,32 @@
 
 use std::path::{Component, Path, PathBuf};
 
-/// The limit if not even the machine's memory size can be read, which should not happen on Linux.
-const UNKNOWN_MEMORY_BYTES: u64 = 1 << 30;
+use rustix::io::Errno;
 
 /// The most lines read from `/proc/self/cgroup`. It has one for each hierarchy, about a dozen.
 const MAX_CGROUPS: usize = 64;
 
 /// The memory limit in bytes: the lowest of the machine's memory and the limits of all visible enclosing cgroups.
-pub(crate) fn memory_limit() -> u64 {
+/// `None` if none can be read, or if a read has failed for lack of file descriptors or memory.
+pub(crate) fn memory_limit() -> Option<u64> {
     memory_limit_under(Path::new("/"))
 }
 
 /// Reads `proc` and `sys` under `root`, which tests replace.
-fn memory_limit_under(root: &Path) -> u64 {
-    let cgroups = std::fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    let limits = cgroups.lines().take(MAX_CGROUPS).filter_map(|line| cgroup_limit(root, line));
-    let machine = std::fs::read_to_string(root.join("proc/meminfo")).ok();
-    let machine = machine.and_then(|text| kilobytes(&text, "MemTotal:"));
-    limits.chain(machine).min().unwrap_or(UNKNOWN_MEMORY_BYTES)
+fn memory_limit_under(root: &Path) -> Option<u64> {
+    let read = |path: PathBuf| match std::fs::read_to_string(path) {
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) => None,
+        result => Some(result.unwrap_or_default()),
+    };
+    let cgroups = read(root.join("proc/self/cgroup"))?;
+    let files = cgroups.lines().take(MAX_CGROUPS).filter_map(|line| limit_files(root, line)).flatten();
+    let limits: Vec<String> = files.map(read).collect::<Option<_>>()?;
+    let machine = kilobytes(&read(root.join("proc/meminfo"))?, "MemTotal:");
+    limits.iter().filter_map(|text| bytes(text)).chain(machine).min()
 }
 
-/// The limit for one line of `/proc/self/cgroup`, `number:controllers:path`. Cgroup v2 has number 0 and no controllers.
-fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
+/// The files for one line of `/proc/self/cgroup`, `number:controllers:path`. Cgroup v2 has number 0 and no controllers.
+fn limit_files(root: &Path, line: &str) -> Option<Vec<PathBuf>> {
     let mut fields = line.splitn(3, ':');
     let (number, controllers, path) = (fields.next()?, fields.next()?, fields.next()?);
     let (mount, file) = match (number, controllers) {
@@ -35,11 +39,28 @@ fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     };
     let mount = root.join(mount);
     // In a container, the path may be the host's, while only its last part, or none of it, is mounted.
-    let parts = Path::new(path).components().filter(|part| matches!(part, Component::Normal(_)));
-    let own = mount.join(parts.collect::<PathBuf>());
+    let own = cgroup_directory(&mount, path);
     let above = own.ancestors().take_while(|directory| directory.starts_with(&mount));
-    let limits = above.filter_map(|directory| std::fs::read_to_string(directory.join(file)).ok());
-    limits.filter_map(|text| bytes(&text)).min()
+    Some(above.map(|directory| directory.join(file)).collect())
+}
+
+/// The kernel's socket buffers that count against the limit of this process's own cgroup. Only cgroup v2 charges them.
+pub(crate) fn socket_bytes() -> Option<u64> {
+    socket_bytes_under(Path::new("/"))
+}
+
+fn socket_bytes_under(root: &Path) -> Option<u64> {
+    let cgroups = std::fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
+    let path = cgroups.lines().take(MAX_CGROUPS).find_map(|line| line.strip_prefix("0::"))?;
+    let own = cgroup_directory(&root.join("sys/fs/cgroup"), path);
+    // A cgroup without a limit may hold any other programs.
+    bytes(&std::fs::read_to_string(own.join("memory.max")).ok()?)?;
+    let statistics = std::fs::read_to_string(own.join("memory.stat")).ok()?;
+    statistics.lines().find_map(|line| line.strip_prefix("sock ")?.parse().ok())
+}
+
+fn cgroup_directory(mount: &Path, path: &str) -> PathBuf {
+    mount.join(Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).collect::<PathBuf>())
 }
 
 /// Parses a cgroup limit. `max` means no limit.
@@ -64,17 +85,31 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
+    const UNKNOWN_MEMORY_BYTES: u64 = 0;
     const MACHINE: (&str, &str) = ("proc/meminfo", "MemTotal:       16384 kB\nMemFree:        1 kB\n");
 
     /// The limit computed from these files.
     fn limit(files: &[(&str, &str)]) -> u64 {
+        memory_limit_under(root_with(files).path()).unwrap_or(UNKNOWN_MEMORY_BYTES)
+    }
+
+    fn root_with(files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (path, text) in files {
             let path = root.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        memory_limit_under(root.path())
+        root
+    }
+
+    #[test]
+    fn socket_memory_counts_only_in_a_cgroup_with_a_limit() {
+        for (limit, expected) in [("4194304\n", Some(8192)), ("max\n", None)] {
+            let statistics = ("sys/fs/cgroup/memory.stat", "anon 1\nsock_throttled 2\nsock 8192\n");
+            let root = root_with(&[("proc/self/cgroup", "0::/\n"), ("sys/fs/cgroup/memory.max", limit), statistics]);
+            assert_eq!(socket_bytes_under(root.path()), expected);
+        }
     }
 
     #[test]
@@ -128,6 +163,6 @@ mod tests {
     #[test]
     fn this_process_has_memory_and_a_limit() {
         let resident = resident_bytes().unwrap();
-        assert!(resident > 0 && resident <= memory_limit(), "{resident}");
+        assert!(resident > 0 && resident <= memory_limit().unwrap(), "{resident}");
     }
 }

@@ -133,6 +133,7 @@ tests:
       - { series: 'understudy_disk_free_bytes{broker_namespace="a", broker_cluster="b", pod="b-0"}', values: "100x80" }
       - { series: 'understudy_inconsistencies_total{broker_namespace="a", broker_cluster="b", pod="b-1"}', values: "0x3 1x20" }
       - { series: 'understudy_inconsistencies_total{broker_namespace="a", broker_cluster="b", pod="b-2"}', values: "1x23" }
+      - { series: 'understudy_vhosts_blocked{broker_namespace="a", broker_cluster="b", pod="b-0"}', values: "1x30" }
       - { series: 'understudy_needs_upgrade{broker_namespace="a", broker_cluster="b", pod="b-1"}', values: "1x30" }
       - { series: 'understudy_amqps_certificate_unusable{broker_namespace="a", broker_cluster="b", pod="b-1"}', values: "1x30" }
     alert_rule_test:
@@ -153,6 +154,14 @@ tests:
               summary: a/b-0 is above its memory watermark
               description: Publishers are blocked while this broker is the primary or in sync. Consumers continue. Drain the queues or raise the memory limit.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#memory-alarm
+      - eval_time: 6m
+        alertname: UnderstudyVhostBlocked
+        exp_alerts:
+          - exp_labels: { broker_namespace: a, broker_cluster: b, pod: b-0, severity: warning }
+            exp_annotations:
+              summary: A virtual host of a/b has used its share of memory
+              description: Its publishers are blocked, while its consumers and other virtual hosts continue. The ResourcesAvailable condition names it and what it holds.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#virtual-host-blocked
       - eval_time: 6m
         alertname: UnderstudyDiskAlarm
         exp_alerts:

@@ -135,6 +135,14 @@ spec:
             summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} is above its memory watermark"
             description: Publishers are blocked while this broker is the primary or in sync. Consumers continue. Drain the queues or raise the memory limit.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#memory-alarm
+        - alert: UnderstudyVhostBlocked
+          expr: understudy_vhosts_blocked > 0
+          for: 1m
+          labels: { severity: warning }
+          annotations:
+            summary: "A virtual host of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has used its share of memory"
+            description: Its publishers are blocked, while its consumers and other virtual hosts continue. The ResourcesAvailable condition names it and what it holds.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#virtual-host-blocked
         - alert: UnderstudyDiskAlarm
           expr: understudy_disk_alarm == 1
           for: 1m

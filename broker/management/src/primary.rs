@@ -67,11 +67,12 @@ impl Primary {
     }
 
     /// Waits out a short pause of publishers. Fails while they are blocked.
-    pub(crate) async fn may_publish(&self) -> Result<()> {
+    pub(crate) async fn may_publish(&self, vhost: &ShortStr) -> Result<()> {
         let mut flow = self.shared().flow.subscribe();
-        match &*flow.wait_for(|flow| *flow != Flow::Paused).await.map_err(ApiError::internal)? {
-            Flow::Blocked(reason) => Err(ApiError::unavailable(format!("publishers are blocked: {reason}"))),
-            Flow::Open | Flow::Paused => Ok(()),
+        flow.wait_for(|flow| *flow != Flow::Paused).await.map(drop).map_err(ApiError::internal)?;
+        match self.shared().block_reason(vhost) {
+            Some(reason) => Err(ApiError::unavailable(format!("publishers are blocked: {reason}"))),
+            None => Ok(()),
         }
     }
 

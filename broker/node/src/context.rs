@@ -7,7 +7,7 @@ use understudy_core::Core;
 use understudy_record::{Alarms, Identity};
 
 use crate::shutdown::Shutdown;
-use crate::{NodeConfig, NodeIo, Shared, TransientOptions};
+use crate::{MemoryPlan, NodeConfig, NodeIo, Shared, TransientOptions};
 
 /// The cost of encoding one exchange, queue or binding for a snapshot, in units of work.
 const TOPOLOGY_ITEM_WORK: usize = 8;
@@ -23,6 +23,7 @@ pub(crate) struct Context {
     pub(crate) shutdown: Shutdown,
     /// This replica's own alarms.
     pub(crate) alarms: Alarms,
+    pub(crate) memory: MemoryPlan,
     /// Units of [`Core::take_work`] in one slice.
     pub(crate) slice_work: usize,
     /// The start of the current turn.
@@ -33,6 +34,11 @@ impl Context {
     /// How many exchanges, queues and bindings a snapshot or checkpoint reads in one slice.
     pub(crate) fn topology_slice(&self) -> usize {
         self.slice_work.div_ceil(TOPOLOGY_ITEM_WORK)
+    }
+
+    pub(crate) fn adopt_memory_plan(&mut self) {
+        self.memory = self.shared.memory.plan().unwrap_or(self.memory);
+        self.core.set_memory_allowance(self.memory.state, self.memory.transactions);
     }
 
     pub(crate) fn is_journal_stalled(&self) -> bool {

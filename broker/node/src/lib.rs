@@ -16,6 +16,7 @@ mod event;
 mod frames;
 mod io;
 mod lease_view;
+mod memory;
 mod node;
 mod primary;
 mod restart;
@@ -37,6 +38,7 @@ pub use event::{
     Upload, UpstreamEvent,
 };
 pub use io::{NodeIo, Target};
+pub use memory::{MemoryPlan, MemoryReport, SharedMemory};
 pub use node::Node;
 pub use primary::{SEAL_SINCE, cost as effect_cost};
 pub use standby::StandbyStatus;

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use understudy_core::{BranchFigures, Login};
+use understudy_core::{BranchFigures, Core, Login};
 use understudy_election::Incarnation;
 use understudy_journal::Progress;
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Alarms, Epoch, Identity, Index, LogId, Position, ReplicaName};
+use understudy_record::{Alarms, Epoch, Identity, Index, LogId, Position, ReplicaName, ShortStr};
 use understudy_replication::{CatchUpProgress, FollowerStatus, ObserverStatus};
 
 use crate::config::Settings;
-use crate::{StandbyStatus, TermStart};
+use crate::{SharedMemory, StandbyStatus, TermStart};
 
 /// The management API collects them every second.
 const KEPT_TERMS: usize = 20;
@@ -93,7 +93,7 @@ pub enum RoleStatus {
     Primary {
         since: Duration,
         held: Option<String>,
-        /// Why publishers are blocked.
+        /// Why publishers are blocked, in all virtual hosts or in some.
         blocked: Option<String>,
         isolated: bool,
         followers: Vec<FollowerStatus>,
@@ -228,6 +228,7 @@ pub struct Shared {
     /// Progress of reading the log at startup.
     pub recovery: Progress,
     pub checkpoints: CheckpointCounts,
+    pub memory: SharedMemory,
     retained_letters: AtomicU64,
     continuous_since: AtomicU64,
     paused_link_parameters: AtomicU64,
@@ -277,6 +278,7 @@ impl Shared {
             links: watch::Sender::new(None),
             recovery: Progress::default(),
             checkpoints: CheckpointCounts::default(),
+            memory: SharedMemory::default(),
             retained_letters: AtomicU64::new(0),
             continuous_since: AtomicU64::new(0),
             paused_link_parameters: AtomicU64::new(0),
@@ -458,6 +460,20 @@ impl Shared {
     pub(crate) fn set_workers_may_publish(&self, may: bool) {
         if may != self.workers_may_publish() {
             self.workers_may_publish.store(may, Ordering::Release);
+            self.flow.send_modify(|_| {});
+        }
+    }
+
+    /// Why the virtual host's publishers are blocked, alone or with all others.
+    pub fn block_reason(&self, vhost: &ShortStr) -> Option<String> {
+        match &*self.flow.borrow() {
+            Flow::Blocked(reason) => Some(reason.clone()),
+            Flow::Open | Flow::Paused => self.memory.block_of(vhost).map(|block| block.reason),
+        }
+    }
+
+    pub(crate) fn publish_blocks(&self, core: &Core) {
+        if self.memory.update_blocks(core) {
             self.flow.send_modify(|_| {});
         }
     }

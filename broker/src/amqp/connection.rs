@@ -43,7 +43,7 @@ use crate::config::Mechanism;
 use crate::links::Socket;
 use crate::metrics::amqp10::CountedConnection;
 use crate::peers::RELAY_LOST;
-use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, wire};
+use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, SharedMemory, Upload, wire};
 
 /// The maximum number of outbox entries in one batch.
 const OUTBOX_BATCH: usize = 64;
@@ -80,6 +80,8 @@ pub(super) struct Connection {
     place: Option<OwnedSemaphorePermit>,
     /// Empty until the login succeeds.
     user: String,
+    /// Empty until the connection opens.
+    vhost: ShortStr,
     account: Account,
     proof: Proof,
     mechanism: Mechanism,
@@ -132,6 +134,7 @@ impl Connection {
             registered: false,
             place: None,
             user: String::new(),
+            vhost: ShortStr::EMPTY,
             account: Account::default(),
             proof: Proof::Lasting,
             mechanism: Mechanism::Plain,
@@ -268,7 +271,7 @@ impl Connection {
                     next_probe = None;
                     self.protocol.probe();
                 }
-                changed = flow_change(&mut flow, wake), if wake != Wake::Never => {
+                changed = flow_change(&mut flow, wake, &self.amqp.core.shared().memory, &self.vhost), if wake != Wake::Never => {
                     if changed.is_err() { return self.end().await }
                 }
             }
@@ -286,7 +289,9 @@ impl Connection {
 
     fn admission(&self) -> Admission {
         let shared = self.amqp.core.shared();
-        self.flow_control.admission(&shared.flow.borrow(), shared.workers_may_publish())
+        let admission = self.flow_control.admission(&shared.flow.borrow(), shared.workers_may_publish());
+        let block = shared.memory.block_of(&self.vhost);
+        block.map_or(admission, |block| self.flow_control.admission_in_block(admission, block.admits_workers))
     }
 
     /// Makes the next flow control decision, and sends `connection.blocked` or `connection.unblocked` if it says so.
@@ -294,8 +299,7 @@ impl Connection {
         let shared = self.amqp.core.shared();
         let output_bytes = self.protocol.output().remaining();
         let deferred = self.streaming.as_ref().map_or(0, |streaming| self.protocol.deferred_bytes(streaming.channel));
-        let flow = shared.flow.borrow();
-        let admission = self.flow_control.admission(&flow, shared.workers_may_publish());
+        let admission = self.admission();
         let decision = self.flow_control.decide(Conditions {
             admission,
             is_open: self.protocol.is_open(),
@@ -308,8 +312,8 @@ impl Connection {
             unsent_bytes: self.outbox.pending_bytes.load(Ordering::Acquire) + deferred + output_bytes,
         });
         if let Some(notice) = decision.notice {
-            match &*flow {
-                Flow::Blocked(reason) if notice == Notice::Blocked => self.protocol.block(reason),
+            match shared.block_reason(&self.vhost) {
+                Some(reason) if notice == Notice::Blocked => self.protocol.block(&reason),
                 _ => self.protocol.unblock(),
             }
             self.listing.iter().for_each(|listing| listing.set_blocked(notice == Notice::Blocked));
@@ -457,9 +461,14 @@ impl Connection {
     }
 }
 
-async fn flow_change(flow: &mut watch::Receiver<Flow>, wake: Wake) -> Result<(), watch::error::RecvError> {
+async fn flow_change(
+    flow: &mut watch::Receiver<Flow>,
+    wake: Wake,
+    memory: &SharedMemory,
+    vhost: &ShortStr,
+) -> Result<(), watch::error::RecvError> {
     match wake {
         Wake::OnChange => flow.changed().await,
-        _ => flow.wait_for(|flow| matches!(flow, Flow::Blocked(_))).await.map(drop),
+        _ => flow.wait_for(|flow| matches!(flow, Flow::Blocked(_)) || memory.block_of(vhost).is_some()).await.map(drop),
     }
 }

@@ -5,7 +5,7 @@
 //! Deliveries continue, and a connection that never publishes is not affected.
 //!
 //! A *worker* publishes in response to deliveries. It earns credit with each delivery, and may spend the credit during
-//! a disk alarm if the primary allows it, because its acknowledgements free disk space.
+//! a disk alarm or a block of its virtual host if the primary allows it, because its acknowledgements make room.
 
 use understudy_core::{ChannelId, Command, EffectKind};
 use understudy_node::Flow;
@@ -115,6 +115,15 @@ impl FlowControl {
         }
     }
 
+    /// Narrows an admission for a connection whose virtual host is blocked.
+    pub(super) fn admission_in_block(&self, admission: Admission, admits_workers: bool) -> Admission {
+        match admission {
+            _ if !admits_workers || self.credit == 0 => Admission::Blocked,
+            Admission::Open => Admission::Exempt,
+            admission => admission,
+        }
+    }
+
     /// The caller must send the decision's [`Notice`], if it has one.
     pub(super) fn decide(&mut self, now: Conditions) -> Decision {
         let is_blocked = now.admission == Admission::Blocked;
@@ -125,8 +134,12 @@ impl FlowControl {
         let is_throttled = is_stopped_amid_publish || now.is_upload_full;
         let has_backlog = !self.commands.is_empty() || now.is_declaring || now.unsent_bytes > OVERFULL_BYTES;
         let waits = self.is_blocked || is_stopped_amid_publish || sendable < self.commands.len();
+        // The core may be holding a publish that it has already taken, with a close behind it.
+        let awaits_core = self.is_publisher && (now.is_upload_full || now.is_over);
         let wake = match () {
-            () if waits || now.admission == Admission::Exempt => Wake::OnChange,
+            () if waits || awaits_core || now.admission == Admission::Exempt => Wake::OnChange,
+            // Its virtual host may be blocked already, which would wake it at once.
+            () if self.is_publisher && now.admission == Admission::Paused => Wake::OnChange,
             () if self.is_publisher && now.is_open => Wake::WhenBlocked,
             () => Wake::Never,
         };
@@ -135,7 +148,7 @@ impl FlowControl {
             may_read: !(is_throttled || has_backlog || now.is_over),
             may_encode: now.output_bytes < OUTPUT_BYTES,
             expects_client_to_read: !(is_throttled || self.holds_publish(|| now.admission)),
-            probes: is_stopped_amid_publish || is_blocked && self.first_publish.is_some(),
+            probes: is_stopped_amid_publish || is_blocked && (self.first_publish.is_some() || awaits_core),
             notice,
             wake,
         }

@@ -28,7 +28,7 @@ const GAUGES: &[Row] = &[
         |it| it.status.needs_upgrade.is_some().into()),
     ("confirms_held", "1 while the primary withholds publisher confirms; 0 on backups",
         |it| it.primary.holds_confirms.into()),
-    ("publishers_blocked", "1 while the primary blocks publishers; 0 on backups",
+    ("publishers_blocked", "1 while the primary blocks publishers, in any virtual host; 0 on backups",
         |it| it.primary.blocks_publishers.into()),
     ("queues", "Queues in all virtual hosts; 0 on backups", |it| it.primary.queues),
     ("messages_ready", "Messages ready for delivery, except in streams; 0 on backups", |it| it.primary.ready),

@@ -1,5 +1,7 @@
 //! Samples memory use and free disk space, compares them with the watermarks, and tells the core thread when an alarm
-//! changes. The primary decides what follows from an alarm; this module frees nothing and blocks no publisher.
+//! changes. It also divides the memory limit again, which a resized container may have changed.
+//!
+//! The primary decides what follows from an alarm; this module frees nothing and blocks no publisher.
 
 mod alarm;
 
@@ -8,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use understudy_node::{Event, Shared, Usage};
+use understudy_node::{Event, MemoryPlan, Shared, Usage};
 use understudy_record::Alarms;
 
 pub(crate) use alarm::Watermarks;
 
-use crate::config::Config;
+use crate::config::{Config, MemoryFlags};
 
 /// The time between samples. The disk reserve must hold what publishers write meanwhile. At 1 GB/s, that is a quarter
 /// of the default watermark of a large volume, 2 GiB.
@@ -39,7 +41,7 @@ pub(crate) struct Sampler {
     name: String,
     data_dir: PathBuf,
     watermarks: Watermarks,
-    budget: u64,
+    memory: MemoryFlags,
     shared: Arc<Shared>,
     events: mpsc::Sender<Event>,
     alarms: Alarms,
@@ -58,7 +60,7 @@ impl Sampler {
             name: config.name.to_string(),
             data_dir: config.data_dir.clone(),
             watermarks,
-            budget: config.memory_budget,
+            memory: config.memory,
             shared,
             events,
             alarms: Alarms::default(),
@@ -68,6 +70,7 @@ impl Sampler {
 
     /// Starts sampling on a separate thread, because measuring a network volume can block.
     pub(crate) fn start(mut self) -> std::io::Result<()> {
+        self.update_plan(); // before the node can become the primary
         std::thread::Builder::new().name("resources".into()).spawn(move || {
             while self.take_sample() {
                 std::thread::sleep(INTERVAL);
@@ -78,13 +81,14 @@ impl Sampler {
 
     /// Takes one sample. Returns `false` once the core thread has ended.
     fn take_sample(&mut self) -> bool {
+        let plan: MemoryPlan = self.update_plan();
         let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
         let before = self.alarms;
         self.alarms = alarm::after(before, &sample, &self.watermarks);
         self.shared.usage.send_replace(Usage {
             resident: sample.resident,
             limit: self.watermarks.memory_limit,
-            budget: self.budget,
+            budget: plan.cache,
             disk_free: sample.volume.map_or(0, |volume| volume.free),
             disk_free_watermark: sample.volume.map_or(0, |volume| self.watermarks.disk_free(volume.total)),
             alarms: self.alarms,
@@ -94,6 +98,19 @@ impl Sampler {
         }
         self.log_changes(before);
         self.events.blocking_send(Event::Alarms(self.alarms)).is_ok()
+    }
+
+    /// Socket buffers shrink the cache, but raise no alarm: those of blocked publishers would then keep it on.
+    fn update_plan(&mut self) -> MemoryPlan {
+        let before: u64 = self.watermarks.memory_limit;
+        if let Some(limit) = self.memory.limit().filter(|limit| *limit != before) {
+            tracing::info!("the memory limit has changed from {} MiB to {} MiB", before >> 20, limit >> 20);
+            self.watermarks.memory_limit = limit;
+        }
+        let mut plan: MemoryPlan = self.memory.plan(self.watermarks.memory_limit);
+        plan.sockets = self.memory.socket_bytes();
+        self.shared.memory.set_plan(plan);
+        plan
     }
 
     fn log_changes(&self, before: Alarms) {

@@ -7,6 +7,7 @@ mod diagnosis;
 pub(crate) mod http;
 mod input;
 mod limits;
+mod memory;
 mod messages;
 mod monitoring;
 mod objects;

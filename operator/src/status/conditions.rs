@@ -305,14 +305,16 @@ fn resources_available(snapshot: &Snapshot<'_>) -> Verdict {
         disk |= alarms.disk.is_some();
         texts.extend(alarms.describe(&name));
     }
+    let blocked = snapshot.serving().map_or("", |primary| primary.publishers_blocked.as_str());
     let reason = match (memory, disk) {
         (true, true) => "MemoryAndDiskAlarm",
         (true, false) => "MemoryAlarm",
         (false, true) => "DiskAlarm",
+        // Every other cause begins with a replica's name or a number.
+        (false, false) if blocked.starts_with("vhost '") => return verdict(False, "VhostBlocked", blocked.into()),
         (false, false) if heard == 0 => return verdict(Unknown, "NotObserved", "no broker is reachable".into()),
         (false, false) => return verdict(True, "NoAlarm", "no replica is low on memory or disk".into()),
     };
-    let blocked = snapshot.serving().is_some_and(|primary| !primary.publishers_blocked.is_empty());
-    let consequence = if blocked { "; publishers are blocked" } else { "" };
+    let consequence = if blocked.is_empty() { "" } else { "; publishers are blocked" };
     verdict(False, reason, format!("{}{consequence}", texts.join("; ")))
 }

@@ -273,6 +273,16 @@ fn two_replicas_are_low_on_different_things() {
     assert_eq!(condition(&case.assess(None, 0), "ResourcesAvailable").reason, "MemoryAndDiskAlarm");
 }
 
+#[test]
+fn a_blocked_virtual_host_is_a_lack_of_resources_and_missing_replicas_are_not() {
+    for (cause, reason) in [("vhost 'a' is low on memory", "VhostBlocked"), ("1 replicas in sync", "NoAlarm")] {
+        let mut case = Case::new();
+        let primary = wire::Status { publishers_blocked: cause.into(), ..status(0, 1, wire::Role::Primary) };
+        case.scene.observed.handle_status(&name(0), primary, false, case.scene.now).unwrap();
+        assert_eq!(condition(&case.assess(None, 0), "ResourcesAvailable").reason, reason);
+    }
+}
+
 /// Every other member has lost its disk: a person must look, and is told what to write.
 #[test]
 fn nobody_is_left_to_elect() {

@@ -21,6 +21,7 @@ const SHOWN_AT_FIRST = 6;
 const TARGETS = {
   queue: { page: "queue", label: "queue" },
   queues: { page: "queues", label: "queues" },
+  vhost: { page: "vhost", label: "virtual host" },
   link: { page: "link", label: "link", forMonitors: true },
   links: { page: "links", label: "links", forMonitors: true },
   node: { page: "nodes", label: "nodes", forMonitors: true },

@@ -8,9 +8,12 @@ import { identity } from "../components/polled-table.js";
 import { flagBadges, nameText } from "../components/values.js";
 import { VhostDialog } from "../dialogs/vhost.js";
 import { isAdministrator } from "../lib/account.js";
-import { count, rate } from "../lib/format.js";
+import { ABSENT, bytes, count, rate } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { html } from "../lib/vendor.js";
+
+/** @param {Record<string, number>} uses */
+const largest = (uses) => Object.entries(uses).sort(([, one], [, other]) => other - one)[0]?.[0] ?? ABSENT;
 
 /** @type {import("../components/table.js").Column<import("../dialogs/vhost.js").Vhost>[]} */
 const COLUMNS = [
@@ -30,6 +33,8 @@ const COLUMNS = [
     kind: "number",
     cell: (it) => count(it.messages_unacknowledged),
   },
+  { label: "Memory", sort: "memory_bytes", kind: "number", cell: (it) => bytes(it.memory_bytes) },
+  { label: "Largest use", cell: (it) => largest(it.memory_by_use ?? {}) },
   { label: "Published", kind: "number", cell: (it) => rate(it.message_stats?.publish_details?.rate) },
   { label: "Delivered", kind: "number", cell: (it) => rate(it.message_stats?.deliver_get_details?.rate) },
 ];

@@ -65,7 +65,7 @@ impl Problem {
     }
 
     /// Hides the problem from users who do not see the virtual host.
-    fn in_vhost(self, kind: &str, vhost: &str, name: &str) -> Self {
+    pub(crate) fn in_vhost(self, kind: &str, vhost: &str, name: &str) -> Self {
         Self { object: Some(Object { kind: kind.into(), vhost: Some(vhost.into()), name: name.into() }), ..self }
     }
 

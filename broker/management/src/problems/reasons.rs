@@ -44,6 +44,7 @@ reasons! {
     BelowMinInSync CRITICAL [BelowMinInSync] "Bring the missing replicas back. `understudy status` shows their state.";
     ConfirmsHeld CRITICAL [ConfirmsHeld] "Run `understudy status`, and check the replica or Lease that is awaited.";
     PublishersBlocked CRITICAL [] "Remove that cause. Consumers continue, and publishers resume by themselves.";
+    VhostBlocked CRITICAL [VhostBlocked] "Free that memory. Its consumers and other virtual hosts continue.";
     MemoryAlarm CRITICAL [MemoryAlarm] "Drain the queues or raise the memory limit.";
     DiskAlarm CRITICAL [DiskAlarm] "Drain the queues or enlarge the volume.";
     Inconsistency CRITICAL [Inconsistency] "It resyncs by itself. Check its disk, and save its log and the primary's.";

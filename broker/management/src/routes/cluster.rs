@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use futures::future::{join, join_all};
 use serde_json::{Value, json};
-use understudy_node::{NodeStatus, RoleStatus};
+use understudy_node::{Flow, NodeStatus, RoleStatus, Shared};
 use understudy_record::ReplicaName;
 
 use crate::api::Api;
@@ -159,7 +159,8 @@ impl Survey {
 
     /// The fields `problems`, `incomplete` and `unchecked`.
     async fn problems(&self, call: &Call) -> Result<Value> {
-        let mut found: Findings = Findings { problems: self.of_primary(), ..Findings::default() };
+        let mut found: Findings =
+            Findings { problems: self.of_primary(call.primary().shared()), ..Findings::default() };
         found.problems.extend(self.of_replicas());
         found.problems.extend(super::transactions::problem(call).await?);
         found.add(self.findings.clone());
@@ -174,17 +175,19 @@ impl Survey {
         Ok(json!({"problems": problems, "incomplete": found.incomplete, "unchecked": found.unchecked}))
     }
 
-    fn of_primary(&self) -> Vec<Problem> {
+    fn of_primary(&self, shared: &Shared) -> Vec<Problem> {
         let mut problems: Vec<Problem> = Vec::new();
         let mut add = |reason: Reason, message: String| {
             problems.push(reason.with(message).about("node", self.status.me.name.as_str()));
         };
-        if let RoleStatus::Primary { held, blocked, isolated, .. } = &self.status.role {
+        if let RoleStatus::Primary { held, isolated, .. } = &self.status.role {
             if *isolated {
                 add(Reason::PrimaryIsolated, "The primary is cut off from the cluster and serves no clients".into());
             }
             held.iter().for_each(|why| add(Reason::ConfirmsHeld, format!("Confirms are held: {why}")));
-            blocked.iter().for_each(|why| add(Reason::PublishersBlocked, format!("Publishers are blocked: {why}")));
+        }
+        if let Flow::Blocked(why) = &*shared.flow.borrow() {
+            add(Reason::PublishersBlocked, format!("Publishers are blocked: {why}"));
         }
         let in_sync: usize = self.status.in_sync.len();
         if let Some(needed) = self.status.settings.as_ref().map(|it| it.min_in_sync).filter(|it| in_sync < *it) {
@@ -192,6 +195,10 @@ impl Survey {
                 Reason::BelowMinInSync,
                 format!("Confirms need {needed} replicas in sync, and the cluster has {in_sync}"),
             );
+        }
+        for (vhost, block) in shared.memory.blocks() {
+            let (name, message) = (vhost.to_string(), format!("Publishers are blocked: {}", block.reason));
+            problems.push(Reason::VhostBlocked.with(message).in_vhost("vhost", &name, &name));
         }
         let changes: usize = self.events.failovers_since(unix_millis().saturating_sub(3_600_000));
         if changes > MAX_FAILOVERS_PER_HOUR {

@@ -80,10 +80,10 @@ pub(super) async fn cluster_size(call: Call) -> Result<Response> {
 
 /// Whether a publish would be confirmed. Nothing is published.
 pub(super) async fn confirming(call: Call) -> Result<Response> {
-    let RoleStatus::Primary { held, blocked, .. } = call.primary().status().role else {
+    let RoleStatus::Primary { held, .. } = call.primary().status().role else {
         return Err(ApiError::primary_changed());
     };
-    Ok(verdict(held.or(blocked)))
+    Ok(verdict(held.or(call.primary().shared().block_reason(&call.name("vhost")?))))
 }
 
 /// Fails if confirms would be held without this broker.

@@ -33,7 +33,7 @@ pub(super) async fn publish(call: Call) -> Result<Response> {
         properties: message::properties_from_json(&call, fields.table("properties")?)?,
         body: Body::default(),
     };
-    call.primary().may_publish().await?;
+    call.primary().may_publish(&call.name("vhost")?).await?;
     let mut connection = call.connect().await?;
     connection.send(publish_commands(head, payload)).await?;
     let mut routed = true;

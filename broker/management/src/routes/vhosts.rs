@@ -25,6 +25,8 @@ struct Vhost {
     name: String,
     metadata: Value,
     queues: Vec<QueueSample>,
+    /// Bytes by use.
+    memory: BTreeMap<&'static str, u64>,
     primary: String,
 }
 
@@ -141,11 +143,12 @@ async fn describe(call: &Call, stored: Vec<Value>) -> Result<Vec<Vhost>> {
     for queue in call.api().statistics().complete(call.primary().queue_samples(Some(names)).await?) {
         by_vhost.entry(queue.figures.vhost.clone()).or_default().push(queue);
     }
-    let primary = call.primary().name();
+    let (primary, mut memory) = (call.primary().name(), call.primary().shared().memory.by_vhost());
     let describe = |mut vhost: Value| {
         let name = name_of(&vhost).to_owned();
         let queues = ShortStr::try_from(name.as_str()).ok().and_then(|name| by_vhost.remove(&name)).unwrap_or_default();
-        Vhost { name, metadata: vhost["metadata"].take(), queues, primary: primary.clone() }
+        let memory = memory.remove(&name).unwrap_or_default();
+        Vhost { name, metadata: vhost["metadata"].take(), queues, memory, primary: primary.clone() }
     };
     let mut vhosts: Vec<_> = stored.into_iter().map(describe).collect();
     vhosts.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -173,6 +176,8 @@ impl Row for Vhost {
         }
         object[PROTECTED] = (metadata[PROTECTED] == true).into();
         (object["name"], object["metadata"], object["tracing"]) = (self.name.as_str().into(), metadata, false.into());
+        (object["memory_bytes"], object["memory_by_use"]) =
+            (self.memory.values().sum::<u64>().into(), json!(self.memory));
         object["cluster_state"] = json!({self.primary.as_str(): "running"});
         object
     }

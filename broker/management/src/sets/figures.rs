@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use super::scope::Kind;
 
 /// The fields of queues, exchanges and virtual hosts that are sums over the sets.
-const SUMMED: [&str; 14] = [
+const SUMMED: [&str; 16] = [
     "messages",
     "messages_ready",
     "messages_unacknowledged",
@@ -14,6 +14,8 @@ const SUMMED: [&str; 14] = [
     "messages_unacknowledged_details",
     "messages_delayed",
     "message_bytes",
+    "memory_bytes",
+    "memory_by_use",
     "message_stats",
     "dead_letters_waiting",
     "consumers",

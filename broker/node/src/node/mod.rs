@@ -26,8 +26,8 @@ use crate::shutdown::{Hibernation, Shutdown};
 use crate::standby::Standby;
 use crate::terms::Terms;
 use crate::{
-    ClientEvent, ControlEvent, Event, JournalCommand, JournalEvent, LeaseEvent, NodeConfig, NodeIo, Outgoing,
-    RecordedSets, Recovered, Shared, TransientOptions, Writer,
+    ClientEvent, ControlEvent, Event, JournalCommand, JournalEvent, LeaseEvent, MemoryPlan, NodeConfig, NodeIo,
+    Outgoing, RecordedSets, Recovered, Shared, TransientOptions, Writer,
 };
 
 /// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
@@ -52,6 +52,7 @@ pub struct Node {
     /// The wall clock at the start of the current turn.
     wall_ms: u64,
     terms: Terms,
+    next_memory_report: Duration,
 }
 
 impl Node {
@@ -66,11 +67,23 @@ impl Node {
         log_bytes: u64,
     ) -> Self {
         let (core, shutdown, alarms) = (Core::new(0), Shutdown::Running, Alarms::default());
-        let transient = TransientOptions::default();
+        let (transient, memory) = (TransientOptions::default(), MemoryPlan::unlimited(config.memory_budget));
         let mut node = Self {
             role: Role::Recovering,
             checkpoints: Checkpoints::new(config.checkpoint_bytes, log_bytes),
-            cx: Context { config, transient, me, core, io, shared, shutdown, alarms, slice_work: SLICE_WORK, now },
+            cx: Context {
+                config,
+                transient,
+                me,
+                core,
+                io,
+                shared,
+                shutdown,
+                alarms,
+                memory,
+                slice_work: SLICE_WORK,
+                now,
+            },
             lease: LeaseView::default(),
             recorded_sets: RecordedSets::default(),
             divergences: Divergences::default(),
@@ -82,6 +95,7 @@ impl Node {
             auto_delete_grace: AutoDeleteGrace::DEFAULT,
             wall_ms: 0,
             terms: Terms::default(),
+            next_memory_report: now,
         };
         let stopped = node.cx.io.stopped();
         if stopped.is_empty() {

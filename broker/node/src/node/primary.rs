@@ -40,6 +40,7 @@ impl Node {
         self.cx.core.set_confirm_from_memory(self.cx.transient.confirm_from_memory);
         self.cx.core.set_time(Time { wall_ms: self.wall_ms, steady: self.cx.now });
         self.set_consumer_timeout();
+        self.cx.adopt_memory_plan();
         self.cx.core.set_auto_delete_grace(self.auto_delete_grace);
         let mut role: Box<PrimaryRole> = PrimaryRole::start(lease, version, log, cluster_version, &mut self.cx);
         role.retain_for(self.recorded_sets.latest(), committed);

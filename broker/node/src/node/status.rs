@@ -1,5 +1,7 @@
 //! Publishes the node's status and client route to other threads.
 
+use std::time::Duration;
+
 use understudy_core::Core;
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Identity, Index, Position};
@@ -9,6 +11,9 @@ use crate::role::Role;
 use crate::shutdown::Shutdown;
 use crate::terms::Moment;
 use crate::{ClientRoute, Flow, NodeStatus, RemoteStatus, RoleStatus};
+
+/// The report visits every virtual host, and only metrics and the API read it.
+const MEMORY_REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Node {
     pub fn publish_status(&mut self) {
@@ -27,6 +32,11 @@ impl Node {
         let route = self.client_route();
         if !is_primary {
             shared.set_flow(Flow::Open);
+            shared.publish_blocks(&self.cx.core);
+        }
+        if self.cx.now >= self.next_memory_report {
+            self.next_memory_report = self.cx.now + MEMORY_REPORT_INTERVAL;
+            shared.memory.update_report(&self.cx.core);
         }
         shared.set_remote(self.remote_status());
         shared.publish(route, status);

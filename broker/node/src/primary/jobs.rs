@@ -6,7 +6,8 @@
 //! Backups repeat the primary's work when it is committed, without slicing. Jobs therefore wait while too much expensive work is
 //! uncommitted. Only work that can be deferred counts as such, so the wait ends with the next commits.
 //!
-//! A command for a queue that is held for a session is parked, with its sender's later requests, until a hold is lifted.
+//! A command for a queue that is held for a session is parked, with its sender's later requests, until a hold is lifted. So is
+//! a publish to a virtual host that has no memory left, until some is freed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -55,8 +56,19 @@ impl Job {
 
     fn must_wait(&self, core: &Core) -> bool {
         let Self::Commands(id, commands) = self else { return false };
-        commands.front().is_some_and(|(channel, command)| core.must_wait(*id, *channel, command))
+        let Some((channel, command)) = commands.front() else { return false };
+        core.must_wait(*id, *channel, command) || core.waits_for_memory(*id, command)
     }
+
+    fn waits_for_memory(&self, core: &Core) -> bool {
+        let Self::Commands(id, commands) = self else { return false };
+        commands.front().is_some_and(|(_, command)| core.waits_for_memory(*id, command))
+    }
+}
+
+/// Changes whenever a parked job may be able to continue.
+fn wakeups(core: &Core) -> u64 {
+    core.lifted_holds() + core.memory_reviews()
 }
 
 #[derive(Default)]
@@ -68,7 +80,7 @@ pub(super) struct Jobs {
     /// Senders that are out of the rotation, and the number of their jobs.
     parked: BTreeSet<Sender>,
     parked_count: usize,
-    lifted_holds: u64,
+    wakeups: u64,
     has_resumed_this_turn: bool,
     /// The last record and the expensive work of each slice that is not committed.
     uncommitted: VecDeque<(Index, usize)>,
@@ -115,14 +127,15 @@ impl Jobs {
     }
 
     pub(super) fn may_wake_parked(&self, core: &Core) -> bool {
-        !self.parked.is_empty() && self.lifted_holds != core.lifted_holds()
+        !self.parked.is_empty() && self.wakeups != wakeups(core)
     }
 
     /// Returns the parked senders that can continue to the rotation.
     pub(super) fn wake_parked(&mut self, core: &Core) {
-        if std::mem::replace(&mut self.lifted_holds, core.lifted_holds()) == core.lifted_holds() {
+        if std::mem::replace(&mut self.wakeups, wakeups(core)) == self.wakeups {
             return;
         }
+        self.drop_abandoned(core);
         let jobs_of = |sender: &Sender| self.deferred.get(sender);
         let can_continue =
             |sender: &Sender| !jobs_of(sender).and_then(VecDeque::front).is_some_and(|job| job.must_wait(core));
@@ -132,15 +145,33 @@ impl Jobs {
         }
     }
 
+    /// A client that has gone must not keep its deliveries until there is memory for its publishes. Those are not confirmed, and
+    /// are dropped with everything after them, as if they had never been read.
+    fn drop_abandoned(&mut self, core: &Core) {
+        for sender in &self.parked {
+            if let Some(jobs) = self.deferred.get_mut(sender)
+                && matches!(jobs.back(), Some(Job::End { answer: false, .. }))
+                && jobs.front().is_some_and(|job| job.waits_for_memory(core))
+            {
+                let dropped: usize = jobs.drain(..jobs.len() - 1).count();
+                self.count -= dropped;
+                self.parked_count -= dropped;
+            }
+        }
+    }
+
     pub(super) fn is_runnable(&self, slice_work: usize) -> bool {
         !self.rotation.is_empty() && !self.is_far_ahead(slice_work)
     }
 
     /// Returns an obstacle once, when jobs have waited for it for [`LONG_WAIT`].
-    pub(super) fn poll_long_wait(&mut self, now: Duration, slice_work: usize) -> Option<Obstacle> {
+    pub(super) fn poll_long_wait(&mut self, now: Duration, slice_work: usize, core: &Core) -> Option<Obstacle> {
         let is_throttled = !self.rotation.is_empty() && self.is_far_ahead(slice_work);
         let commit = self.uncommitted.front().filter(|_| is_throttled).map(|(last, _)| Obstacle::Commit(*last));
-        let current = commit.or((!self.parked.is_empty()).then_some(Obstacle::Holds(self.lifted_holds)));
+        // A lack of memory is logged when it begins.
+        let mut parked = self.parked.iter().filter_map(|sender| self.deferred.get(sender)?.front());
+        let is_held: bool = parked.any(|job| !job.waits_for_memory(core));
+        let current = commit.or(is_held.then_some(Obstacle::Holds(core.lifted_holds())));
         if current != self.obstacle.map(|(obstacle, _)| obstacle) {
             self.obstacle = current.map(|obstacle| (obstacle, Some(now + LONG_WAIT)));
         }

@@ -5,6 +5,7 @@ mod allowance;
 mod catch_ups;
 mod chosen_queues;
 mod clients;
+mod flow;
 mod jobs;
 mod lease_writer;
 mod linger;
@@ -22,7 +23,7 @@ mod transfers;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use understudy_core::{AdminCommand, Core, KEY_BYTES, LONG_WAIT, Outputs, PartLoad};
+use understudy_core::{AdminCommand, Core, LONG_WAIT, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
@@ -50,13 +51,7 @@ use self::transfers::TransferReplies;
 use crate::context::{Context, Failure};
 use crate::divergence::Divergences;
 use crate::frames::{ARENA_BYTES, check_writable, reserve_arena};
-use crate::{AdminOutcomes, AdminReply, ClientEvent, Flow, JournalCommand, Outgoing, RoleStatus, Shared, Writer};
-
-/// Bytes of uncommitted records above which publishers pause. This bounds the memory that a slow disk or backup can cost.
-const UNCOMMITTED_BYTES: usize = 64 << 20;
-
-/// Memory per resident message beside its body and properties: names, bookkeeping and its share of the read buffer.
-const MESSAGE_OVERHEAD_BYTES: u64 = 512;
+use crate::{AdminOutcomes, AdminReply, ClientEvent, JournalCommand, Outgoing, RoleStatus, Shared, Writer};
 
 /// Turns are 20 ms apart at most. In a longer gap the process did not run, so sessions could not resume.
 const MAX_TURN_GAP: Duration = Duration::from_millis(250);
@@ -92,6 +87,10 @@ pub(crate) struct PrimaryRole {
     login_version: Option<u64>,
     /// As last published.
     links_index: Option<Option<Index>>,
+    /// The count of memory whose blocks the connections were given last.
+    published_review: u64,
+    /// A member of the in-sync set is low on memory.
+    has_memory_alarm: bool,
     more_to_deliver: bool,
     more_to_evict: bool,
 }
@@ -172,6 +171,8 @@ impl PrimaryRole {
             has_committed: false,
             login_version: None,
             links_index: None,
+            published_review: 0,
+            has_memory_alarm: false,
             more_to_deliver: false,
             more_to_evict: false,
         });
@@ -235,10 +236,7 @@ impl PrimaryRole {
         RoleStatus::Primary {
             since: self.since,
             held: self.replication.hold(cx.now).map(|hold| hold.to_string()),
-            blocked: match &*cx.shared.flow.borrow() {
-                Flow::Blocked(reason) => Some(reason.clone()),
-                Flow::Open | Flow::Paused => None,
-            },
+            blocked: flow::block_reasons(cx),
             isolated: self.is_isolated,
             followers: self.replication.followers().collect(),
             disagreed: divergences.backup_counts().clone(),
@@ -405,12 +403,13 @@ impl PrimaryRole {
     }
 
     pub(crate) fn tick(&mut self, cx: &mut Context) {
+        cx.adopt_memory_plan();
         let is_stalled = cx.is_journal_stalled();
         self.replication.handle_lease_contact(self.lease_writer.keeper.answers(cx.now));
         self.replication.handle_timeout(cx.now, &mut self.outputs);
         self.replication.check_pace(cx.now, &mut self.outputs);
         publish_slow_backups(&self.replication, &cx.shared);
-        if let Some(obstacle) = self.jobs.poll_long_wait(cx.now, cx.slice_work) {
+        if let Some(obstacle) = self.jobs.poll_long_wait(cx.now, cx.slice_work, &cx.core) {
             tracing::warn!("slow request: requests have waited more than {} s for {obstacle}", LONG_WAIT.as_secs());
         }
         self.tick_version(cx);
@@ -485,23 +484,6 @@ impl PrimaryRole {
         self.catch_ups.begin(stream, sync_id, &mut self.streams, &mut self.replication, &mut self.outputs, cx);
     }
 
-    /// Tells the connections whether they may publish.
-    pub(crate) fn publish_flow(&mut self, cx: &Context) {
-        let (mut reasons, alarms) = self.streams.member_alarms(&self.replication, cx);
-        let is_paused = self.replication.unsettled_bytes() > UNCOMMITTED_BYTES || self.pauses_for_switchover(cx.now);
-        let is_below_minimum = self.replication.is_below_min_in_sync();
-        cx.shared.set_workers_may_publish(self.allowance.review(&alarms) && !is_paused && !is_below_minimum);
-        if is_below_minimum {
-            let have = self.replication.in_force().len();
-            reasons.insert(0, format!("{have} replicas in sync, minInSync is {}", cx.config.settings.min_in_sync));
-        }
-        cx.shared.set_flow(match (reasons.is_empty(), is_paused) {
-            (false, _) => Flow::Blocked(reasons.join("; ")),
-            (true, true) => Flow::Paused,
-            (true, false) => Flow::Open,
-        });
-    }
-
     /// Dispatching comes first, so that congested clients get no further deliveries.
     pub(crate) fn dispatch_and_deliver(&mut self, core: &mut Core) {
         self.clients.dispatch(core, &mut self.out);
@@ -515,11 +497,7 @@ impl PrimaryRole {
         self.clients.dispatch(&mut cx.core, &mut self.out);
         self.request_loads(cx);
         self.transfer_replies.release(cx.core.confirmable().min(self.replication.own_durable()));
-        let overhead = (cx.core.resident_messages().saturating_mul(MESSAGE_OVERHEAD_BYTES))
-            .saturating_add(cx.core.transaction_bytes())
-            .saturating_add(cx.core.remembered_keys().saturating_mul(KEY_BYTES));
-        let budget = cx.config.memory_budget.saturating_sub(overhead);
-        self.more_to_evict = cx.core.evict(self.replication.own_durable(), budget);
+        self.settle_memory(cx);
     }
 
     /// Passwords are verified, and links are run, outside the core thread.

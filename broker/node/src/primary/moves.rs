@@ -1,6 +1,7 @@
 //! Runs requests to move messages, one at a time and one slice per turn. Each is answered when a publish would be confirmed.
 //!
-//! A move writes like a publisher, so it waits while publishers are paused and is refused while they are blocked.
+//! A move writes like a publisher, so it waits while publishers are paused and is refused while they are blocked. A deletion
+//! makes room, so it also runs during an alarm.
 
 use std::collections::VecDeque;
 
@@ -21,6 +22,8 @@ pub(super) struct Moves {
     queued: VecDeque<(MoveRequest, AdminReply<MoveOutcome>)>,
     /// The reply to the request that the core is working on.
     running: Option<AdminReply<MoveOutcome>>,
+    /// Whether that request is a deletion.
+    is_deleting: bool,
     /// Ordered by the record that each waits for.
     finished: VecDeque<(Index, MoveOutcome, AdminReply<MoveOutcome>)>,
     /// Nothing has changed since the last slice had to wait.
@@ -29,7 +32,14 @@ pub(super) struct Moves {
 
 impl Moves {
     pub(super) fn new(continuous_since: Epoch) -> Self {
-        Self { continuous_since, queued: VecDeque::new(), running: None, finished: VecDeque::new(), is_waiting: false }
+        Self {
+            continuous_since,
+            queued: VecDeque::new(),
+            running: None,
+            is_deleting: false,
+            finished: VecDeque::new(),
+            is_waiting: false,
+        }
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -40,6 +50,14 @@ impl Moves {
         self.is_waiting = false;
         while let Some((_, outcome, reply)) = self.finished.pop_front_if(|(gate, ..)| *gate <= confirmable) {
             _ = reply.send(Ok(outcome)); // the caller may have gone
+        }
+    }
+
+    /// Whether the running request, or else the next, is a deletion.
+    fn deletes_next(&self) -> bool {
+        match self.running {
+            Some(_) => self.is_deleting,
+            None => self.queued.front().is_some_and(|(request, _)| request.selection.is_deletion()),
         }
     }
 
@@ -69,6 +87,7 @@ impl PrimaryRole {
             _ if self.is_isolated => Some("another primary may exist".to_owned()),
             _ if cx.core.is_sealed() => Some(super::SEALED.to_owned()),
             _ if self.is_switching_over() || self.is_giving_up_role(cx) => Some("a switchover is in progress".into()),
+            Flow::Blocked(_) if self.moves.deletes_next() && !self.replication.is_below_min_in_sync() => None,
             Flow::Blocked(reason) => Some(format!("publishers are blocked ({reason})")),
             Flow::Open | Flow::Paused => None,
         };
@@ -87,6 +106,7 @@ impl PrimaryRole {
         if moves.running.is_none()
             && let Some((request, reply)) = moves.queued.pop_front()
         {
+            moves.is_deleting = request.selection.is_deletion();
             core.begin_move(request, self.replication.epoch(), moves.continuous_since, out);
             moves.running = Some(reply);
         }

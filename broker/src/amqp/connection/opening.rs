@@ -97,7 +97,7 @@ impl Connection {
         }
         match answered.await {
             Ok(Ok(())) => {
-                self.registered = true;
+                (self.registered, self.vhost) = (true, virtual_host.detached());
                 self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.open));
                 self.listing = (!self.is_pull()).then(|| self.amqp.connections.register(self.id, self.describe()));
                 self.translated = is_translator.then(|| self.amqp.metrics.amqp10.count_connection());

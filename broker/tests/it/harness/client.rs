@@ -276,6 +276,12 @@ impl Client {
         self.flush();
     }
 
+    /// Publishes empty messages in one write.
+    pub(crate) fn publish_burst(&mut self, exchange: &str, count: usize) {
+        (0..count).for_each(|_| self.put_publish(exchange, "", ""));
+        self.flush();
+    }
+
     fn put_publish(&mut self, exchange: &str, routing_key: &str, body: impl Into<Bytes>) {
         self.put(exchange, routing_key, false, body);
     }
