@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use understudy_journal::{Journal, LogReader, Mark, OpenError};
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
 use understudy_management::{Connections, Replica};
+use understudy_net::memory::MemoryAccount;
 use understudy_net::open_files::allow_many_files;
 use understudy_net::tls::{AmqpsMetrics, ClientCertificate};
 use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
@@ -367,6 +368,7 @@ impl Broker {
             metrics: metrics.clone(),
             connections: connections.clone(),
             runtimes: self.for_clients.clone(),
+            memory: MemoryAccount::new(Amqp::memory_limit(config.memory_limit)),
         };
         let amqp = Amqp::start(parts, addresses.clone());
         let link_host = Arc::new(amqp.link_host());

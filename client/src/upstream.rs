@@ -299,6 +299,16 @@ impl Upstream {
         self.session.link().map_or(0, |link| link.assembling_bytes())
     }
 
+    /// See [`ClientConnection::incomplete_bytes`].
+    pub fn incomplete_bytes(&mut self) -> (usize, usize) {
+        self.session.link().map_or((0, 0), |link| link.incomplete_bytes())
+    }
+
+    /// See [`ClientConnection::discard_incomplete_bodies`].
+    pub fn discard_incomplete_bodies(&mut self) {
+        self.session.link().into_iter().for_each(ClientConnection::discard_incomplete_bodies);
+    }
+
     /// Frees spare memory. For connections that have become idle.
     pub fn shrink_to_fit(&mut self) {
         self.session.shrink_to_fit();

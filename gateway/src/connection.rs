@@ -2,9 +2,10 @@
 //!
 //! Each round handles all pending events of both sides and then writes and reads each socket once, so one read's worth of
 //! messages leaves in one write. `requests` handles the client's events, `replies` the session's, `flow` decides what may be
-//! read, and `timeouts` holds the deadlines.
+//! read, `objects` what may be opened, and `timeouts` holds the deadlines.
 
 mod flow;
+mod objects;
 mod replies;
 mod requests;
 mod timeouts;
@@ -20,6 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use understudy_amqp10::Server;
 use understudy_client::upstream::Upstream;
+use understudy_net::memory::{Direction, Objects, Share};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::{Written, await_hang_up, part, write_some};
 use understudy_net::timer::Timer;
@@ -29,7 +31,6 @@ use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{ChannelId, FieldTable, FieldValue, MethodId, ReplyCode, ServerConfig};
 use understudy_session::Fault;
 
-use crate::budget::{Direction, Share};
 use crate::drain::Drain;
 use crate::logins::Admission;
 use crate::metrics::Counted;
@@ -75,6 +76,8 @@ struct Connection {
     max_partial_bytes: usize,
     to_broker: Share,
     to_client: Share,
+    /// From `connection.open` until the session is released.
+    objects: Option<Objects>,
     deadlines: Deadlines,
     timer: Timer,
     /// Completes when the gateway begins to shut down.
@@ -181,8 +184,9 @@ impl Connection {
             is_blocked: false,
             failed_channels: Vec::new(),
             max_partial_bytes: shared.limits.max_buffer_bytes,
-            to_broker: shared.budget.share(Direction::ToBroker),
-            to_client: shared.budget.share(Direction::ToClient),
+            to_broker: Share::new(shared.buffers.unassigned(), Direction::ToBroker),
+            to_client: Share::new(shared.buffers.unassigned(), Direction::ToClient),
+            objects: None,
             deadlines: Deadlines::new(),
             timer: Timer::default(),
             draining: Some(Box::pin(shared.draining())),
@@ -295,7 +299,7 @@ impl Connection {
         self.paused = None;
         self.admission.abandon();
         let Some(mut upstream) = self.upstream.take() else { return };
-        let (is_blocked, share) = (self.is_blocked, self.to_broker.detach());
+        let (is_blocked, charges) = (self.is_blocked, (self.to_broker.detach(), self.objects.take()));
         self.shared.tasks.spawn(async move {
             upstream.close();
             if is_blocked && !ends_within(&mut upstream, BLOCKED_LINGER).await {
@@ -304,7 +308,7 @@ impl Connection {
             if ends_within(&mut upstream, LINGER).await {
                 upstream.finish().await;
             }
-            drop(share);
+            drop(charges);
         });
     }
 }
@@ -314,6 +318,7 @@ async fn ends_within(upstream: &mut Upstream, time: Duration) -> bool {
     let ended = async {
         loop {
             while upstream.poll_event().is_some() {}
+            upstream.discard_incomplete_bodies();
             if upstream.has_ended() {
                 return;
             }

@@ -13,10 +13,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
 use understudy_client::Router;
+use understudy_net::memory::MemoryAccount;
 use understudy_net::open_files::allow_many_files;
 use understudy_net::tls::{CertificateError, ClientCertificate};
 
-use crate::budget::Budget;
 use crate::config::Config;
 use crate::drain::Drain;
 use crate::http;
@@ -24,6 +24,9 @@ use crate::listener::{Listener, MAX_NEWCOMERS};
 use crate::logins::Logins;
 use crate::metrics::Metrics;
 use crate::shared::Shared;
+
+/// Enough for over a thousand connections, however small the buffers are.
+const MIN_OBJECT_BYTES: usize = 32 << 20;
 
 /// A running gateway. Dropping it ends all connections at once, as if its process had been killed.
 pub struct Gateway {
@@ -125,7 +128,9 @@ fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
         limits,
         proxies,
         router: Router::start(brokers, if sets.is_empty() { None } else { Some(Box::new(sets)) }),
-        budget: Budget::new(limits.max_buffer_bytes),
+        buffers: MemoryAccount::new(limits.max_buffer_bytes),
+        // The operator gives the buffers a quarter of the pod. With this, three eighths remain for turns and sockets.
+        objects: MemoryAccount::new(MIN_OBJECT_BYTES.max(limits.max_buffer_bytes / 2 * 3)),
         metrics,
         logins: Logins::new(),
         places: Arc::new(Semaphore::new(limits.max_connections)),

@@ -50,7 +50,7 @@ async fn metrics(
     State(Health { shared, .. }): State<Health>,
 ) -> (StatusCode, [(&'static str, &'static str); 1], String) {
     let primary_known = shared.router.has_primary();
-    match shared.metrics.render(shared.budget.used(), primary_known) {
+    match shared.metrics.render(&shared.buffers, &shared.objects, primary_known) {
         Ok(text) => (StatusCode::OK, [("content-type", "text/plain; version=0.0.4")], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [("content-type", "text/plain")], error.to_string()),
     }

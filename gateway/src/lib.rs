@@ -7,7 +7,6 @@
 
 mod arguments;
 mod broker_ca;
-mod budget;
 mod config;
 mod connection;
 mod drain;

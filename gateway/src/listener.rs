@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use understudy_net::listen::canonical;
+use understudy_net::listen::{canonical, configure_client};
 use understudy_net::proxy_protocol::ProxyError;
 use understudy_net::tls::{Acceptor, AmqpsMetrics};
 
@@ -46,7 +46,7 @@ impl Listener {
                     continue;
                 }
             };
-            _ = stream.set_nodelay(true);
+            configure_client(&stream);
             shared.tasks.spawn(admit(shared.clone(), stream, source, self.tls.clone(), permit));
         }
     }

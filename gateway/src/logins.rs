@@ -1,9 +1,14 @@
 //! Limits on first logins. The brokers throttle logins by address, and all of a gateway's logins have the same one. Without a
 //! limit here, a flood of wrong passwords would queue ahead of the resumes after a failover.
+//!
+//! Users take turns at the slots, and so do the passwords of one user. Clients that retry an old password therefore delay
+//! neither other users nor the clients that have the new one.
 
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -20,11 +25,13 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Logins {
     permits: Arc<Semaphore>,
+    /// By the hash of a user, or of a user and a password. Only the first login in a line waits in the next.
+    lines: Mutex<HashMap<u64, Weak<Semaphore>>>,
     /// When a refusal was last logged, and how many were not since then.
     logged: Mutex<(Option<Instant>, u64)>,
 }
 
-/// One connection's place in the queue. Waiters need no deadline: everyone ahead reaches the resume timeout before they do.
+/// One connection's place in the queue. Waiters need no deadline: every admitted login ends by its resume timeout.
 pub(crate) enum Admission {
     Waiting(Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>> + Send>>),
     Admitted(Option<OwnedSemaphorePermit>),
@@ -33,12 +40,27 @@ pub(crate) enum Admission {
 
 impl Logins {
     pub(crate) fn new() -> Self {
-        Self { permits: Arc::new(Semaphore::new(CONCURRENT_LOGINS)), logged: Mutex::default() }
+        Self { permits: Arc::new(Semaphore::new(CONCURRENT_LOGINS)), lines: Mutex::default(), logged: Mutex::default() }
     }
 
-    pub(crate) fn queue(&self) -> Admission {
-        let permits = self.permits.clone();
-        Admission::Waiting(Box::pin(async move { permits.acquire_owned().await.ok() }))
+    pub(crate) fn queue(&self, user: &str, password: &str) -> Admission {
+        let (of_password, of_user, permits) = (self.line((user, password)), self.line(user), self.permits.clone());
+        Admission::Waiting(Box::pin(async move {
+            let _first = (of_password.acquire().await, of_user.acquire().await);
+            permits.acquire_owned().await.ok()
+        }))
+    }
+
+    fn line(&self, key: impl Hash) -> Arc<Semaphore> {
+        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        // Empty lines are removed before the table would grow, so the number of sockets bounds it.
+        if lines.len() == lines.capacity() {
+            lines.retain(|_, line| line.strong_count() > 0);
+        }
+        let key = lines.hasher().hash_one(key);
+        let line = lines.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+        lines.insert(key, Arc::downgrade(&line));
+        line
     }
 
     pub(crate) fn log_refusal(&self, peer: SocketAddr, text: &str) {
@@ -87,9 +109,9 @@ mod tests {
     #[tokio::test]
     async fn an_answer_frees_a_permit_and_hanging_up_does_not() {
         let (logins, context) = (Logins::new(), &mut Context::from_waker(Waker::noop()));
-        let mut admitted: Vec<_> = (0..CONCURRENT_LOGINS).map(|_| logins.queue()).collect();
+        let mut admitted: Vec<_> = (0..CONCURRENT_LOGINS).map(|_| logins.queue("app", "secret")).collect();
         assert!(admitted.iter_mut().all(|admission| admission.poll_admitted(context)));
-        let mut waiting = logins.queue();
+        let mut waiting = logins.queue("app", "secret");
         admitted[0].abandon();
         assert!(!waiting.poll_admitted(context));
         admitted[1] = Admission::Done;

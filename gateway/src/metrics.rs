@@ -1,8 +1,13 @@
 //! The gateway's Prometheus metrics.
 
+use std::sync::{Mutex, PoisonError};
+
 use prometheus::core::Collector;
-use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
+use prometheus::{
+    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
+};
 use understudy_client::upstream::FailureKind;
+use understudy_net::memory::MemoryAccount;
 use understudy_net::tls::AmqpsMetrics;
 
 /// From a switchover on one machine to the default resume timeout, in seconds.
@@ -25,6 +30,8 @@ pub(crate) struct Metrics {
     pub(crate) pause: Histogram,
     failed_resumes: IntCounterVec,
     buffered_bytes: IntGauge,
+    /// Each scrape replaces its series.
+    vhost_memory: Mutex<IntGaugeVec>,
     primary_known: IntGauge,
 }
 
@@ -44,7 +51,12 @@ impl Metrics {
         for (_, reason) in RESUME_FAILURES {
             failed_resumes.with_label_values(&[reason]);
         }
+        let vhost_memory = Opts::new(
+            "vhost_memory_bytes",
+            "Bytes held or reserved for a virtual host, by kind: messages, or connections with their channels and consumers",
+        );
         Ok(Self {
+            vhost_memory: register(&registry, IntGaugeVec::new(vhost_memory, &["kind", "vhost"])?)?.into(),
             connections: gauge("connections", "Client connections, including those in the handshake")?,
             paused_connections: gauge("paused_connections", "Client connections whose session is waiting to resume")?,
             refused_connections: counter(
@@ -76,8 +88,20 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn render(&self, buffered_bytes: usize, primary_known: bool) -> prometheus::Result<String> {
-        self.buffered_bytes.set(i64::try_from(buffered_bytes).unwrap_or(i64::MAX));
+    pub(crate) fn render(
+        &self,
+        buffers: &MemoryAccount,
+        objects: &MemoryAccount,
+        primary_known: bool,
+    ) -> prometheus::Result<String> {
+        self.buffered_bytes.set(i64::try_from(buffers.used()).unwrap_or(i64::MAX));
+        let vhost_memory = self.vhost_memory.lock().unwrap_or_else(PoisonError::into_inner);
+        vhost_memory.reset();
+        for (kind, account) in [("messages", buffers), ("connections", objects)] {
+            for (vhost, bytes) in account.by_virtual_host() {
+                vhost_memory.with_label_values(&[kind, &vhost]).set(i64::try_from(bytes).unwrap_or(i64::MAX));
+            }
+        }
         self.primary_known.set(primary_known.into());
         TextEncoder::new().encode_to_string(&self.registry.gather())
     }
@@ -105,6 +129,8 @@ impl Drop for Counted {
 
 #[cfg(test)]
 mod tests {
+    use understudy_net::memory::{Direction, Share};
+
     use super::*;
 
     /// Writes the scrape to the file in `UNDERSTUDY_GATEWAY_METRICS`, from which `docs/metrics.md` is generated.
@@ -112,7 +138,10 @@ mod tests {
     fn every_series_exists_before_anything_has_happened() {
         let metrics = Metrics::new().unwrap();
         metrics.amqps().unwrap();
-        let scrape = metrics.render(7, true).unwrap();
+        let account = MemoryAccount::new(100);
+        let mut share = Share::new(account.tenant("/"), Direction::ToBroker);
+        assert!(share.try_reserve(7));
+        let scrape = metrics.render(&account, &account, true).unwrap();
         assert!(scrape.contains("understudy_gateway_failed_resumes_total{reason=\"timeout\"} 0\n"), "{scrape}");
         assert!(scrape.contains("understudy_gateway_buffered_bytes 7\n"), "{scrape}");
         if let Some(path) = std::env::var_os("UNDERSTUDY_GATEWAY_METRICS") {

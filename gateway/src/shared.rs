@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
 use understudy_client::Router;
+use understudy_net::memory::MemoryAccount;
 use understudy_net::proxy_protocol::Proxies;
 
-use crate::budget::Budget;
 use crate::config::Limits;
 use crate::drain::Drain;
 use crate::logins::Logins;
@@ -17,7 +17,10 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) proxies: Proxies,
     pub(crate) router: Router,
-    pub(crate) budget: Arc<Budget>,
+    /// Messages and requests, which `--max-buffer-bytes` limits.
+    pub(crate) buffers: Arc<MemoryAccount>,
+    /// Connections, channels and consumers.
+    pub(crate) objects: Arc<MemoryAccount>,
     pub(crate) metrics: Metrics,
     pub(crate) logins: Logins,
     /// One permit for each connection that may be open.

@@ -1,7 +1,8 @@
 //! Messages to and from the core thread. Client events have their own inbox, so that nothing else waits behind them.
 
-use std::sync::Arc;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Notify, mpsc, oneshot};
 use understudy_core::{
@@ -72,6 +73,32 @@ pub struct Outbox {
     pub upload: Arc<Upload>,
 }
 
+impl Outbox {
+    /// Call it once, before [`ClientEvent::Opened`]. Without a meter, only the limit per connection pauses deliveries.
+    pub fn set_meter(&self, meter: Arc<dyn OutputMeter>) {
+        _ = self.upload.meter.set(meter);
+    }
+
+    pub(crate) fn meter(&self) -> Option<&Arc<dyn OutputMeter>> {
+        self.upload.meter.get()
+    }
+}
+
+/// Charges a connection's output to its virtual host. The connection's task refunds it. No method may block.
+pub trait OutputMeter: Send + Sync {
+    fn virtual_host(&self) -> &str;
+    /// Returns whether the virtual host's deliveries must now pause.
+    fn charge(&self, bytes: usize) -> bool;
+    /// Whether the virtual host's deliveries may resume.
+    fn has_room(&self) -> bool;
+}
+
+impl std::fmt::Debug for dyn OutputMeter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("OutputMeter").field(&self.virtual_host()).finish()
+    }
+}
+
 /// Bytes of uncommitted parts of large messages over all connections: enough to write one batch while the next arrives. Each
 /// connection may have one more part, so that none starves. This bounds how long uploads delay other connections' confirms.
 const UPLOAD_BYTES: usize = 2 << 20;
@@ -89,6 +116,8 @@ pub struct Upload {
     queued: AtomicUsize,
     deferred: AtomicBool,
     shrunk: Notify,
+    /// It belongs to the [`Outbox`], whose released definition cannot gain a field.
+    meter: AssertUnwindSafe<OnceLock<Arc<dyn OutputMeter>>>,
 }
 
 impl Upload {
@@ -99,6 +128,7 @@ impl Upload {
             queued: AtomicUsize::new(0),
             deferred: AtomicBool::new(false),
             shrunk: Notify::new(),
+            meter: AssertUnwindSafe::default(),
         }
     }
 
@@ -112,6 +142,11 @@ impl Upload {
     /// Whether the core has carried out all commands that were sent. This is exact only in an inspection.
     pub fn is_idle(&self) -> bool {
         !self.deferred.load(Ordering::Acquire) && self.queued.load(Ordering::Acquire) == 0
+    }
+
+    /// The number of commands in the core's inbox, or `None` while some of those that it has taken are deferred.
+    pub fn queued_commands(&self) -> Option<usize> {
+        (!self.deferred.load(Ordering::Acquire)).then(|| self.queued.load(Ordering::Acquire))
     }
 
     /// Call it before sending the commands to the core.

@@ -33,8 +33,8 @@ pub use config::{NodeConfig, Settings, TransientOptions};
 pub use donor::ChunkPlans;
 pub use event::{
     AdminOutcomes, AdminReply, BacklogReply, BacklogRequest, BacklogSender, CheckpointEvent, ClientEvent, ControlEvent,
-    Event, FollowerEvent, Inspection, Installed, JournalEvent, LeaseEvent, ObserverEvent, Outbox, Outgoing, ToPrimary,
-    Upload, UpstreamEvent,
+    Event, FollowerEvent, Inspection, Installed, JournalEvent, LeaseEvent, ObserverEvent, Outbox, Outgoing,
+    OutputMeter, ToPrimary, Upload, UpstreamEvent,
 };
 pub use io::{NodeIo, Target};
 pub use node::Node;

@@ -215,6 +215,24 @@ impl ClientConnection {
         self.channels.iter().map(held).sum()
     }
 
+    /// The bytes that incomplete messages hold, including their properties, and the bytes that they lack.
+    pub fn incomplete_bytes(&self) -> (usize, usize) {
+        self.channels.iter().fold((0, 0), |sum, channel| match channel {
+            Channel::Open(assembly) => assembly.add_incomplete_bytes(sum),
+            _ => sum,
+        })
+    }
+
+    /// Frees what has arrived of incomplete bodies. Their messages are emitted without those bytes, so this is only for a
+    /// caller that discards all further messages.
+    pub fn discard_incomplete_bodies(&mut self) {
+        for channel in &mut self.channels {
+            if let Channel::Open(assembly) = channel {
+                assembly.discard_body();
+            }
+        }
+    }
+
     pub fn is_open(&self) -> bool {
         self.phase == Phase::Open
     }

@@ -238,6 +238,26 @@ impl<M> Assembly<M> {
         }
     }
 
+    /// Adds the bytes held, including the properties, and the bytes missing from the message or its current part.
+    #[inline]
+    pub(crate) fn add_incomplete_bytes(&self, (held, awaited): (usize, usize)) -> (usize, usize) {
+        let Self::Body(partial) = self else { return (held, awaited) };
+        let left = usize::try_from(partial.left).unwrap_or(usize::MAX).min(partial.part_bytes - partial.held);
+        (held + partial.held + partial.properties.as_bytes().len(), awaited.saturating_add(left))
+    }
+
+    /// The bytes of properties and body that have arrived, including emitted parts.
+    pub(crate) fn arrived_bytes(&self) -> u64 {
+        let Self::Body(partial) = self else { return 0 };
+        partial.properties.as_bytes().len() as u64 + (partial.size - partial.left)
+    }
+
+    pub(crate) fn discard_body(&mut self) {
+        if let Self::Body(partial) = self {
+            (partial.body, partial.gathered, partial.held) = Default::default();
+        }
+    }
+
     /// Whether some but not all of a body has arrived.
     pub(crate) fn has_partial_body(&self) -> bool {
         matches!(self, Self::Body(partial) if partial.left < partial.size)
@@ -339,6 +359,21 @@ pub(crate) fn read_header(bytes: &Bytes, frame: Frame, max_size: u64) -> Result<
 }
 
 impl Assembly<basic::Publish> {
+    /// Copies what has arrived, so that it refers to no read buffer.
+    pub(crate) fn detach(&mut self) {
+        let head = match self {
+            Self::Idle => return,
+            Self::Header(head) => head,
+            Self::Body(partial) => {
+                let pieces: Vec<&[u8]> = partial.body.pieces().map(|piece| &piece[..]).collect();
+                partial.body = Body::new(pieces.concat().into());
+                partial.properties = partial.properties.detached();
+                &mut partial.head
+            }
+        };
+        (head.exchange, head.routing_key) = (head.exchange.detached(), head.routing_key.detached());
+    }
+
     /// The publish being assembled, without its body. `None` unless the body is emitted in parts.
     pub(crate) fn head_of_parts(&self) -> Option<Publish> {
         let Self::Body(partial) = self else { return None };

@@ -100,6 +100,11 @@ impl Properties {
         bytes.first().is_some_and(|flags| flags & HIGH != 0)
     }
 
+    /// A copy that does not keep the read buffer alive.
+    pub(crate) fn detached(&self) -> Self {
+        Self(Bytes::copy_from_slice(&self.0))
+    }
+
     /// The name of the first header in `bytes`, if it has any. This copies nothing.
     #[inline]
     pub(crate) fn first_header(bytes: &[u8]) -> Option<&[u8]> {

@@ -5,6 +5,7 @@
 mod channels;
 mod commands;
 mod handshake;
+mod incomplete;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,6 +24,7 @@ use crate::table::FieldTable;
 use crate::wire::Reader;
 
 use channels::Channel;
+use incomplete::Receiving;
 
 /// How long to wait for `connection.close-ok` before closing the socket anyway.
 const CLOSE_OK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -175,6 +177,9 @@ pub struct ServerConnection {
     handshake_deadline: Duration,
     /// Indexed by channel number. It grows to the highest number opened, which the negotiated `channel_max` bounds.
     channels: Vec<Channel>,
+    receiving: Vec<Receiving>,
+    /// The length of all frames so far.
+    consumed_bytes: u64,
     events: VecDeque<Event>,
     ended: bool,
     output: Output,
@@ -213,6 +218,8 @@ impl ServerConnection {
             phase: Phase::Header,
             is_closed_by_peer: false,
             channels: Vec::new(),
+            receiving: Vec::new(),
+            consumed_bytes: 0,
             events: VecDeque::new(),
             ended: false,
             output: Output::default(),
@@ -312,6 +319,8 @@ impl ServerConnection {
     /// Frees the spare capacity left by a burst. Call this when a connection has become idle.
     pub fn shrink_to_fit(&mut self) {
         self.events.shrink_to_fit();
+        self.review_incomplete(true);
+        self.receiving.shrink_to_fit();
         self.stash = BytesMut::from(&self.stash[..]);
     }
 
@@ -434,6 +443,7 @@ impl ServerConnection {
         let scan = frame::scan(buffer, self.max_payload(), frames);
         if scan.whole > 0 {
             let bytes = buffer.split_to(scan.whole).freeze();
+            self.consumed_bytes += scan.whole as u64;
             let mut at = 0;
             while let Some(frame) = frame::frame_at(&bytes, at) {
                 at = frame.end + 1;
@@ -451,6 +461,9 @@ impl ServerConnection {
                 if let Err(fault) = result {
                     self.fail(now, fault, false);
                 }
+            }
+            if !self.receiving.is_empty() {
+                self.review_incomplete(false);
             }
         }
         match scan.error {

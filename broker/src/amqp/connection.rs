@@ -6,11 +6,13 @@
 
 mod declaring;
 mod in_process;
+mod memory;
 mod opening;
 mod outgoing;
 mod renewal;
 mod resuming;
 mod spread_request;
+mod submitted;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -25,11 +27,12 @@ use understudy_amqp10::Protocol;
 use understudy_core::{Account, AdminCommand, Command, ConnectionId, SessionCommand};
 use understudy_management::Registration;
 use understudy_net::timer::Timer;
-use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
+use understudy_protocol::{ChannelId, End, Event, ReplyCode, ServerConfig, ServerConnection, channel};
 use understudy_record::ShortStr;
 
 use self::declaring::Declaring;
 pub(super) use self::in_process::PIPE_BYTES;
+use self::memory::{Allowance, Memory};
 use self::outgoing::next_piece;
 use super::flow_control::{Admission, Conditions, Decision, FlowControl, Notice, Wake};
 use super::large::Streaming;
@@ -48,13 +51,6 @@ use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, wire};
 /// The maximum number of outbox entries in one batch.
 const OUTBOX_BATCH: usize = 64;
 
-/// The memory limit for incomplete messages, on all channels of a connection together. Each message takes up to 1 MiB
-/// before its parts go to the log. A client that sends messages in sequence has only one incomplete message.
-const MAX_ASSEMBLING_BYTES: usize = 64 << 20;
-
-/// The number of bytes to read between two checks of [`MAX_ASSEMBLING_BYTES`].
-const ASSEMBLING_CHECK_BYTES: usize = 256 << 10;
-
 /// The time to spend on input before other tasks run. On the core thread this also ends a batch, and small batches cost more syncs.
 const INPUT_SLICE: Duration = Duration::from_millis(1);
 
@@ -69,6 +65,7 @@ pub(super) struct Connection {
     flow_control: FlowControl,
     declaring: Declaring,
     traffic: Traffic,
+    memory: Memory,
     outbox: Outbox,
     inbox: mpsc::UnboundedReceiver<Outgoing>,
     /// The large message that is being sent. Later output waits in `held`.
@@ -119,6 +116,7 @@ impl Connection {
         };
         Self {
             traffic: Traffic::new(amqp.metrics.clone()),
+            memory: Memory::new(amqp.memory.unassigned()),
             amqp,
             peer,
             id,
@@ -161,8 +159,6 @@ impl Connection {
         // TLS may buffer bytes that it has accepted.
         let mut unflushed = false;
         let mut untaken = Untaken::default();
-        // Bytes read since the size of incomplete messages was last checked.
-        let mut unchecked_bytes = 0;
         let mut next_probe = None;
         let mut timer = Timer::default();
         let mut input_time = Duration::ZERO;
@@ -175,8 +171,8 @@ impl Connection {
                 tokio::task::yield_now().await;
             }
             let is_upload_full = self.registered && upload.is_full();
-            let Decision { sendable, may_read, may_encode, expects_client_to_read, probes, wake, .. } =
-                self.control_flow(is_upload_full);
+            let (decision, allowance) = self.control_flow(is_upload_full, buffer.shrinks_at().is_some());
+            let Decision { sendable, may_read, may_encode, expects_client_to_read, probes, wake, .. } = decision;
             next_probe = probes.then(|| next_probe.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
             if self.flow_control.is_empty() {
                 self.declaring.start(&self.amqp.runtimes.listeners);
@@ -187,7 +183,14 @@ impl Connection {
             let send_deadline = untaken.since(has_output && expects_client_to_read);
             let send_deadline = send_deadline.map(|since| since + self.amqp.config.clients.send_timeout);
             let timeout = self.protocol.poll_timeout().map(|at| self.amqp.started + at);
-            let deadlines = [timeout, send_deadline, buffer.shrinks_at(), self.expires(), self.attach_deadline()];
+            let deadlines = [
+                timeout,
+                send_deadline,
+                buffer.shrinks_at(),
+                self.expires(),
+                self.attach_deadline(),
+                allowance.deadline,
+            ];
             let deadline = deadlines.into_iter().flatten().min();
             let output = self.protocol.output();
             tokio::select! {
@@ -210,8 +213,10 @@ impl Connection {
                     self.drain_events().await;
                 }
                 () = upload.shrunk(), if is_upload_full => {}
+                () = poll_fn(|context| self.memory.poll_turn(context)), if !allowance.may_read => {}
                 written = write_some(&mut writing, output), if has_output => {
                     untaken = Untaken::default();
+                    self.memory.note_written();
                     match written {
                         Ok(written) => unflushed = written == Written::Some,
                         Err(error) => {
@@ -233,14 +238,7 @@ impl Connection {
                             Some(_) => self.protocol.handle_bytes(began, buffer.bytes()),
                             None => {}
                         },
-                        Ok(count) => {
-                            self.protocol.handle_bytes(began, buffer.bytes());
-                            unchecked_bytes += count;
-                        }
-                    }
-                    if unchecked_bytes > ASSEMBLING_CHECK_BYTES {
-                        unchecked_bytes = 0;
-                        self.limit_incomplete_messages();
+                        Ok(_) => self.handle_input(began, buffer.bytes()),
                     }
                     self.drain_events().await;
                     input_time += self.now() - began;
@@ -249,7 +247,11 @@ impl Connection {
                     if buffer.shrink(Instant::now()) {
                         self.protocol.shrink_to_fit();
                     }
-                    if send_deadline.is_some_and(|at| at <= Instant::now()) {
+                    if self.handle_memory_timeout(may_read) { return self.end().await }
+                    let is_late = send_deadline.is_some_and(|at| at <= Instant::now());
+                    if is_late && self.memory.is_excused() {
+                        untaken = Untaken::default();
+                    } else if is_late {
                         self.amqp.metrics.unread_connections.inc();
                         let timeout = self.amqp.config.clients.send_timeout;
                         tracing::warn!(peer = %self.peer, user = %self.user, "closing the connection: the client has not read any data for {timeout:?}");
@@ -290,10 +292,12 @@ impl Connection {
     }
 
     /// Makes the next flow control decision, and sends `connection.blocked` or `connection.unblocked` if it says so.
-    fn control_flow(&mut self, is_upload_full: bool) -> Decision {
-        let shared = self.amqp.core.shared();
+    fn control_flow(&mut self, is_upload_full: bool, is_busy: bool) -> (Decision, Allowance) {
         let output_bytes = self.protocol.output().remaining();
         let deferred = self.streaming.as_ref().map_or(0, |streaming| self.protocol.deferred_bytes(streaming.channel));
+        let unsent_bytes = self.outbox.pending_bytes.load(Ordering::Acquire) + deferred + output_bytes;
+        let allowance = self.review_memory(unsent_bytes, is_busy);
+        let shared = self.amqp.core.shared();
         let flow = shared.flow.borrow();
         let admission = self.flow_control.admission(&flow, shared.workers_may_publish());
         let decision = self.flow_control.decide(Conditions {
@@ -305,25 +309,20 @@ impl Connection {
             is_declaring: self.declaring.is_waiting(),
             is_upload_full,
             output_bytes,
-            unsent_bytes: self.outbox.pending_bytes.load(Ordering::Acquire) + deferred + output_bytes,
+            unsent_bytes,
+            lacks_memory: !allowance.may_read,
+            has_waited_long: allowance.has_waited_long,
+            is_overfull: allowance.is_overfull,
         });
         if let Some(notice) = decision.notice {
             match &*flow {
                 Flow::Blocked(reason) if notice == Notice::Blocked => self.protocol.block(reason),
+                _ if notice == Notice::Blocked => self.protocol.block(&self.memory.blocked_reason()),
                 _ => self.protocol.unblock(),
             }
             self.listing.iter().for_each(|listing| listing.set_blocked(notice == Notice::Blocked));
         }
-        decision
-    }
-
-    /// Closes the connection if its incomplete messages use too much memory.
-    fn limit_incomplete_messages(&mut self) {
-        let held = self.protocol.assembling_bytes();
-        if held > MAX_ASSEMBLING_BYTES {
-            let text = format!("incomplete messages use {held} bytes, more than the limit of {MAX_ASSEMBLING_BYTES}");
-            self.protocol.close_connection(self.now(), ReplyCode::ResourceError, &text, MethodId::NONE);
-        }
+        (decision, allowance)
     }
 
     /// Handles protocol events up to a held publish or a waiting declaration. Later events wait too, even a close.
@@ -337,8 +336,14 @@ impl Connection {
                     Box::pin(self.authenticate(&mechanism, response)).await
                 }
                 Event::Open { virtual_host } => Box::pin(self.open(&virtual_host)).await,
-                Event::ChannelOpen(channel) => self.push(channel, Command::ChannelOpen),
-                Event::ChannelClose(channel) => self.push(channel, Command::ChannelClose),
+                Event::ChannelOpen(channel) => match self.memory.open_channel(channel) {
+                    Ok(()) => self.push(channel, Command::ChannelOpen),
+                    Err(refusal) => Box::pin(self.refuse_object(refusal, channel::Open::ID)).await,
+                },
+                Event::ChannelClose(channel) => {
+                    self.memory.close_channel(channel);
+                    self.push(channel, Command::ChannelClose);
+                }
                 Event::PublishBegin(channel, head) => self.push(channel, wire::publish_begin(head)),
                 Event::PublishPart(channel, body) => {
                     self.outbox.upload.add(body.len());
@@ -348,6 +353,9 @@ impl Connection {
                 Event::Method(channel, method) => {
                     self.note_identity(&method);
                     let (id, name) = (method.id(), method.name());
+                    if let Err(refusal) = self.charge_method(channel, &method) {
+                        return Box::pin(self.refuse_object(refusal, id)).await;
+                    }
                     match wire::command(method) {
                         Some(command) => self.submit(channel, command),
                         None => {
@@ -367,6 +375,7 @@ impl Connection {
                     self.flush_commands().await;
                     self.flow_control.forget_channel(channel);
                     self.traffic.forget(channel);
+                    self.memory.close_channel(channel);
                     _ = self.amqp.clients.send(ClientEvent::ChannelFailed { id: self.id, channel }).await;
                 }
                 Event::UpdateSecret { secret, .. } => Box::pin(self.update_secret(&secret)).await,
@@ -384,6 +393,7 @@ impl Connection {
     fn take_commands(&mut self, count: usize) -> Vec<(ChannelId, Command)> {
         let taken = self.flow_control.take(count, self.admission());
         self.outbox.upload.add_queued(taken.len());
+        self.memory.note_submitted(taken.len(), self.flow_control.is_empty());
         self.traffic.add_up();
         taken
     }
@@ -443,6 +453,7 @@ impl Connection {
     }
 
     async fn end(&mut self) {
+        self.memory.release();
         if self.registered {
             // Acknowledgements that were read take effect, although no reply can be written. Held publishes do not.
             let commands = self.take_commands(self.flow_control.sendable(self.admission()));

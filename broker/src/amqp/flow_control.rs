@@ -51,6 +51,12 @@ pub(super) struct Conditions {
     pub(super) is_declaring: bool,
     /// Too much of the client's input is uncommitted, or is still queued or deferred in the core.
     pub(super) is_upload_full: bool,
+    /// The virtual host has no memory for more of the client's input.
+    pub(super) lacks_memory: bool,
+    /// That has lasted long enough to tell the client.
+    pub(super) has_waited_long: bool,
+    /// The virtual host has no memory for more output, and this client holds some of it.
+    pub(super) is_overfull: bool,
     /// Encoded bytes that wait for the socket.
     pub(super) output_bytes: usize,
     /// All bytes on their way to the client, including `output_bytes`.
@@ -118,12 +124,13 @@ impl FlowControl {
     /// The caller must send the decision's [`Notice`], if it has one.
     pub(super) fn decide(&mut self, now: Conditions) -> Decision {
         let is_blocked = now.admission == Admission::Blocked;
-        let is_stopped_amid_publish = is_blocked && now.is_amid_publish;
+        let is_stopped_amid_publish = is_blocked && (now.is_amid_publish || now.lacks_memory);
         self.is_publisher |= is_stopped_amid_publish;
         let notice = self.next_notice(now);
         let sendable = self.sendable(now.admission);
-        let is_throttled = is_stopped_amid_publish || now.is_upload_full;
-        let has_backlog = !self.commands.is_empty() || now.is_declaring || now.unsent_bytes > OVERFULL_BYTES;
+        let is_throttled = is_stopped_amid_publish || now.is_upload_full || now.lacks_memory;
+        let has_backlog =
+            !self.commands.is_empty() || now.is_declaring || now.is_overfull || now.unsent_bytes > OVERFULL_BYTES;
         let waits = self.is_blocked || is_stopped_amid_publish || sendable < self.commands.len();
         let wake = match () {
             () if waits || now.admission == Admission::Exempt => Wake::OnChange,
@@ -135,7 +142,7 @@ impl FlowControl {
             may_read: !(is_throttled || has_backlog || now.is_over),
             may_encode: now.output_bytes < OUTPUT_BYTES,
             expects_client_to_read: !(is_throttled || self.holds_publish(|| now.admission)),
-            probes: is_stopped_amid_publish || is_blocked && self.first_publish.is_some(),
+            probes: is_stopped_amid_publish || now.has_waited_long || is_blocked && self.first_publish.is_some(),
             notice,
             wake,
         }
@@ -144,7 +151,8 @@ impl FlowControl {
     fn next_notice(&mut self, now: Conditions) -> Option<Notice> {
         let notice = match now.admission {
             Admission::Blocked if !self.is_blocked && self.is_publisher && now.is_open => Notice::Blocked,
-            Admission::Open | Admission::Exempt if self.is_blocked => Notice::Unblocked,
+            _ if now.has_waited_long && !self.is_blocked => Notice::Blocked,
+            Admission::Open | Admission::Exempt if self.is_blocked && !now.has_waited_long => Notice::Unblocked,
             _ => return None,
         };
         self.is_blocked = notice == Notice::Blocked;
@@ -160,6 +168,11 @@ impl FlowControl {
     pub(super) fn sendable(&self, admission: Admission) -> usize {
         let before_publish = self.first_publish.filter(|_| self.holds_publish(|| admission));
         self.gets.sendable(&self.commands).min(before_publish.unwrap_or(usize::MAX))
+    }
+
+    /// Whether a publish, or a part of one, has been read and not taken.
+    pub(super) fn has_publish(&self) -> bool {
+        self.first_publish.is_some()
     }
 
     /// Whether every command has been taken.
@@ -255,6 +268,9 @@ mod tests {
             ("", amid(Paused), "0 read encode timeout None Never"),
             ("", amid(Blocked), "0 encode probe Some(Blocked) OnChange"),
             ("", Conditions { is_upload_full: true, ..with(Open) }, "0 encode None Never"),
+            ("", Conditions { lacks_memory: true, ..with(Open) }, "0 encode None Never"),
+            ("", Conditions { lacks_memory: true, ..with(Blocked) }, "0 encode probe Some(Blocked) OnChange"),
+            ("", Conditions { is_overfull: true, ..with(Open) }, "0 encode timeout None Never"),
             ("", Conditions { is_declaring: true, ..with(Open) }, "0 encode timeout None Never"),
             ("", Conditions { is_over: true, ..with(Open) }, "0 encode timeout None Never"),
             ("", Conditions { output_bytes: OUTPUT_BYTES, ..with(Open) }, "0 read timeout None Never"),

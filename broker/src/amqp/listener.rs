@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use understudy_net::listen::canonical;
+use understudy_net::listen::{canonical, configure_client};
 use understudy_net::proxy_protocol::ProxyError;
 use understudy_net::tls::{self, AmqpsMetrics, ClientCertificate};
 use understudy_node::ClientRoute;
@@ -83,7 +83,7 @@ impl ClientListener {
         place: OwnedSemaphorePermit,
         relocation: Relocation,
     ) {
-        _ = stream.set_nodelay(true);
+        configure_client(&stream);
         let address = match self.amqp.config.clients.proxies.client(&mut stream, source).await {
             Ok(address) => address,
             Err(ProxyError::Closed) => return,
@@ -159,6 +159,8 @@ impl ClientListener {
                         door: self.amqp.core.shared().door.subscribe(),
                         deadline,
                         grace: self.amqp.config.backup_timeout,
+                        memory: self.amqp.memory.unassigned(),
+                        unread_timeout: self.amqp.unread_timeout(),
                     };
                     match Box::pin(relay(stream, route, peer.to_relay(self.amqp.config.name.as_str()), opened)).await {
                         Ok(()) => return,

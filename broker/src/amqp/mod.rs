@@ -3,6 +3,7 @@
 
 mod connection;
 mod discovery;
+mod excuse;
 mod flow_control;
 mod gets;
 mod header;
@@ -17,12 +18,13 @@ mod translated;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, mpsc};
 use understudy_journal::LogReader;
 use understudy_management::Connections;
+use understudy_net::memory::MemoryAccount;
 use understudy_net::{read_buffer, socket};
 use understudy_node::ClientEvent;
 use understudy_protocol::ServerConfig;
@@ -40,6 +42,12 @@ use crate::links::{self, Unbinds};
 use crate::metrics::Metrics;
 use crate::peers::{AddressBook, RelayTarget, Relayed};
 
+/// Enough for a few hundred connections, or a few messages of the largest size that is held whole.
+const MIN_MEMORY_BYTES: usize = 8 << 20;
+
+/// A healthy client can pause for a second, for example to collect garbage.
+const MIN_UNREAD_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(crate) struct Parts {
     pub(crate) config: Arc<Config>,
     pub(crate) started: Instant,
@@ -51,6 +59,7 @@ pub(crate) struct Parts {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) connections: Arc<Connections>,
     pub(crate) runtimes: ClientRuntimes,
+    pub(crate) memory: Arc<MemoryAccount>,
 }
 
 /// The state that all connections share.
@@ -77,12 +86,14 @@ pub(crate) struct Amqp {
     /// The uncommitted bytes of large messages, on all connections together.
     uploads: Arc<AtomicUsize>,
     unbinds: Arc<Unbinds>,
+    memory: Arc<MemoryAccount>,
     runtimes: ClientRuntimes,
 }
 
 impl Amqp {
     pub(crate) fn start(parts: Parts, addresses: AddressBook) -> Arc<Self> {
-        let Parts { config, started, core, clients, reader, auth, group, metrics, connections, runtimes } = parts;
+        let Parts { config, started, core, clients, reader, auth, group, metrics, connections, runtimes, memory } =
+            parts;
         let server = properties::server_config(&config);
         let (shared, properties) = (core.shared().clone(), server.server_properties.clone());
         Arc::new(Self {
@@ -92,6 +103,7 @@ impl Amqp {
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
             unbinds: Arc::default(),
+            memory,
             runtimes,
             config,
             started,
@@ -106,6 +118,11 @@ impl Amqp {
         })
     }
 
+    /// The clients' part of the process's memory limit.
+    pub(crate) fn memory_limit(process_limit: u64) -> usize {
+        usize::try_from(process_limit / 5).unwrap_or(usize::MAX).max(MIN_MEMORY_BYTES)
+    }
+
     pub(crate) fn link_host(self: &Arc<Self>) -> links::Host {
         links::Host {
             core: self.core.clone(),
@@ -114,6 +131,11 @@ impl Amqp {
             credentials_dir: self.config.links.credentials_dir.clone(),
             unbinds: self.unbinds.clone(),
         }
+    }
+
+    /// The send timeout for a client whose unread output takes memory that others need.
+    fn unread_timeout(&self) -> Duration {
+        MIN_UNREAD_TIMEOUT.max(self.config.clients.send_timeout / 6)
     }
 
     /// The limits, mechanisms and server properties that the handshake offers to this client.

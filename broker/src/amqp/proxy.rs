@@ -1,5 +1,6 @@
 //! Drives the [`Proxy`] of one client in a virtual host that has proxy queues or exchanges.
 
+mod memory;
 mod routes;
 
 use std::future::poll_fn;
@@ -16,8 +17,10 @@ use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::timer::Timer;
 use understudy_protocol::{ChannelId, ClientConfig, FieldTable, FieldValue, MethodId, ReplyCode, ServerConnection};
 
+use self::memory::Memory;
 use self::routes::{Refusal, Routes};
 use super::Amqp;
+use super::excuse::Excuse;
 use super::socket::part;
 use crate::links::{Socket, dial};
 use crate::peers::RELAY_LOST;
@@ -37,6 +40,9 @@ const REQUESTS_PER_SLICE: u32 = 256;
 /// How long a connection that has ended may take to write its last bytes.
 const LINGER: Duration = Duration::from_secs(15);
 
+/// How often the [`Excuse`] is reviewed while the brokers are not read.
+const EXCUSE_INTERVAL: Duration = Duration::from_secs(1);
+
 struct Driver {
     amqp: Arc<Amqp>,
     proxy: Proxy,
@@ -45,6 +51,8 @@ struct Driver {
     sockets: Vec<Socket>,
     upstreams: Vec<(Arc<Upstream>, BrokerId)>,
     routes: Routes,
+    memory: Memory,
+    excuse: Excuse,
     timer: Timer,
     /// When to drop a client that does not read, or whose connection has ended.
     deadline: Option<Instant>,
@@ -57,6 +65,7 @@ pub(super) async fn serve(
     home: DuplexStream,
     info: ConnectionInfo,
     is_relayed: bool,
+    excuse: Excuse,
 ) {
     let defaults = ClientConfig::default();
     let capabilities = capabilities_for(&protocol, &defaults);
@@ -71,6 +80,8 @@ pub(super) async fn serve(
         client,
         sockets: vec![Socket::new(home, ReadBuffer::default())],
         upstreams: Vec::new(),
+        memory: Memory::new(amqp.memory.tenant(&info.vhost.to_text())),
+        excuse,
         routes: Routes::new(amqp.clone(), info),
         timer: Timer::default(),
         deadline: None,
@@ -96,9 +107,10 @@ pub(super) async fn serve(
             return;
         }
     }
-    drop(driver.sockets);
+    let is_closed_by_peer = driver.proxy.client().is_closed_by_peer();
+    drop((driver.sockets, driver.proxy, driver.memory));
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
-    if driver.proxy.client().is_closed_by_peer() {
+    if is_closed_by_peer {
         understudy_net::socket::await_hang_up(&mut reading).await;
     }
     part(&mut reading, &mut writing).await;
@@ -158,11 +170,13 @@ impl Driver {
 
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (now, unsent) = (self.now(), self.proxy.client().output().len());
-        let reads_brokers = unsent < OUTPUT_BYTES || !self.proxy.client().is_open();
+        let is_stalled = unsent >= OUTPUT_BYTES && self.proxy.client().is_open();
+        let reads_brokers = self.memory.admits_replies(context, &mut self.proxy, is_stalled) && !is_stalled;
         let is_overfull = unsent as u64 > OVERFULL_BYTES + self.amqp.server.max_message_bytes;
         let has_room =
             !is_overfull && self.proxy.brokers().all(|it| it.is_closed() || it.output().len() < OUTPUT_BYTES);
-        let reads_client = has_room && self.proxy.wants_requests();
+        let reads_client =
+            self.memory.admits_requests(context, &mut self.proxy) && has_room && self.proxy.wants_requests();
 
         let mut progress = self.client.transfer(context, now, self.proxy.client(), reads_client);
         for (connection, socket) in self.proxy.brokers().zip(&mut self.sockets) {
@@ -172,6 +186,7 @@ impl Driver {
             }
         }
         let client = self.proxy.client();
+        self.excuse.review(self.memory.replies_wait(), is_stalled, client.output().len() < unsent);
         if !reads_client {
             client.handle_unread(now);
         }
@@ -185,8 +200,13 @@ impl Driver {
             (false, true) => self.deadline.or(Some(Instant::now() + self.amqp.config.clients.send_timeout)),
             (false, false) => None,
         };
-        let wake = self.proxy.poll_timeout().map(|at| self.amqp.started + at).into_iter().chain(self.deadline).min();
+        let timeout = self.proxy.poll_timeout().map(|at| self.amqp.started + at);
+        let review = (!reads_brokers).then(|| Instant::now() + EXCUSE_INTERVAL);
+        let wake = [timeout, self.deadline, review, self.memory.recheck_at()].into_iter().flatten().min();
         if self.timer.poll_until(context, wake).is_ready() {
+            if let Some(text) = self.memory.check_deadline(self.amqp.config.clients.send_timeout) {
+                self.proxy.client().close_connection(now, ReplyCode::ResourceError, &text, MethodId::NONE);
+            }
             self.proxy.handle_timeout(self.now());
             progress = true;
         }

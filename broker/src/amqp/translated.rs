@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use tokio::io::DuplexStream;
 use understudy_amqp10::Translator;
+use understudy_net::memory::{Direction, Held, Share};
 use understudy_net::pump::{Machine, Socket, Stream};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::{Untaken, await_hang_up, part};
@@ -23,6 +24,7 @@ use understudy_record::ShortStr;
 use understudy_session::{Request, Session, SessionConfig, SessionEvent};
 
 use super::connection::{Connection, PIPE_BYTES};
+use super::excuse::Excuse;
 use super::relocation::Relocation;
 use super::{Amqp, Peer};
 use crate::config::Users;
@@ -39,6 +41,9 @@ const CONGESTED_BYTES: usize = 16 << 20;
 
 /// During an alarm, a client is not read once its incomplete messages and open transactions exceed this.
 const ALARM_BYTES: usize = 256 << 10;
+
+/// Room for other messages and requests beside one message of the largest size.
+const PARTIAL_SLACK_BYTES: u64 = 1 << 20;
 
 /// How long the last requests of a client that has gone may take.
 const LINGER: Duration = Duration::from_secs(5);
@@ -58,6 +63,9 @@ struct Driver {
     login: Option<ClientConnection>,
     session: Session,
     is_blocked: bool,
+    to_broker: Share,
+    to_client: Share,
+    excuse: Excuse,
     untaken: Untaken,
     /// Since when [`ALARM_BYTES`] has stopped the client.
     alarmed_since: Option<Instant>,
@@ -80,6 +88,9 @@ pub(super) async fn serve(
     translator.handle_bytes(now, buffer.bytes());
     let config = SessionConfig { secret: rand::random(), timeout: Duration::ZERO, max_buffered_bytes: SESSION_BYTES };
     let mut driver = Driver {
+        to_broker: Share::new(amqp.memory.unassigned(), Direction::ToBroker),
+        to_client: Share::new(amqp.memory.unassigned(), Direction::ToClient),
+        excuse: Excuse::new(amqp.unread_timeout()),
         amqp,
         peer,
         relocation,
@@ -103,9 +114,10 @@ pub(super) async fn serve(
         }
         poll_fn(|context| driver.poll_progress(context)).await;
     }
-    drop(driver.pipe);
+    let is_closed_by_peer = driver.translator.is_closed_by_peer();
+    drop((driver.pipe, driver.translator, driver.session, driver.to_broker, driver.to_client));
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
-    if driver.translator.is_closed_by_peer() {
+    if is_closed_by_peer {
         await_hang_up(&mut reading).await;
     }
     part(&mut reading, &mut writing).await;
@@ -131,7 +143,10 @@ impl Driver {
         while let Some(event) = self.translator.poll_event() {
             any = true;
             match event {
-                Event::Publish(channel, publish) => self.session.submit(channel, Request::Publish(publish)),
+                Event::Publish(channel, publish) => {
+                    self.to_broker.note_complete();
+                    self.session.submit(channel, Request::Publish(publish));
+                }
                 Event::Method(channel, method) => self.session.submit(channel, Request::Method(method)),
                 Event::ChannelOpen(channel) => self.session.submit(channel, Request::OpenChannel),
                 Event::ChannelClose(channel) => self.session.submit(channel, Request::CloseChannel),
@@ -139,6 +154,9 @@ impl Driver {
                     self.log_in(&mechanism, &response, client_properties);
                 }
                 Event::Open { virtual_host } => {
+                    let tenant = self.amqp.memory.tenant(&virtual_host.to_text());
+                    self.to_broker = Share::new(tenant.clone(), Direction::ToBroker);
+                    self.to_client = Share::new(tenant, Direction::ToClient);
                     self.login.iter_mut().for_each(|link| link.open_virtual_host(virtual_host.clone()))
                 }
                 Event::UpdateSecret { secret, reason } => {
@@ -172,6 +190,10 @@ impl Driver {
                     self.is_blocked = event != SessionEvent::Unblocked;
                     self.translator.handle_session_event(event);
                 }
+                SessionEvent::Delivery(..) | SessionEvent::Return(..) => {
+                    self.to_client.note_complete();
+                    self.translator.handle_session_event(event);
+                }
                 event => self.translator.handle_session_event(event),
             }
         }
@@ -195,7 +217,7 @@ impl Driver {
         self.login.insert(ClientConnection::new(self.amqp.started.elapsed(), config)).defer_open();
         let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
         self.pipe = Some(Socket::unboxed(ours, ReadBuffer::default()));
-        let connection = Connection::new(self.amqp.clone(), self.peer.clone());
+        let connection = Connection::new(self.amqp.clone(), self.peer.clone()).behind_pipe(self.excuse.flag());
         self.amqp.runtimes.spawn(|relocation| connection.relocating(relocation).run(theirs));
     }
 
@@ -246,29 +268,38 @@ impl Driver {
 
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (now, unsent) = (self.now(), self.translator.output().len());
-        let reads_broker = self.linger.is_some() || unsent < OUTPUT_BYTES && self.translator.wants_deliveries();
+        let reads_broker = self.admits_deliveries(context, unsent) || self.linger.is_some();
         // Without the broker's reports the session cannot empty.
         let has_room = !self.session.is_full() || !reads_broker && self.session.buffered_bytes() < CONGESTED_BYTES;
         let is_overfull = unsent as u64 > CONGESTED_BYTES as u64 + self.amqp.server.max_message_bytes;
         let is_alarmed = self.translator.assembling_bytes() > ALARM_BYTES
             && matches!(*self.amqp.core.shared().flow.borrow(), Flow::Blocked(_));
         self.alarmed_since = is_alarmed.then(|| self.alarmed_since.unwrap_or_else(Instant::now));
-        let reads_client = has_room && !is_alarmed && !is_overfull && self.translator.wants_input();
+        let is_congested = unsent >= OUTPUT_BYTES || !self.translator.wants_deliveries() || self.to_client.is_waiting();
+        let has_memory = self.admits_requests(context, is_alarmed || self.is_blocked || is_congested);
+        let reads_client = has_room && has_memory && !is_alarmed && !is_overfull && self.translator.wants_input();
 
         let mut progress =
             self.client.transfer(context, now, &mut Client(&mut self.translator, self.amqp.started), reads_client);
         if let Some((pipe, link)) = self.pipe.as_mut().zip(self.login.as_mut().or(self.session.link())) {
             progress |= pipe.transfer(context, now, link, reads_broker);
         }
-        if progress || !reads_client {
+        if progress || !reads_client || !reads_broker {
             self.upkeep.get_or_insert_with(|| Instant::now() + UPKEEP_INTERVAL);
         }
         let is_stalled =
             unsent > 0 && self.translator.output().len() >= unsent && !self.is_blocked && self.linger.is_none();
         let send_deadline = self.untaken.since(is_stalled).map(|since| since + self.amqp.config.clients.send_timeout);
+        self.excuse.review(
+            self.to_client.is_waiting(),
+            unsent >= OUTPUT_BYTES,
+            self.translator.output().len() < unsent,
+        );
+        let rechecks = self.to_broker.recheck_at().into_iter().chain(self.to_client.recheck_at()).min();
         let timeout = self.translator.poll_timeout().map(|at| self.amqp.started + at);
         let buffers = [self.client.shrinks_at(), self.pipe.as_ref().and_then(Socket::shrinks_at)];
-        let wake = [timeout, send_deadline, self.upkeep, self.linger].into_iter().chain(buffers).flatten().min();
+        let wake =
+            [timeout, send_deadline, self.upkeep, self.linger, rechecks].into_iter().chain(buffers).flatten().min();
         if self.timer.poll_until(context, wake).is_ready() {
             self.handle_timeout(reads_client, send_deadline);
             progress = true;
@@ -276,11 +307,53 @@ impl Driver {
         if progress { Poll::Ready(()) } else { Poll::Pending }
     }
 
+    /// Charges what is on its way to the client, and returns whether the session's link may be read.
+    fn admits_deliveries(&mut self, context: &mut Context<'_>, output: usize) -> bool {
+        let (partial, awaited) = match self.session.link() {
+            Some(link) if self.translator.is_closed() => {
+                link.discard_incomplete_bodies();
+                (0, 0)
+            }
+            link => link.map_or((0, 0), |link| link.incomplete_bytes()),
+        };
+        let unsent = self.translator.unsent_bytes();
+        let is_stalled = output >= OUTPUT_BYTES || !self.translator.wants_deliveries();
+        let held = Held::new(output + unsent, partial).awaiting(awaited).stalled(is_stalled);
+        // The flow that would let unsent deliveries leave may be waiting for an answer from the broker.
+        (self.to_client.admits(context, held) || unsent > 0 && self.translator.awaits_answer()) && !is_stalled
+    }
+
+    /// Charges what is on its way to the broker, and returns whether there is memory for more.
+    fn admits_requests(&mut self, context: &mut Context<'_>, is_stalled: bool) -> bool {
+        let (partial, one_message) = (self.translator.assembling_bytes(), self.amqp.server.max_message_bytes);
+        if partial as u64 > one_message + PARTIAL_SLACK_BYTES
+            && partial > self.amqp.memory.limit()
+            && !self.translator.is_closed()
+        {
+            let text = format!(
+                "incomplete messages and open transactions use {partial} bytes, more than the client memory; commit more \
+                 often, or raise the broker's memory limit"
+            );
+            self.translator.close_connection(ReplyCode::ResourceError, &text);
+            context.waker().wake_by_ref();
+        }
+        self.to_broker.admits(context, Held::new(self.session.buffered_bytes(), partial).stalled(is_stalled))
+    }
+
     fn handle_timeout(&mut self, reads_client: bool, send_deadline: Option<Instant>) {
         let now = Instant::now();
         if send_deadline.is_some_and(|at| at <= now) {
             self.amqp.metrics.unread_connections.inc();
             let text = format!("the client has not read any data for {:?}", self.amqp.config.clients.send_timeout);
+            self.translator.close_connection(ReplyCode::ResourceError, &text);
+        }
+        let timeout = self.amqp.config.clients.send_timeout;
+        if self.to_client.has_overstayed(timeout, false) || self.to_broker.has_overstayed(timeout, !reads_client) {
+            let text = format!(
+                "a message or transaction has held up others for {timeout:?}: {}; send and receive faster, or raise the \
+                 broker's memory limit",
+                self.to_client.tenant().describe()
+            );
             self.translator.close_connection(ReplyCode::ResourceError, &text);
         }
         // This client's memory may be what keeps the alarm on.

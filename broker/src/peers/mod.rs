@@ -36,7 +36,7 @@ pub(crate) use file_end::FileEnd;
 pub(crate) use locator::Locator;
 pub(crate) use observation::serve_standbys;
 pub(crate) use older_backups::OlderBackups;
-pub(crate) use relay::{RelayRoute, relay};
+pub(crate) use relay::{RELAY_BUFFER_BYTES, RelayRoute, relay};
 pub(crate) use relay_pool::RelayPool;
 pub(crate) use relayed::{RELAY_LOST, RelayTarget, Relayed};
 pub(crate) use replica::ReplicaService;

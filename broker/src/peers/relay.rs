@@ -1,16 +1,18 @@
 //! A backup's end of a proxied client. The client's bytes travel to the primary over mutual TLS, so the primary can
 //! trust the client address that the backup reports.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+use understudy_net::memory::{Direction, Share, Tenant};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::sleep_until;
 use understudy_node::ClientRoute;
@@ -24,7 +26,11 @@ use super::relay_pool::{RelayPool, RelaySlot};
 use understudy_net::socket::part;
 
 /// Messages in flight in each direction. A full channel applies backpressure to the sender's socket.
-pub(super) const PIECES_IN_FLIGHT: usize = 4;
+pub(super) const PIECES_IN_FLIGHT: usize = 2;
+
+/// What either broker holds for one direction of a relay whose receiver does not read: the HTTP/2 window, or the messages
+/// that wait for it.
+pub(crate) const RELAY_BUFFER_BYTES: usize = 320 << 10;
 
 /// How long the primary may take to read a disconnected client's remaining data, and then to answer `EndRelay`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,6 +45,10 @@ pub(crate) struct RelayRoute<'a> {
     pub(crate) deadline: Instant,
     /// How long a replaced primary has to close the client itself. One that is frozen or partitioned never does.
     pub(crate) grace: Duration,
+    /// Shared by all relays, because a backup does not know its clients' virtual hosts.
+    pub(crate) memory: Arc<Tenant>,
+    /// How long a client may read nothing while there is no room for its buffers.
+    pub(crate) unread_timeout: Duration,
 }
 
 /// Copies bytes between a client and the primary, until either side closes or the primary is replaced. `first`
@@ -61,7 +71,12 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     let (mut reading, mut writing) = tokio::io::split(client);
     let upward = async {
         let mut buffer = ReadBuffer::default();
+        let mut share = Share::new(route.memory.clone(), Direction::ToBroker);
         loop {
+            // Without room the client is read in small pieces, which is slower but stops nobody.
+            if !share.try_reserve(buffer.shrinks_at().map_or(0, |_| RELAY_BUFFER_BYTES)) {
+                buffer = ReadBuffer::default();
+            }
             let shrinks_at = buffer.shrinks_at();
             tokio::select! {
                 read = buffer.read(&mut reading, 0) => {
@@ -77,8 +92,7 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     };
     let downward = async {
         while let Ok(Some(piece)) = answer.message().await.inspect_err(|_| slot.retire()) {
-            // TLS buffers the data until it is flushed.
-            if writing.write_all(&piece.data).await.is_err() || writing.flush().await.is_err() {
+            if !route.write(&mut writing, &piece.data).await {
                 return;
             }
         }
@@ -124,6 +138,27 @@ impl RelayRoute<'_> {
             () = tokio::time::sleep_until(self.deadline) => Err("it does not respond".to_owned()),
             Ok(_) = route.wait_for(|it| self.leads_elsewhere(it)) => Err("it is no longer the primary".to_owned()),
         }
+    }
+
+    /// Returns whether the client has taken the data. The stream's window fills while it does not, which needs room.
+    async fn write(&self, client: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> bool {
+        // TLS buffers the data until it is flushed.
+        let mut write = pin!(async { client.write_all(data).await.is_ok() && client.flush().await.is_ok() });
+        if let Some(is_written) = write.as_mut().now_or_never() {
+            return is_written;
+        }
+        let mut share = Share::new(self.memory.clone(), Direction::ToClient);
+        if share.try_reserve(RELAY_BUFFER_BYTES) {
+            return write.await;
+        }
+        let timeout = self.unread_timeout;
+        Box::pin(tokio::time::timeout(timeout, write)).await.unwrap_or_else(|_| {
+            tracing::warn!(
+                "closing a proxied client connection: the client has not read its data for {timeout:?}, and the client \
+                 memory is full; set a prefetch limit or raise the broker's memory limit"
+            );
+            false
+        })
     }
 
     /// Completes once `grace` has passed since another replica became the primary.

@@ -22,8 +22,8 @@ use crate::auth::Peer;
 /// The error on a proxied stream when the backup is lost. The client itself may still be running.
 pub(crate) const RELAY_LOST: io::ErrorKind = io::ErrorKind::HostUnreachable;
 
-/// The most bytes in one message to the backup.
-const PIECE_BYTES: usize = 256 << 10;
+/// The most bytes in one message to the backup. A client that does not read holds several on both brokers.
+const PIECE_BYTES: usize = 64 << 10;
 
 /// Serves the clients that backups proxy to this broker.
 pub(crate) trait RelayTarget: Send + Sync {

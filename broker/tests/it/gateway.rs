@@ -8,6 +8,7 @@ mod lifecycle;
 mod limits;
 mod process;
 mod resuming;
+mod tenants;
 mod tokens;
 
 use std::time::Instant;

@@ -389,7 +389,7 @@ fn questions_behind_a_commit_that_waits_are_not_taken_for_ever() {
 
 #[test]
 fn messages_begun_on_every_channel_and_never_ended_cost_the_connection() {
-    let broker = Single::start();
+    let broker = with("--memory-limit 1073741824");
     let mut bystander = Bystander::start(&broker);
     let before = resident(&broker);
     let mut raw = Raw::connect(broker.amqp());

@@ -14,6 +14,7 @@ mod branches;
 mod catch_up;
 mod chaos;
 mod client_library;
+mod client_memory;
 mod clocks;
 mod closing;
 mod consumers;

@@ -1,11 +1,11 @@
-//! Back-pressure: a side is not read while the other side cannot take more, or the shared budget is exhausted.
+//! Back-pressure: a side is not read while the other side cannot take more, or the virtual host has no memory.
 
 use std::task::Context;
 
+use understudy_net::memory::Held;
 use understudy_protocol::ReplyCode;
 
 use super::{Connection, Step, fault};
-use crate::budget::Held;
 
 /// Requests that are not committed yet, above which the client is not read. With commits of 20 ms it allows 200 MiB a second.
 pub(super) const SESSION_BYTES: usize = 4 << 20;
@@ -35,29 +35,32 @@ impl Connection {
         };
         let is_stalled = output >= OUTPUT_BYTES || !wants_deliveries;
         let Some(upstream) = &mut self.upstream else {
-            self.to_client.admits(context, Held { whole: output, partial: 0, is_stalled: true });
+            self.to_client.admits(context, Held::new(output, 0).stalled(true));
             return Flow { reads_client: wants_input && output < OVERFULL_BYTES, reads_broker: false };
         };
-        let has_room = self
-            .to_client
-            .admits(context, Held { whole: output + unsent, partial: upstream.assembling_bytes(), is_stalled });
+        let (partial, awaited) = upstream.incomplete_bytes();
+        let held = Held::new(output + unsent, partial).awaiting(awaited).stalled(is_stalled);
+        let has_room = self.to_client.admits(context, held);
         // The flow that would let unsent AMQP 1.0 deliveries leave may be waiting for an answer from the broker.
         let must_read = unsent > 0 && self.protocol.translator().is_some_and(|translator| translator.awaits_answer());
         let reads_broker = (has_room || must_read) && !is_stalled;
 
         let (buffered, in_transactions) = (upstream.buffered_bytes(), upstream.transaction_bytes());
         let is_congested = is_stalled && upstream.is_attached();
-        let held = Held {
-            whole: buffered - in_transactions,
-            partial: in_transactions + self.protocol.assembling_bytes(),
-            is_stalled: is_congested || self.is_blocked,
+        let (assembling, awaited) = match self.protocol.translator() {
+            Some(translator) => (translator.assembling_bytes(), 0),
+            None => self.protocol.amqp091().incomplete_bytes(),
         };
-        let is_full = upstream.is_full() && !(is_congested && held.whole < CONGESTED_SESSION_BYTES);
-        if held.partial > self.max_partial_bytes {
+        let (whole, partial) = (buffered - in_transactions, in_transactions + assembling);
+        let held = Held::new(whole, partial)
+            .awaiting(awaited)
+            .stalled(is_congested || self.is_blocked || self.to_client.is_waiting());
+        let is_full = upstream.is_full() && !(is_congested && whole < CONGESTED_SESSION_BYTES);
+        if partial > self.max_partial_bytes {
             let text = format!(
                 "incomplete messages and open transactions use {} bytes, more than the gateway's limit of {}; commit \
                  more often or raise --max-buffer-bytes",
-                held.partial, self.max_partial_bytes
+                partial, self.max_partial_bytes
             );
             tracing::warn!(peer = %self.peer, "connection closed: {text}");
             self.fail(fault(ReplyCode::ResourceError, text));

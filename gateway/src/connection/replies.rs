@@ -126,10 +126,12 @@ impl Connection {
     #[inline]
     fn forward(&mut self, event: SessionEvent) -> Result<(), HeaderTooLarge> {
         match event {
-            SessionEvent::Delivery(..) | SessionEvent::GotMessage(..) => self.to_client.note_complete(),
+            SessionEvent::Delivery(..) | SessionEvent::GotMessage(..) | SessionEvent::Return(..) => {
+                self.to_client.note_complete()
+            }
             SessionEvent::Blocked { .. } => self.is_blocked = true,
             SessionEvent::Unblocked => self.is_blocked = false,
-            _ => {}
+            _ => self.charge_reply(&event),
         }
         if let Some(translator) = self.protocol.translator() {
             translator.handle_session_event(event);

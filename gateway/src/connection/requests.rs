@@ -29,12 +29,22 @@ impl Connection {
                     let text = "the gateway does not accept session methods; connect to the brokers instead";
                     self.fail(Fault { cause: method.id(), ..fault(ReplyCode::NotImplemented, text) });
                 }
-                Event::Method(channel, method) => self.submit(channel, Request::Method(method)),
-                Event::ChannelOpen(channel) => self.submit(channel, Request::OpenChannel),
-                Event::ChannelClose(channel) => self.submit(channel, Request::CloseChannel),
+                Event::Method(channel, method) => {
+                    self.charge_method(channel, &method);
+                    self.submit(channel, Request::Method(method));
+                }
+                Event::ChannelOpen(channel) => {
+                    self.charge_channel(channel);
+                    self.submit(channel, Request::OpenChannel);
+                }
+                Event::ChannelClose(channel) => {
+                    self.refund_channel(channel);
+                    self.submit(channel, Request::CloseChannel);
+                }
                 Event::ChannelFailed { channel, code, text } => {
                     tracing::info!(peer = %self.peer, channel = channel.0, code = code.number(), "channel closed: {text}");
                     self.failed_channels.push(channel);
+                    self.refund_channel(channel);
                     self.submit(channel, Request::CloseChannel);
                 }
                 Event::Authenticate { mechanism, response, client_properties, .. } => {
@@ -47,7 +57,7 @@ impl Connection {
             }
         }
         if any
-            && self.to_broker.has_turn()
+            && self.to_broker.awaits_completion()
             && (published || self.protocol.assembling_bytes() == 0)
             && self.upstream.as_ref().is_some_and(|upstream| upstream.transaction_bytes() == 0)
         {
@@ -76,6 +86,7 @@ impl Connection {
             Ok(credentials) => credentials,
             Err(text) => return self.refuse_login(&text),
         };
+        let admission = self.shared.logins.queue(&user, &password);
         let limits = &self.shared.limits;
         let config = UpstreamConfig {
             user,
@@ -87,7 +98,7 @@ impl Connection {
             max_buffered_bytes: SESSION_BYTES,
         };
         match Upstream::routed(&self.shared.router, config) {
-            Ok(upstream) => (self.upstream, self.admission) = (Some(Box::new(upstream)), self.shared.logins.queue()),
+            Ok(upstream) => (self.upstream, self.admission) = (Some(Box::new(upstream)), admission),
             Err(error) => {
                 self.fail(fault(ReplyCode::InternalError, format!("cannot create a session secret: {error}")))
             }
@@ -118,6 +129,9 @@ impl Connection {
         self.deadlines.await_broker();
         if let Some(refusal) = self.refusal.take() {
             return self.fail(*refusal);
+        }
+        if !self.join_account(&virtual_host.to_text()) {
+            return;
         }
         self.place = self.shared.places.clone().try_acquire_owned().ok();
         match (&self.place, &mut self.upstream) {

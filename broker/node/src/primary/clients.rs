@@ -1,6 +1,6 @@
 //! Client connections as the core thread knows them: their commands in, their effects out, and backpressure both ways.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 
 use understudy_core::{
@@ -22,6 +22,8 @@ pub(super) struct Clients {
     connections: BTreeMap<ConnectionId, Client>,
     /// The record, sender and size of each uncommitted part of a large message, in log order.
     uploads: VecDeque<(Index, ConnectionId, usize)>,
+    /// The virtual hosts whose unread output fills their share of the memory, with the connections that this has paused.
+    paused: BTreeMap<String, BTreeSet<ConnectionId>>,
 }
 
 impl Clients {
@@ -34,7 +36,8 @@ impl Clients {
     }
 
     pub(super) fn insert(&mut self, id: ConnectionId, outbox: Outbox) {
-        let client = Client { outbox, waiting: Vec::new(), held_back: 0, has_worked: false, is_ending: false };
+        let client =
+            Client { outbox, waiting: Vec::new(), held_back: 0, recent_bytes: 0, has_worked: false, is_ending: false };
         self.connections.insert(id, client);
     }
 
@@ -68,6 +71,7 @@ impl Clients {
                 self.release_uploads(committed);
             }
             if opens && core.has_channel(id, channel) {
+                self.join_pause(id, core, out);
                 self.send_after_effects(id, Outgoing::ChannelOpenOk(channel), core, out);
             } else if closes {
                 self.begin_close(id, channel, core, out);
@@ -101,8 +105,8 @@ impl Clients {
         }
     }
 
-    pub(super) fn handle_writable(&self, id: ConnectionId, core: &mut Core, out: &mut Outputs) {
-        if self.connections.get(&id).is_some_and(|client| !client.is_ending) {
+    pub(super) fn handle_writable(&mut self, id: ConnectionId, core: &mut Core, out: &mut Outputs) {
+        if self.connections.get(&id).is_some_and(|client| !client.is_ending) && !self.join_pause(id, core, out) {
             core.handle_writable(id, true, out);
         }
     }
@@ -141,6 +145,9 @@ impl Clients {
     /// Sends each connection its effects in order, and answers the closes that are committed or have timed out.
     pub(super) fn dispatch(&mut self, core: &mut Core, out: &mut Outputs) {
         self.send_effects(core, out);
+        if !self.paused.is_empty() {
+            self.end_pauses(core, out);
+        }
         while let Some(outcome) = core.poll_close() {
             match outcome {
                 CloseOutcome::Committed(id, channel) => {
@@ -199,12 +206,46 @@ impl Clients {
                 client.set_held_back(core.waiting_bytes(id));
             }
             let bytes: usize = client.waiting.iter().map(cost).sum();
+            client.recent_bytes = client.recent_bytes.saturating_add(bytes);
             let before = client.outbox.pending_bytes.fetch_add(bytes, Ordering::AcqRel);
             // Set before sending: otherwise the task could write everything first and never report that it is writable.
             let congests = before + bytes > CONGESTED_BYTES && !client.outbox.congested.swap(true, Ordering::AcqRel);
+            let full = client.outbox.meter().filter(|meter| meter.charge(bytes));
             _ = client.outbox.sender.send(Outgoing::Effects(std::mem::take(&mut client.waiting)));
             if congests {
                 core.handle_writable(id, false, out);
+            }
+            if let Some(meter) = full.filter(|meter| !self.paused.contains_key(meter.virtual_host())) {
+                // Idle consumers pause too. Otherwise each of them could still take a batch.
+                self.paused.insert(meter.virtual_host().to_owned(), BTreeSet::new());
+                self.ids().into_iter().for_each(|id| _ = self.join_pause(id, core, out));
+            }
+        }
+    }
+
+    /// Stops the connection's deliveries if its virtual host is paused, and returns whether it is.
+    fn join_pause(&mut self, id: ConnectionId, core: &mut Core, out: &mut Outputs) -> bool {
+        let meter = self.connections.get(&id).and_then(|client| client.outbox.meter());
+        let Some(members) = meter.and_then(|meter| self.paused.get_mut(meter.virtual_host())) else { return false };
+        members.insert(id);
+        core.handle_writable(id, false, out);
+        true
+    }
+
+    /// No event announces room. This runs in every turn, and so at least once per tick.
+    fn end_pauses(&mut self, core: &mut Core, out: &mut Outputs) {
+        let has_room = |_: &String, members: &mut BTreeSet<ConnectionId>| {
+            members.iter().find_map(|id| self.connections.get(id)?.outbox.meter()).is_none_or(|meter| meter.has_room())
+        };
+        let mut ids: Vec<_> = self.paused.extract_if(.., has_room).flat_map(|(_, members)| members).collect();
+        // The room may not last for all, so those that have had least come first.
+        ids.sort_by_cached_key(|id| self.connections.get(id).map(|client| client.recent_bytes));
+        for id in ids {
+            let Some(client) = self.connections.get_mut(&id) else { continue };
+            client.recent_bytes /= 2;
+            // A congested connection reports by itself when it is writable.
+            if !client.is_ending && !client.outbox.congested.load(Ordering::Acquire) {
+                core.handle_writable(id, true, out);
             }
         }
     }
@@ -215,6 +256,8 @@ struct Client {
     waiting: Vec<Effect>,
     /// Bytes of replies that the core holds back, as counted in the outbox.
     held_back: usize,
+    /// Bytes sent to it, halved at the end of each pause.
+    recent_bytes: usize,
     /// It has done more than open and close channels, so its closes wait for a commit.
     has_worked: bool,
     /// Its close has arrived, so it gets no more deliveries while its earlier requests are carried out.

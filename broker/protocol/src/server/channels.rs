@@ -156,7 +156,7 @@ impl ServerConnection {
     ) -> Result<(), Fault> {
         let of_channel = |at, kind| frame_at(bytes, at).filter(|frame| frame.channel == channel && frame.kind == kind);
         let Some(header) = of_channel(*next, FrameKind::Header) else {
-            self.set_state(channel, State::Open(Assembly::Header(head)));
+            self.begin_assembly(channel, head);
             return Ok(());
         };
         let whole = of_channel(header.end + 1, FrameKind::Body);
@@ -177,7 +177,7 @@ impl ServerConnection {
                 bytes.slice(body.start..body.end)
             }
             _ => {
-                self.set_state(channel, State::Open(Assembly::Header(head)));
+                self.begin_assembly(channel, head);
                 return Ok(());
             }
         };

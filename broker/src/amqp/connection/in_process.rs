@@ -11,6 +11,7 @@ use understudy_protocol::pull::offer_receipts;
 use understudy_record::ShortStr;
 
 use super::Connection;
+use crate::amqp::excuse::Excuse;
 use crate::amqp::proxy::{self, PROXY_CAPABILITY};
 use crate::amqp::{Amqp, Peer, translated};
 use crate::auth::Proof;
@@ -67,9 +68,11 @@ impl Connection {
         let Self { amqp, peer, protocol, user, account, proof, mechanism, .. } = self;
         amqp.metrics.connections.dec();
         let is_relayed = peer.via.is_some();
-        let home = Self::new(amqp.clone(), peer).start_as(user.clone(), account, proof, mechanism);
+        let excuse = Excuse::new(amqp.unread_timeout());
+        let home =
+            Self::new(amqp.clone(), peer).behind_pipe(excuse.flag()).start_as(user.clone(), account, proof, mechanism);
         let info = ConnectionInfo { user, account, vhost, consumer_cancel_notify: true };
-        proxy::serve(amqp, protocol, client, home, info, is_relayed).await;
+        proxy::serve(amqp, protocol, client, home, info, is_relayed, excuse).await;
     }
 
     /// Hands an AMQP 1.0 client to a translator, whose own connection is counted instead.

@@ -75,6 +75,9 @@ impl Connection {
             let cause = connection::Open::ID;
             return self.protocol.close_connection(self.now(), ReplyCode::NotAllowed, &text, cause);
         };
+        if let Err(refusal) = self.join_account(virtual_host) {
+            return self.close_for_memory(&refusal.to_string(), connection::Open::ID);
+        }
         (self.place, self.declaring) = (place, Declaring::new(virtual_host.detached()));
         self.id.0 += self.id_range().0;
         if self.protocol.client_capability(discovery::SESSION_MOVES_CAPABILITY) {

@@ -73,6 +73,7 @@ impl Connection {
                     bytes += effect_cost(&effect);
                     self.flow_control.note_sent(effect.channel, &effect.kind);
                     self.traffic.note_sent(effect.channel, &effect.kind);
+                    self.memory.note_sent(effect.channel, &effect.kind);
                     let channel = ChannelId(effect.channel.0);
                     match wire::send(&mut self.protocol, now, channel, effect.kind) {
                         Ok(None) => {}

@@ -45,7 +45,7 @@ impl Gateway {
     }
 
     #[track_caller]
-    pub(super) fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         Client::guest(self.address)
     }
 

@@ -45,7 +45,14 @@ impl Broker {
         let user = wire::UserDefinition { name: name.clone(), algorithm, password_hash, ..Default::default() };
         let permission =
             wire::PermissionDefinition { user: name, vhost, configure: all.clone(), write: all.clone(), read: all };
-        let changes = [Change::AddUser(user), Change::SetPermission(permission)];
+        self.apply([Change::AddUser(user), Change::SetPermission(permission)]);
+    }
+
+    pub(crate) fn add_vhost(&self, name: &str) {
+        self.apply([Change::AddVhost(wire::VhostDefinition { name: name.to_owned(), ..Default::default() })]);
+    }
+
+    fn apply<const N: usize>(&self, changes: [Change; N]) {
         let changes = changes.map(|change| wire::AdminChange { change: Some(change) }).into();
         let reply = self.control(async |mut control| control.administer(wire::AdministerRequest { changes }).await);
         for outcome in reply.unwrap().outcomes {

@@ -13,6 +13,7 @@ mod ledger;
 mod places;
 mod ports;
 pub(crate) mod raw;
+pub(crate) mod raw10;
 mod signals;
 mod silent_door;
 mod small_disk;

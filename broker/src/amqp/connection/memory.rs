@@ -1,0 +1,319 @@
+//! Charges a connection to its virtual host in the [`MemoryAccount`](understudy_net::memory::MemoryAccount), and closes it
+//! if it asks for too much or keeps memory that others wait for.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use understudy_core::{Command, EffectKind, SessionCommand};
+use understudy_net::memory::{Backlog, Direction, Held, NoRoom, Objects, Share, Tenant, Weights};
+use understudy_net::socket::Untaken;
+use understudy_node::OutputMeter;
+use understudy_protocol::discovery::SESSIONS_CAPABILITY;
+use understudy_protocol::extension::Extension;
+use understudy_protocol::{ChannelId, Event, Method, MethodId, ReplyCode};
+use understudy_record::ShortStr;
+
+use super::Connection;
+use super::submitted::Submitted;
+use crate::amqp::flow_control::Admission;
+use crate::peers::RELAY_BUFFER_BYTES;
+
+/// Measured as the growth of the primary's resident memory.
+const WEIGHTS: Weights = Weights::new(14 << 10, 700, 900);
+const RELAYED_WEIGHTS: Weights = Weights::new(24 << 10, 700, 900);
+const TRANSLATED_WEIGHTS: Weights = Weights::new(32 << 10, 2000, 4000);
+
+/// The usual size of a busy connection's read buffer.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// Less input or output than this is not charged, so that a small message touches no shared counter.
+const MIN_CHARGE_BYTES: usize = 4 << 10;
+
+/// A publisher gets `connection.blocked` after waiting this long for memory. Most turns come much sooner.
+const NOTICE_DELAY: Duration = Duration::from_secs(1);
+
+/// More unsent bytes than deliveries can cause. The client is not read above it while its virtual host has no room.
+const OVERFULL_BYTES: usize = 6 << 20;
+
+/// How often a connection without room checks whether the core has taken its commands, which no event announces.
+const SUBMITTED_RECHECK: Duration = Duration::from_millis(2);
+
+pub(super) struct Memory {
+    input: Share,
+    held: Held,
+    /// Bytes of commands that have been read, and have not left for the core.
+    command_bytes: usize,
+    submitted: Submitted,
+    waits_since: Option<Instant>,
+    /// These two are set when the client names its virtual host.
+    output: Option<Arc<Meter>>,
+    objects: Option<Objects>,
+    /// Since when the client has read none of a charged backlog.
+    unread: Untaken,
+    /// The flag of a translator's or a proxy's [`Excuse`](crate::amqp::excuse::Excuse).
+    excuse: Option<Arc<AtomicBool>>,
+}
+
+/// What the account allows until the connection's next event.
+#[derive(Clone, Copy)]
+pub(super) struct Allowance {
+    pub(super) may_read: bool,
+    pub(super) has_waited_long: bool,
+    /// The client must read its output before it may ask for more.
+    pub(super) is_overfull: bool,
+    /// When to call [`Connection::handle_memory_timeout`].
+    pub(super) deadline: Option<Instant>,
+}
+
+struct Meter(Backlog);
+
+impl OutputMeter for Meter {
+    fn virtual_host(&self) -> &str {
+        self.0.tenant().name()
+    }
+
+    fn charge(&self, bytes: usize) -> bool {
+        // The connection's task charges small batches once they add up.
+        if bytes >= MIN_CHARGE_BYTES {
+            self.0.add(bytes);
+        }
+        self.0.is_full()
+    }
+
+    fn has_room(&self) -> bool {
+        self.0.has_room()
+    }
+}
+
+impl Memory {
+    pub(super) fn new(unassigned: Arc<Tenant>) -> Self {
+        Self {
+            input: Share::new(unassigned, Direction::ToBroker),
+            held: Held::default(),
+            command_bytes: 0,
+            submitted: Submitted::default(),
+            waits_since: None,
+            output: None,
+            objects: None,
+            unread: Untaken::default(),
+            excuse: None,
+        }
+    }
+
+    /// Ready when a connection that was not allowed to read may do so.
+    pub(super) fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.input.admits(context, self.held) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    pub(super) fn blocked_reason(&self) -> String {
+        format!("{}; publishers take turns", self.input.tenant().describe())
+    }
+
+    /// `are_all`: no command is left that has been read.
+    pub(super) fn note_submitted(&mut self, commands: usize, are_all: bool) {
+        self.submitted.add(commands, if are_all { std::mem::take(&mut self.command_bytes) } else { 0 });
+    }
+
+    pub(super) fn note_written(&mut self) {
+        self.unread = Untaken::default();
+    }
+
+    pub(super) fn is_excused(&self) -> bool {
+        self.excuse.as_ref().is_some_and(|excuse| excuse.load(Ordering::Relaxed))
+    }
+
+    #[inline]
+    pub(super) fn note_sent(&mut self, channel: ChannelId, effect: &EffectKind) {
+        match (effect, &mut self.objects) {
+            (EffectKind::BasicConsumeOk { consumer_tag }, Some(it)) => {
+                it.name_consumer(channel, consumer_tag.as_bytes())
+            }
+            (EffectKind::BasicCancel { consumer_tag }, Some(it)) => {
+                it.remove_consumer(channel, consumer_tag.as_bytes())
+            }
+            (EffectKind::CloseChannel { .. }, Some(it)) => it.close_channel(channel),
+            _ => {}
+        }
+    }
+
+    pub(super) fn open_channel(&mut self, channel: ChannelId) -> Result<(), NoRoom> {
+        self.close_channel(channel); // a session's channel can fail without a close
+        self.objects.as_mut().map_or(Ok(()), |objects| objects.open_channel(channel))
+    }
+
+    pub(super) fn close_channel(&mut self, channel: ChannelId) {
+        self.objects.iter_mut().for_each(|objects| objects.close_channel(channel));
+    }
+
+    /// Refunds everything, without waiting for the client to hang up or for the core to drop the outbox.
+    pub(super) fn release(&mut self) {
+        drop((self.input.detach(), self.objects.take()));
+        self.output.take().into_iter().for_each(|meter| meter.0.set(0));
+    }
+}
+
+impl Connection {
+    pub(in crate::amqp) fn behind_pipe(mut self, excuse: Arc<AtomicBool>) -> Self {
+        self.memory.excuse = Some(excuse);
+        self
+    }
+
+    pub(super) fn join_account(&mut self, virtual_host: &ShortStr) -> Result<(), NoRoom> {
+        let tenant = self.amqp.memory.tenant(&virtual_host.to_text());
+        let weights = match (&self.memory.excuse, &self.peer.via) {
+            (Some(_), _) => TRANSLATED_WEIGHTS,
+            (None, Some(_)) => RELAYED_WEIGHTS,
+            (None, None) => WEIGHTS,
+        };
+        let mut objects = Objects::new(tenant.clone(), weights);
+        objects.set_exempt(self.is_own_link());
+        // Only `session.attach` says for certain whether a session is new.
+        if !(self.is_resuming() || self.protocol.client_capability(SESSIONS_CAPABILITY)) {
+            objects.admit_connection()?;
+        }
+        let meter = Arc::new(Meter(Backlog::new(tenant.clone())));
+        self.outbox.set_meter(meter.clone());
+        self.memory.input = Share::new(tenant, Direction::ToBroker);
+        (self.memory.output, self.memory.objects) = (Some(meter), Some(objects));
+        Ok(())
+    }
+
+    /// Charges or refunds what the method creates or removes.
+    #[inline]
+    pub(super) fn charge_method(&mut self, channel: ChannelId, method: &Method) -> Result<(), NoRoom> {
+        let Some(objects) = &mut self.memory.objects else { return Ok(()) };
+        match method {
+            Method::BasicConsume(it) => objects.add_consumer(channel, it.consumer_tag.as_bytes(), &it.arguments)?,
+            Method::BasicCancel(it) => objects.remove_consumer(channel, it.consumer_tag.as_bytes()),
+            Method::SessionRestoreConsumer(it) if objects.is_exempt() && Extension::decode(&it.arguments).is_none() => {
+                objects.add_consumer(channel, it.consumer_tag.as_bytes(), &it.arguments)?;
+            }
+            // The core closes the connection if there is no such session.
+            Method::SessionAttach(attach) if attach.resume => objects.set_exempt(true),
+            Method::SessionAttach(_) => objects.admit_connection()?,
+            Method::SessionStart(_) if !self.is_in_process => objects.set_exempt(false),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Closes the connection, and drops the requests that follow the refused one.
+    pub(super) async fn refuse_object(&mut self, refusal: NoRoom, cause: MethodId) {
+        self.close_for_memory(&refusal.to_string(), cause);
+        while let Some(event) = self.protocol.poll_event() {
+            if let Event::Ended(end) = event {
+                self.handle_ended(&end).await;
+            }
+        }
+    }
+
+    /// Passes input to the protocol, and notes how much of it has become commands.
+    pub(super) fn handle_input(&mut self, now: Duration, buffer: &mut bytes::BytesMut) {
+        let before = self.protocol.incomplete_bytes().0 + buffer.len();
+        self.protocol.handle_bytes(now, buffer);
+        let partial = self.protocol.incomplete_bytes().0;
+        self.memory.command_bytes += before.saturating_sub(partial + buffer.len());
+        // This bounds a turn. A client that sends its messages in sequence holds at most 1 MiB.
+        if partial > 0 && partial > self.amqp.memory.limit() / 3 {
+            let text = format!(
+                "incomplete messages use {partial} bytes, over a third of the client memory; send fewer at once"
+            );
+            self.close_for_memory(&text, MethodId::NONE);
+        }
+    }
+
+    /// Reports to the account what the connection holds. `is_busy`: it has a large read buffer.
+    #[inline]
+    pub(super) fn review_memory(&mut self, unsent_bytes: usize, is_busy: bool) -> Allowance {
+        let mut allowance = self.review_input(is_busy);
+        let (memory, is_relayed) = (&mut self.memory, self.peer.via.is_some());
+        let Some(meter) = &memory.output else { return allowance };
+        let backlog = unsent_bytes + self.streaming.as_ref().map_or(0, |_| self.amqp.server.part_bytes);
+        if backlog < MIN_CHARGE_BYTES {
+            meter.0.set(0);
+            return allowance;
+        }
+        meter.0.set(backlog + usize::from(is_relayed) * backlog.min(RELAY_BUFFER_BYTES));
+        if let Some(since) = memory.unread.since(!self.protocol.output().is_empty()) {
+            let deadline = since + self.amqp.unread_timeout();
+            allowance.deadline = Some(allowance.deadline.map_or(deadline, |other| other.min(deadline)));
+            allowance.is_overfull = unsent_bytes > OVERFULL_BYTES && meter.0.is_full();
+        }
+        allowance
+    }
+
+    #[inline]
+    fn review_input(&mut self, is_busy: bool) -> Allowance {
+        if self.flow_control.is_empty() {
+            self.memory.command_bytes = 0;
+        } else if self.flow_control.has_publish() {
+            self.memory.input.note_complete();
+        }
+        let submitted = self.memory.submitted.unfinished_bytes(&self.outbox.upload);
+        let (whole, (partial, awaited)) = (self.memory.command_bytes + submitted, self.protocol.incomplete_bytes());
+        let holds_input = self.registered && whole + partial + awaited >= MIN_CHARGE_BYTES;
+        let is_blocked = holds_input && self.admission() == Admission::Blocked;
+        let memory = &mut self.memory;
+        let fills_relay = self.peer.via.is_some() && (is_blocked || memory.waits_since.is_some());
+        let buffers = usize::from(is_busy) * READ_BUFFER_BYTES + usize::from(fills_relay) * RELAY_BUFFER_BYTES;
+        memory.held = if !holds_input {
+            Held::default().with_buffers(buffers)
+        } else if self.is_in_process || memory.excuse.is_some() {
+            // The other end of a pipe already holds the whole message, and may keep the turn until this end has read it.
+            Held::default().with_buffers(buffers + whole + partial)
+        } else {
+            Held::new(whole, partial).awaiting(awaited).with_buffers(buffers).stalled(is_blocked)
+        };
+        // If it must wait, the task polls again with its own waker.
+        let may_read = memory.poll_turn(&mut Context::from_waker(Waker::noop())).is_ready();
+        memory.waits_since = memory.input.is_waiting().then(|| memory.waits_since.unwrap_or_else(Instant::now));
+        let deadline = if !may_read && submitted > 0 && !self.outbox.upload.is_full() {
+            Some(Instant::now() + SUBMITTED_RECHECK)
+        } else {
+            // Neither a charge nor a wait may outlast its cause for lack of an event.
+            memory.input.recheck_at().or_else(|| (!may_read || submitted > 0).then(|| Instant::now() + NOTICE_DELAY))
+        };
+        let has_waited_long = memory.waits_since.is_some_and(|since| since.elapsed() >= NOTICE_DELAY);
+        Allowance { may_read, has_waited_long, is_overfull: false, deadline }
+    }
+
+    /// Returns whether to drop the connection, because its unread output keeps other consumers waiting. A blocked publisher is
+    /// not excused from that: its alarm may only end once those consumers continue.
+    pub(super) fn handle_memory_timeout(&mut self, may_read: bool) -> bool {
+        let timeout = self.amqp.config.clients.send_timeout;
+        if self.memory.input.has_overstayed(timeout, !may_read) {
+            let usage = self.memory.input.tenant().describe();
+            let text = format!("an incomplete message has held up others for {timeout:?}: {usage}; send it faster");
+            self.close_for_memory(&text, MethodId::NONE);
+        }
+        let (memory, timeout) = (&mut self.memory, self.amqp.unread_timeout());
+        if memory.unread.since(!self.protocol.output().is_empty()).is_none_or(|since| since.elapsed() < timeout) {
+            return false;
+        }
+        memory.note_written();
+        if memory.output.as_ref().is_none_or(|meter| meter.has_room()) || memory.is_excused() {
+            return false;
+        }
+        self.amqp.metrics.unread_connections.inc();
+        tracing::warn!(
+            peer = %self.peer,
+            user = %self.user,
+            "closing the connection: the client has not read any data for {timeout:?}, and {}; set a prefetch limit or \
+             raise the broker's memory limit",
+            memory.input.tenant().describe()
+        );
+        true
+    }
+
+    pub(super) fn close_for_memory(&mut self, text: &str, cause: MethodId) {
+        if self.traffic.is_session() {
+            self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
+        }
+        let text = format!("{text}, or raise the broker's memory limit");
+        self.protocol.close_connection(self.now(), ReplyCode::ResourceError, &text, cause);
+        // If the client's close has already been read, `close-ok` would claim that everything before it took effect.
+        self.protocol.refuse_close(ReplyCode::ResourceError, &text);
+    }
+}
