@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use understudy_journal::{Journal, LogReader, Mark, OpenError};
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
 use understudy_management::{Connections, Replica};
+use understudy_net::memory::MemoryAccount;
 use understudy_net::open_files::allow_many_files;
 use understudy_net::tls::{AmqpsMetrics, ClientCertificate};
 use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
@@ -100,7 +101,7 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
     // Bound only now, so that an earlier client is refused at once and tries its next address.
     let listeners = ClientListeners::bind(&config)?;
     tracing::info!(%me, version = env!("CARGO_PKG_VERSION"), "starting");
-    Sampler::new(&config, broker.shared.clone(), broker.events.clone()).start()?;
+    Sampler::new(&config, broker.shared.clone(), broker.client_memory.clone(), broker.events.clone()).start()?;
 
     let (lease, kubernetes) = broker.lease_store().await?;
     let catch_ups = Arc::new(Bandwidth::new(config.catch_up_bandwidth));
@@ -159,6 +160,8 @@ struct Broker {
     metrics: Arc<Metrics>,
     auth: Arc<Authenticator>,
     shared: Arc<Shared>,
+    /// The sampler sets its limit.
+    client_memory: Arc<MemoryAccount>,
     heartbeat: Arc<AtomicU64>,
     events: mpsc::Sender<Event>,
     event_loop: EventLoop,
@@ -223,6 +226,7 @@ impl Broker {
             addresses,
             dialer,
             group,
+            client_memory: MemoryAccount::new(0),
             queue_metrics: Arc::default(),
         };
         Ok((broker, amqps))
@@ -367,6 +371,7 @@ impl Broker {
             metrics: metrics.clone(),
             connections: connections.clone(),
             runtimes: self.for_clients.clone(),
+            memory: self.client_memory.clone(),
         };
         let amqp = Amqp::start(parts, addresses.clone());
         let link_host = Arc::new(amqp.link_host());

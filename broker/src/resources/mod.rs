@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use understudy_net::memory::MemoryAccount;
 use understudy_node::{Event, MemoryPlan, Shared, Usage};
 use understudy_record::Alarms;
 
@@ -43,6 +44,7 @@ pub(crate) struct Sampler {
     watermarks: Watermarks,
     memory: MemoryFlags,
     shared: Arc<Shared>,
+    clients: Arc<MemoryAccount>,
     events: mpsc::Sender<Event>,
     alarms: Alarms,
     /// The last measurement of the volume failed. The warning is logged only once.
@@ -50,7 +52,12 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    pub(crate) fn new(config: &Config, shared: Arc<Shared>, events: mpsc::Sender<Event>) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        shared: Arc<Shared>,
+        clients: Arc<MemoryAccount>,
+        events: mpsc::Sender<Event>,
+    ) -> Self {
         let watermarks = Watermarks {
             memory_limit: config.memory_limit,
             memory_percent: config.memory_watermark,
@@ -62,6 +69,7 @@ impl Sampler {
             watermarks,
             memory: config.memory,
             shared,
+            clients,
             events,
             alarms: Alarms::default(),
             blind: false,
@@ -82,6 +90,8 @@ impl Sampler {
     /// Takes one sample. Returns `false` once the core thread has ended.
     fn take_sample(&mut self) -> bool {
         let plan: MemoryPlan = self.update_plan();
+        let by_vhost = self.clients.by_virtual_host().into_iter().map(|(name, bytes)| (name, bytes as u64));
+        self.shared.memory.set_client_bytes(self.clients.used() as u64, by_vhost.collect());
         let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
         let before = self.alarms;
         self.alarms = alarm::after(before, &sample, &self.watermarks);
@@ -110,6 +120,7 @@ impl Sampler {
         let mut plan: MemoryPlan = self.memory.plan(self.watermarks.memory_limit);
         plan.sockets = self.memory.socket_bytes();
         self.shared.memory.set_plan(plan);
+        self.clients.set_limit(usize::try_from(plan.clients).unwrap_or(usize::MAX));
         plan
     }
 
