@@ -96,7 +96,8 @@ pub struct Arguments {
     #[arg(long, env = "UNDERSTUDY_GATEWAY_MAX_CONNECTIONS", value_name = "N", default_value_t = MAX_CONNECTIONS)]
     pub(crate) max_connections: usize,
     /// Bytes of messages held for all connections together, above which connections are slowed down. One message or
-    /// transaction in each direction may exceed it.
+    /// transaction in each direction may exceed it. Connections, channels and consumers may take another 1.5 times as
+    /// much, and at least 32 MiB. One virtual host gets about 80% of each.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_MAX_BUFFER_BYTES", value_name = "BYTES", default_value_t = MAX_BUFFER_BYTES)]
     pub(crate) max_buffer_bytes: usize,
     /// Format of the log on standard error.

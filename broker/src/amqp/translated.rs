@@ -276,7 +276,7 @@ impl Driver {
             && matches!(*self.amqp.core.shared().flow.borrow(), Flow::Blocked(_));
         self.alarmed_since = is_alarmed.then(|| self.alarmed_since.unwrap_or_else(Instant::now));
         let is_congested = unsent >= OUTPUT_BYTES || !self.translator.wants_deliveries() || self.to_client.is_waiting();
-        let has_memory = self.admits_requests(context, is_alarmed || self.is_blocked || is_congested);
+        let has_memory = self.admits_requests(context, is_alarmed || self.is_blocked, is_congested);
         let reads_client = has_room && has_memory && !is_alarmed && !is_overfull && self.translator.wants_input();
 
         let mut progress =
@@ -324,7 +324,7 @@ impl Driver {
     }
 
     /// Charges what is on its way to the broker, and returns whether there is memory for more.
-    fn admits_requests(&mut self, context: &mut Context<'_>, is_stalled: bool) -> bool {
+    fn admits_requests(&mut self, context: &mut Context<'_>, is_blocked: bool, is_congested: bool) -> bool {
         let (partial, one_message) = (self.translator.assembling_bytes(), self.amqp.server.max_message_bytes);
         if partial as u64 > one_message + PARTIAL_SLACK_BYTES
             && partial > self.amqp.memory.limit()
@@ -337,7 +337,9 @@ impl Driver {
             self.translator.close_connection(ReplyCode::ResourceError, &text);
             context.waker().wake_by_ref();
         }
-        self.to_broker.admits(context, Held::new(self.session.buffered_bytes(), partial).stalled(is_stalled))
+        let whole = self.session.buffered_bytes();
+        // A client may read again only after it has written its message, so it may finish that one.
+        self.to_broker.admits(context, Held::new(whole, partial).stalled(is_blocked || is_congested && whole > partial))
     }
 
     fn handle_timeout(&mut self, reads_client: bool, send_deadline: Option<Instant>) {

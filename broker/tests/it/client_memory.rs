@@ -54,10 +54,10 @@ fn an_incomplete_message_does_not_keep_the_traffic_between_its_frames_in_memory(
     let unroutable =
         [method(1, basic::Publish::default()), frame(HEADER, 1, &header(60_000)), frame(BODY, 1, &[0; 60_000])];
     let body: Vec<u8> = (0..=250).cycle().take(MIB).collect();
-    raw.send(&method(1, confirm::Select { no_wait: true }));
-    for piece in body.chunks(1024) {
-        raw.send(&[frame(BODY, 2, piece), unroutable.concat()].concat());
-        raw.methods_until(1, |method| matches!(method, Method::BasicAck(_)));
+    for batch in body.chunks(32 << 10) {
+        batch.chunks(1024).for_each(|piece| raw.send(&[frame(BODY, 2, piece), unroutable.concat()].concat()));
+        raw.send(&method(1, basic::Qos::default()));
+        raw.methods_until(1, |method| matches!(method, Method::BasicQosOk(_)));
     }
     assert_growth_below(&broker, before, 24);
     client.consume("work", 0).unwrap();
@@ -277,6 +277,5 @@ fn peak_bytes(broker: &Broker) -> usize {
 #[track_caller]
 fn assert_growth_below(broker: &Broker, before: usize, mebibytes: usize) {
     let growth = peak_bytes(broker).saturating_sub(before) / MIB;
-    println!("the peak has grown by {growth} MiB");
     assert!(growth < mebibytes, "the peak has grown by {growth} MiB");
 }

@@ -52,9 +52,9 @@ impl Connection {
             None => self.protocol.amqp091().incomplete_bytes(),
         };
         let (whole, partial) = (buffered - in_transactions, in_transactions + assembling);
-        let held = Held::new(whole, partial)
-            .awaiting(awaited)
-            .stalled(is_congested || self.is_blocked || self.to_client.is_waiting());
+        // A client may read again only after it has written its message, so it may finish that one.
+        let cannot_empty = (is_congested || self.to_client.is_waiting()) && whole > partial;
+        let held = Held::new(whole, partial).awaiting(awaited).stalled(cannot_empty || self.is_blocked);
         let is_full = upstream.is_full() && !(is_congested && whole < CONGESTED_SESSION_BYTES);
         if partial > self.max_partial_bytes {
             let text = format!(

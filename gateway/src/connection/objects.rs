@@ -7,8 +7,8 @@ use understudy_session::{Fault, SessionEvent};
 use super::Connection;
 
 /// Measured as the growth of the gateway's resident memory.
-const WEIGHTS: Weights = Weights::new(19 << 10, 2000, 1500);
-const TRANSLATED_WEIGHTS: Weights = Weights::new(24 << 10, 2000, 4000);
+const WEIGHTS: Weights = Weights::new(18 << 10, 1500, 1500);
+const TRANSLATED_WEIGHTS: Weights = Weights::new(20 << 10, 2300, 2300);
 
 impl Connection {
     /// Returns whether the connection is admitted.

@@ -21,9 +21,9 @@ use crate::amqp::flow_control::Admission;
 use crate::peers::RELAY_BUFFER_BYTES;
 
 /// Measured as the growth of the primary's resident memory.
-const WEIGHTS: Weights = Weights::new(14 << 10, 700, 900);
-const RELAYED_WEIGHTS: Weights = Weights::new(24 << 10, 700, 900);
-const TRANSLATED_WEIGHTS: Weights = Weights::new(32 << 10, 2000, 4000);
+const WEIGHTS: Weights = Weights::new(14 << 10, 1000, 1000);
+const RELAYED_WEIGHTS: Weights = Weights::new(25 << 10, 1000, 1000);
+const TRANSLATED_WEIGHTS: Weights = Weights::new(46 << 10, 3000, 3000);
 
 /// The usual size of a busy connection's read buffer.
 const READ_BUFFER_BYTES: usize = 64 << 10;
