@@ -41,8 +41,8 @@ env: [{name: RUST_LOG, value: debug}]
 "#;
 
 /// The Helm values that correspond to the overlay in docs/install.md.
-const OWN_IMAGES: &str = "image.repository=registry.example/understudy/operator,image.tag=0.2.0,\
-                          brokerImage=registry.example/understudy/broker:0.2.0";
+const OWN_IMAGES: &str = "image.repository=registry.example/understudy/operator,image.tag=0.3.0,\
+                          brokerImage=registry.example/understudy/broker:0.3.0";
 /// The API server's limit for all annotations of an object. Client-side apply stores the object in one.
 const ANNOTATION_BYTES: usize = 256 * 1024;
 
@@ -208,7 +208,7 @@ fn only_an_image_that_the_user_names_is_pulled() {
         // Released overlays match this name and rely on the pull policy, and the base was also applied directly.
         assert_eq!(image(&objects(&kustomized(base))), ["understudy/operator:dev", "IfNotPresent"]);
         let overlaid = documented_overlay("images:", base);
-        assert_eq!(image(&overlaid), ["registry.example/understudy/operator:0.2.0", "IfNotPresent"]);
+        assert_eq!(image(&overlaid), ["registry.example/understudy/operator:0.3.0", "IfNotPresent"]);
     }
     let repository_only = templated(&["--set", "image.repository=registry.example/operator"]);
     assert_eq!(image(&repository_only), ["registry.example/operator:dev", "IfNotPresent"]);
@@ -277,7 +277,7 @@ fn the_packaged_chart_names_its_images_and_works_as_a_dependency() {
     let charts = parent.path().join("charts");
     std::fs::create_dir(&charts).unwrap();
     let mut package = Command::new(manifests().join("../tools/package-chart"));
-    let archive = output(package.args(["registry.example/understudy", "0.2.0"]).arg(&charts));
+    let archive = output(package.args(["registry.example/understudy", "0.3.0"]).arg(&charts));
     let expected = templated(&["--set", OWN_IMAGES]);
     assert_eq!(rendered(Path::new(archive.trim()), &[]), expected);
 
