@@ -27,7 +27,7 @@ class Application:
         self._streams: Streams = {}
         self._connection: Connection | None = None
         self._running: list[Iterator[str]] = []
-        # The previous release, which may serve the warm-up, has no AMQP 1.0.
+        # Release 0.1.1, which may serve the warm-up, has no AMQP 1.0.
         self._is_warm = False
         self._destinations = [Destination("amqp10.plain", False, False, self._streams)]
         if "amqp10-selectors" in workload.features:

@@ -51,7 +51,7 @@ class Run:
         with contextlib.ExitStack() as stack:
             self._journal = stack.enter_context((directory / f"{self.name}.txt").open("w"))
             sets = self._plan.sets if has_events else 1
-            # The default depends on the machine. Earlier releases do not have the flag.
+            # The default depends on the machine. Releases before 0.2.0 do not have the flag.
             io_threads = None if upgrades else self._plan.seed % 2 * 2
             home, timeout = directory / self.name, self._settings.timeout
             deployment = Deployment(home, stack, has_events, sets, program, timeout, io_threads)
