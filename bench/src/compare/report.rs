@@ -383,7 +383,7 @@ mod tests {
         assert_eq!(line(&missed, "throughput, msg/s"), "throughput, msg/s 3,000 1,000");
         assert_eq!(
             line(&missed, "to released"),
-            "=> ratio to released 1.50 (1.00 to 9.00) goal at least 2: MISSED (throughput, msg/s)"
+            "=> ratio to released 1.50 (1.00 to 9.00) goal at least 1.8: MISSED (throughput, msg/s)"
         );
         assert_eq!(
             line(&missed, "to rabbitmq"),

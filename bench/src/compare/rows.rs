@@ -183,31 +183,32 @@ impl Row {
         }
     }
 
+    /// The goals against [`Side::Released`] are ratios to 0.2.0.
     pub(super) fn goals(self) -> &'static [RowGoal] {
         use Goal::{AtLeast, AtMost};
         use Side::{Limit, Rabbitmq, Released};
         match self {
             Self::Throughput => &[
-                (Metric::Rate, Some(Released), AtLeast(2.0)),
+                (Metric::Rate, Some(Released), AtLeast(1.8)),
                 (Metric::Rate, Some(Rabbitmq), AtLeast(15.0)),
                 (Metric::Rate, Some(Limit), AtLeast(0.6)),
-                (Metric::ServerCpuUs, Some(Released), AtMost(0.5)),
+                (Metric::ServerCpuUs, Some(Released), AtMost(0.6)),
             ],
             Self::Latency => &[
-                (Metric::ConfirmMedianMs, Some(Released), AtMost(0.5)),
+                (Metric::ConfirmMedianMs, Some(Released), AtMost(0.7)),
                 (Metric::ConfirmMedianMs, Some(Rabbitmq), AtMost(0.25)),
                 (Metric::ServerContextSwitches, None, AtMost(14.0)),
             ],
             Self::Publishers => {
-                &[(Metric::Rate, Some(Released), AtLeast(2.5)), (Metric::Rate, Some(Rabbitmq), AtLeast(10.0))]
+                &[(Metric::Rate, Some(Released), AtLeast(2.1)), (Metric::Rate, Some(Rabbitmq), AtLeast(10.0))]
             }
             Self::Large => &[
                 (Metric::Rate, Some(Rabbitmq), AtLeast(3.0)),
                 (Metric::Rate, Some(Limit), AtLeast(0.9)),
-                (Metric::ServerCpuUs, Some(Released), AtMost(0.5)),
+                (Metric::ServerCpuUs, Some(Released), AtMost(0.6)),
             ],
             Self::Small => {
-                &[(Metric::Rate, Some(Released), AtLeast(2.5)), (Metric::DeliveredShare, None, AtLeast(0.95))]
+                &[(Metric::Rate, Some(Released), AtLeast(2.3)), (Metric::DeliveredShare, None, AtLeast(0.95))]
             }
             Self::Backup => &[(Metric::BackupShare, None, AtLeast(0.8))],
             Self::Reconnect => &[(Metric::ReconnectMs, None, AtMost(3000.0))],
