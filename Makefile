@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-console bench-backup bench-standby bench-streams need clean made-up
-.PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery statistics-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery statistics-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check exports-check overload upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -50,7 +50,7 @@ push: ## Build and push the images, and write the manifests for them to target/i
 	@tools/push-images
 
 # Steps of both tiers. They have no seed, or choose and print a fresh one.
-CHECKS = fmt-check docs demo bench-instructions lint manifests-check interface-check dist-check test
+CHECKS = fmt-check docs demo bench-instructions lint manifests-check interface-check exports-check dist-check test
 
 check: need ## Run the checks required for every change
 	@tools/run-steps fmt-check docs builds demo clients-and-sim management-fuzz bench-instructions 'behaviours BEHAVIOURS="--only ours"' e2e-quick \
@@ -75,9 +75,9 @@ clients-and-sim: need ## Run `make amqp10 combination`, which mostly wait, and m
 # They link nothing, so an empty file replaces jemalloc.
 LINT_APART = CARGO_TARGET_DIR=$(TARGET)/lint CARGO_BUILD_JOBS=1 JEMALLOC_OVERRIDE="$(abspath $(TARGET))/lint/libunused.so"
 
-test-and-lint: need ## Run `make test`, and meanwhile Clippy and rustdoc at the lowest priority
+test-and-lint: need ## Run `make test`, and meanwhile Clippy, `make exports-check` and rustdoc at the lowest priority
 	@mkdir -p $(TARGET)/lint && touch $(TARGET)/lint/libunused.so
-	@$(call meanwhile,make --no-print-directory test RELEASE=1,$(LINT_APART) make --no-print-directory lint-rust doc)
+	@$(call meanwhile,make --no-print-directory test RELEASE=1,$(LINT_APART) make --no-print-directory lint-rust exports-check doc)
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
@@ -92,6 +92,8 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'" \
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
+		"overload OVERLOAD='--limit 256MiB --seconds 1800 --seed $$seed'" \
+		"overload OVERLOAD='--limit 1GiB --seconds 1800 --seed $$seed'" \
 		"programs PROGRAMS='--seed $$seed'" \
 		jms-comparison jms-xa "xa XA='--seed $$seed'" object-stores console bench-routes links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
 
@@ -125,9 +127,14 @@ interface-check: monitoring-check ## Check that released flags, CRD fields, reas
 		"$$(target/release/understudy --version | sed 's/ /-operator /')"
 	python=$$(tools/need-python) && "$$python" e2e/released/interface.py $(SCRAPE) $(INTERFACE)
 
+exports-check: need ## Check that the crates still export the items of the newest release, unchanged
+	@tools/need python3
+	python3 -B e2e/released/test_exports.py
+	python3 -B e2e/released/exports.py $(EXPORTS)
+
 RELEASES ?= $(shell cut -c1-7 e2e/released/releases.txt)
 
-upgrade-check: need ## Build each release from git history and upgrade a Kubernetes cluster from it under load: RELEASES=9e7eba4
+upgrade-check: need ## Build each release from git history and upgrade a Kubernetes cluster from it under load: RELEASES=6f235de
 	@# Their own output directories, so that check-all keeps the logs of a failed `make e2e`.
 	for release in $(RELEASES); do \
 		UNDERSTUDY_RELEASE=$$release UNDERSTUDY_E2E_OUT=e2e-upgrade-$$release e2e/run released:: || exit; \
@@ -200,6 +207,9 @@ COMBINATION ?= --seed 1 --seeds 6
 
 combination: release ## Compare random mixes of features with and without lifecycle events: COMBINATION="--seeds 200 --keep-going"
 	e2e/combination/run $(COMBINATION)
+
+overload: release ## Run misbehaving tenants beside a quiet one in memory cgroups; needs root: OVERLOAD="--limit 1GiB --seconds 1800"
+	e2e/overload/run $(OVERLOAD)
 
 conformance: release ## Run third-party test suites against Understudy and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
 	e2e/conformance/run $(CONFORMANCE)

@@ -24,7 +24,7 @@ env:
 jobs:
   checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 250
     steps:
       - uses: actions/checkout@v4
         with:

@@ -1,0 +1,242 @@
+"""Busy or buggy applications. Each asks for more memory than the limit, or for all of a pool that tenants share."""
+
+import dataclasses
+import itertools
+import select
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from behaviours import amqp
+from connections import Endpoint, message, method, sections, wire
+from tenant import Client, Misbehaviour
+
+MIB = 1 << 20
+FANOUT = "amq.fanout"
+MISBEHAVIOURS: dict[str, Misbehaviour] = {}
+
+
+def misbehaviour(function: Misbehaviour) -> Misbehaviour:
+    MISBEHAVIOURS[function.__name__.replace("_", "-")] = function
+    return function
+
+
+@misbehaviour
+def backlog(channel: Any, _limit_mib: int) -> list[Client]:
+    """Fills abandoned queues."""
+    declare_queues(channel, 50)
+    return [repeating(message(FANOUT, "", 20) * 200)]
+
+
+@misbehaviour
+def fanout_burst(channel: Any, _limit_mib: int) -> list[Client]:
+    declare_queues(channel, 1000)
+    return [repeating(message(FANOUT, "", 20) * 500)] * 100
+
+
+@misbehaviour
+def delayed_fanout(channel: Any, _limit_mib: int) -> list[Client]:
+    arguments = {"x-delayed-type": "fanout"}
+    channel.call("exchange.declare", exchange="later", type="x-delayed-message", durable=True, arguments=arguments)
+    declare_queues(channel, 1000, "later")
+    return [repeating(message("later", "", 20, headers={"x-delay": 4000}) * 500)]
+
+
+@misbehaviour
+def dead_letter_fanout(channel: Any, _limit_mib: int) -> list[Client]:
+    declare_queues(channel, 1000)
+    arguments = {"x-message-ttl": 4000, "x-dead-letter-exchange": FANOUT}
+    channel.call("queue.declare", queue="expiring", durable=True, arguments=arguments)
+    return [repeating(message("", "expiring", 20) * 500)]
+
+
+@misbehaviour
+def binding_leak(channel: Any, _limit_mib: int) -> list[Client]:
+    [queue] = declare_queues(channel, 1)
+    binding = {"queue": queue, "exchange": "amq.topic", "nowait": True}
+    return [leaking(lambda key: method("queue.bind", 1, routing_key=f"user.{key}.order.*", **binding))]
+
+
+@misbehaviour
+def queue_leak(_channel: Any, _limit_mib: int) -> list[Client]:
+    return [leaking(lambda key: method("queue.declare", queue=key, durable=True, nowait=True))]
+
+
+@misbehaviour
+def deduplication_keys(channel: Any, limit_mib: int) -> list[Client]:
+    def client(name: str) -> Client:
+        arguments = {"x-cache-size": 1_000_000, "x-cache-ttl": 600_000}
+        channel.call(
+            "exchange.declare", exchange=name, type="x-message-deduplication", durable=True, arguments=arguments
+        )
+        channel.call("queue.bind", queue="latest", exchange=name)
+        return leaking(lambda key: message(name, "", 1, headers={"x-deduplication-header": key}))
+
+    channel.call("queue.declare", queue="latest", durable=True, arguments={"x-max-length": 1})
+    return [client(f"unique-{number}") for number in range(limit_mib // 64)]
+
+
+@misbehaviour
+def pinned_buffers(channel: Any, _limit_mib: int) -> list[Client]:
+    """Each small queued message arrives in one read with a large one that is not kept."""
+    [queue] = declare_queues(channel, 1)
+    return [repeating((message("", "unrouted", 30_000) + message("", queue, 100)) * 100)]
+
+
+@misbehaviour
+def slow_publishers(channel: Any, limit_mib: int) -> list[Client]:
+    [queue] = declare_queues(channel, 1)
+    frames = memoryview(message("", queue, 1_000_000))
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            while True:
+                channel.connection.send_raw(frames[:-1000])
+                yield
+                time.sleep(10)
+                channel.connection.send_raw(frames[-1000:])
+                channel.sync()
+
+    return [client] * (limit_mib * 5 // 4)
+
+
+@misbehaviour
+def forgotten_commits(channel: Any, _limit_mib: int) -> list[Client]:
+    [queue] = declare_queues(channel, 1)
+    frames = message("", queue, 500_000)
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            channel.call("tx.select")
+            for _ in range(24):
+                channel.connection.send_raw(frames)
+                yield
+            channel.next()
+
+    return [client] * 40
+
+
+@misbehaviour
+def stuck_consumers(channel: Any, limit_mib: int) -> list[Client]:
+    """Workers without a prefetch limit stop reading."""
+    [queue] = declare_queues(channel, 1)
+    return [*[stuck(queue)] * (limit_mib // 2), repeating(message("", queue, 50_000) * 20, times=limit_mib * 4)]
+
+
+@misbehaviour
+def stuck_subscribers(channel: Any, _limit_mib: int) -> list[Client]:
+    return [*map(stuck, declare_queues(channel, 48)), repeating(message(FANOUT, "", 16 * MIB), times=2)]
+
+
+@misbehaviour
+def channel_leak(channel: Any, limit_mib: int) -> list[Client]:
+    [queue] = declare_queues(channel, 1)
+    pairs = (method("channel.open", it) + method("basic.consume", it, queue=queue) for it in range(2, 2001))
+    frames = b"".join(pairs)
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            channel.connection.send_raw(frames)
+            yield
+            while True:
+                kind, number, payload = channel.connection.read_frame()
+                if (kind, number) == (amqp.METHOD, 0):
+                    channel.connection.handle_own(wire.decode_method(payload))
+
+    return [client] * (limit_mib // 4)
+
+
+@misbehaviour
+def stale_password(_channel: Any, _limit_mib: int) -> list[Client]:
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        while True:
+            try:
+                with dataclasses.replace(endpoint, password="previous").channel():
+                    raise AssertionError("a wrong password was accepted")
+            except amqp.Closed as refusal:
+                if refusal.code != 403:
+                    raise
+            yield
+
+    return [client] * 300
+
+
+@misbehaviour
+def amqp10_large_publishes(channel: Any, limit_mib: int) -> list[Client]:
+    channel.call("queue.declare", queue="latest", durable=True, arguments={"x-max-length": 1})
+    payload = sections(bytes(32 * MIB))
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.session() as session:
+            session.attach_sender("/queues/latest")
+            while True:
+                yield
+                session.publish(payload)
+
+    return [client] * (limit_mib // 24)
+
+
+@misbehaviour
+def amqp10_large_deliveries(channel: Any, _limit_mib: int) -> list[Client]:
+    def subscriber(queue: str) -> Client:
+        def client(endpoint: Endpoint) -> Iterator[None]:
+            with endpoint.session() as session:
+                session.attach_receiver(f"/queues/{queue}")
+                while True:
+                    yield from (None for _ in session.receive())
+
+        return client
+
+    return [*map(subscriber, declare_queues(channel, 40)), repeating(message(FANOUT, "", 32 * MIB), times=4)]
+
+
+def declare_queues(channel: Any, count: int, exchange: str = FANOUT) -> list[str]:
+    names = [f"queue-{number}" for number in range(count)]
+    for name in names:
+        channel.send("queue.declare", queue=name, durable=True, nowait=True)
+        channel.send("queue.bind", queue=name, exchange=exchange, nowait=True)
+    channel.sync()
+    return names
+
+
+def sending(batch: Callable[[], bytes], times: int | None = None) -> Client:
+    """Sends batches of frames. `times` limits those of one connection, and so the disk use."""
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            for _ in itertools.islice(itertools.count(), times):
+                yield
+                channel.connection.send_raw(batch())
+                channel.sync()
+            channel.next()
+
+    return client
+
+
+def repeating(frames: bytes, times: int | None = None) -> Client:
+    return sending(lambda: frames, times)
+
+
+def leaking(command: Callable[[str], bytes]) -> Client:
+    """Repeats a command with a new key each time."""
+    placeholder = "?" * 36
+    before, after = command(placeholder).split(placeholder.encode())
+
+    def batch() -> bytes:
+        prefix = before + uuid.uuid4().hex.encode()
+        return b"".join(b"%b%04d%b" % (prefix, number, after) for number in range(2000))
+
+    return sending(batch)
+
+
+def stuck(queue: str) -> Client:
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            channel.call("basic.consume", queue=queue)
+            yield
+            hang_up = select.poll()
+            hang_up.register(channel.connection.socket, select.POLLRDHUP)
+            hang_up.poll()
+
+    return client

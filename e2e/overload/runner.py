@@ -1,0 +1,220 @@
+"""Runs rounds of misbehaving tenants beside a quiet one, with each broker and the gateway in a memory cgroup.
+
+A round has one fault. Then its clients leave, all replicas must be in sync with what was accepted, and an administrator
+deletes the virtual hosts, which must clear every alarm. The test fails on an OOM kill, an exit or failover that it did
+not cause, an error in a log, or if the quiet tenant is blocked, is refused or loses a confirmed message.
+"""
+
+import argparse
+import contextlib
+import itertools
+import math
+import random
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+from brokers import BrokerError
+from misbehaviours import MISBEHAVIOURS
+from quiet import QuietTenant
+from system import BROKERS, ROUTES, System
+from tenant import Tenant
+from xa.processes import Failure, await_that
+
+FAULTS = ("kill-primary", "kill-backup", "kill-gateway", "kill-all", "restart-primary", "wipe-backup")
+FAILURES = (Failure, BrokerError, subprocess.TimeoutExpired)
+POLL_SECONDS = 0.05
+MIN_LIMIT_MIB = 64
+# Most of a round precedes its fault, so that the load has built up.
+SHARE_BEFORE_FAULT = 0.7
+
+
+class Run:
+    def __init__(self, system: System, quiet: QuietTenant, arguments: argparse.Namespace) -> None:
+        self._system, self._quiet, self._arguments = system, quiet, arguments
+        self._tenants: list[Tenant] = []
+
+    def play(self) -> None:
+        arguments, began = self._arguments, time.monotonic()
+        kinds, routes, faults = (
+            shuffled(getattr(arguments, name), f"{arguments.seed} {name}") for name in ("only", "routes", "faults")
+        )
+        self._await_service()
+        while True:
+            mix = {kind: next(routes) for kind in itertools.islice(kinds, arguments.mix)}
+            fault = next(faults, None)
+            load = ", ".join(f"{kind} via {route}" for kind, route in mix.items()) or "no misbehaviour"
+            print(f"{time.monotonic() - began:4.0f} s: {load}; {fault or 'no fault'}", flush=True)
+            self._overload(mix, fault)
+            self._system.await_in_sync()
+            for name in mix:
+                self._system.delete_tenant(name)
+            self._await("the end of all memory alarms", self._system.has_no_alarm)
+            self._await_service()
+            if time.monotonic() - began >= arguments.seconds:
+                return self._finish()
+
+    def _overload(self, mix: dict[str, str], fault: str | None) -> None:
+        seconds = min(self._arguments.round_seconds, self._arguments.seconds)
+        try:
+            for name, route in mix.items():
+                self._system.add_tenant(name)
+                port = self._system.port(route)
+                self._tenants.append(Tenant(name, MISBEHAVIOURS[name], route, port, self._arguments.limit))
+            for tenant in self._tenants:
+                tenant.start()
+            self._await("load from every tenant", lambda: all(tenant.steps.value for tenant in self._tenants))
+            self._watch(seconds * SHARE_BEFORE_FAULT)
+            if fault:
+                self._inject(fault)
+            self._watch(seconds * (1 - SHARE_BEFORE_FAULT))
+            self._await_service()
+        finally:
+            for tenant in self._tenants:
+                tenant.stop()
+                print(f"        {tenant.name}: {tenant.steps.value} steps, {tenant.refusals.value} refusals")
+            self._tenants.clear()
+
+    def _inject(self, fault: str) -> None:
+        # Otherwise the fault would excuse a stall that began before it.
+        self._await_service()
+        began, self._quiet.fault_ended_at = time.monotonic(), math.inf
+        self._system.inject(fault)
+        self._await(f"the restart after {fault}", self._system.has_restarted)
+        self._await_service()
+        self._quiet.fault_ended_at = time.monotonic()
+        print(f"        recovered from {fault} in {time.monotonic() - began:.1f} s", flush=True)
+
+    def _finish(self) -> None:
+        # The session of a killed gateway holds its deliveries until it times out.
+        self._await("the delivery of every confirmed message", lambda: not self._quiet.missing())
+        self._quiet.stop()
+        self._check()
+        if errors := self._system.complaints():
+            raise Failure("errors in the logs:\n" + "\n".join(errors[:20]))
+        if not self._quiet.p99_ms() <= self._arguments.max_p99_ms:
+            raise Failure(f"the quiet tenant's p99 is not within {self._arguments.max_p99_ms:g} ms")
+
+    def _await_service(self) -> None:
+        now = time.monotonic()
+        self._await("a message of every quiet client", lambda: self._quiet.is_served_since(now))
+
+    def _await(self, what: str, condition: Callable[[], bool]) -> None:
+        def checked() -> bool:
+            self._check()
+            return condition()
+
+        await_that(what, checked, POLL_SECONDS)
+
+    def _watch(self, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            self._check()
+            time.sleep(POLL_SECONDS)
+
+    def problems(self) -> list[str]:
+        return self._system.problems() + self._quiet.problems[:3]
+
+    def _check(self) -> None:
+        if problems := self.problems():
+            raise Failure(problems[0])
+        for tenant in self._tenants:
+            tenant.check()
+            tenant.port.value = self._system.port(tenant.route)
+
+
+def shuffled(names: Sequence[str], seed: str) -> Iterator[str]:
+    """Every name comes once before any comes again."""
+    generator = random.Random(seed)
+    while names:
+        yield from generator.sample(names, len(names))
+
+
+def mebibytes(text: str) -> int:
+    found = re.fullmatch(r"(\d+)(MiB|GiB|)", text)
+    if not found or (size := int(found[1]) << (10 if found[2] == "GiB" else 0)) < MIN_LIMIT_MIB:
+        raise argparse.ArgumentTypeError(f"give at least {MIN_LIMIT_MIB}MiB, such as 256MiB or 1GiB")
+    return size
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("give at least 1")
+    return int(text)
+
+
+def add_choice(parser: argparse.ArgumentParser, flag: str, what: str, names: Sequence[str], optional: bool) -> None:
+    choices = ", ".join(names) + ("; or none" if optional else "")
+
+    def parse(text: str) -> list[str]:
+        chosen = [] if optional and text == "none" else text.split(",")
+        if not set(chosen) <= set(names):
+            raise argparse.ArgumentTypeError(f"choose from {choices}")
+        return chosen
+
+    parser.add_argument(flag, type=parse, default=names, metavar="NAME,...", help=f"{what}: {choices} (default: all)")
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--limit", type=mebibytes, default=256, help="memory of each process (default: 256MiB)")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 30), help="of the rounds (default: random)")
+    parser.add_argument("--seconds", type=positive, default=120, help="start no round after this time (default: 120)")
+    parser.add_argument("--round-seconds", type=positive, help="load in a round (default: 20 for each 256 MiB)")
+    parser.add_argument("--mix", type=positive, default=2, help="misbehaviours in a round (default: 2)")
+    parser.add_argument("--max-p99-ms", type=float, default=math.inf, help="fail above this latency (default: never)")
+    add_choice(parser, "--only", "misbehaviours", list(MISBEHAVIOURS), optional=True)
+    add_choice(parser, "--routes", "routes of the misbehaving clients", ROUTES, optional=False)
+    add_choice(parser, "--faults", "faults", FAULTS, optional=True)
+    arguments = parser.parse_args()
+    arguments.round_seconds = arguments.round_seconds or arguments.limit * 20 // 256
+    return arguments
+
+
+def find_failures(home: Path, arguments: argparse.Namespace) -> list[str]:
+    with contextlib.ExitStack() as stack:
+        system = System(stack, home, arguments.limit << 20)
+        stack.callback(system.report)
+        quiet = QuietTenant(system)
+        stack.callback(quiet.report)
+        stack.callback(quiet.stop)
+        run = Run(system, quiet, arguments)
+        try:
+            run.play()
+        except FAILURES as failure:
+            # The first symptom may have an OOM kill as its cause.
+            return list(dict.fromkeys([*run.problems(), str(failure)]))
+    return []
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    print(f"seed {arguments.seed}, {arguments.limit} MiB for each process", flush=True)
+    home = Path(tempfile.mkdtemp(prefix="understudy-overload-"))
+    try:
+        failures = find_failures(home, arguments)
+    except FAILURES as failure:
+        failures = [str(failure)]
+    finally:
+        # The stores can take gigabytes.
+        for name in BROKERS:
+            shutil.rmtree(home / "brokers" / name, ignore_errors=True)
+    if failures:
+        replay = shlex.join(["e2e/overload/run", *sys.argv[1:], f"--seed={arguments.seed}"])
+        print("", *(f"FAILED: {it}" for it in failures), f"logs: {home}", f"replay: {replay}", sep="\n")
+        return 1
+    shutil.rmtree(home)
+    print("\noverload: passed")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

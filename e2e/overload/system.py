@@ -1,0 +1,171 @@
+"""Three brokers and a gateway, each in its own cgroup. Only exits and elections that the test announces are allowed."""
+
+import contextlib
+import http.client
+import os
+import re
+import shlex
+import shutil
+import signal
+import threading
+from collections import defaultdict
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import brokers
+import cgroups
+from connections import PASSWORD
+from local_group import Group
+from xa.processes import Process
+
+ROUTES = ("primary", "backup", "gateway")
+BROKERS, GATEWAY = ("dev-0", "dev-1", "dev-2"), "gateway"
+SAMPLE_SECONDS = 0.5
+ACCOUNT = ("understudy_memory_used_bytes", "understudy_memory_reserve_bytes")
+
+# A process joins its cgroup before it starts, so that it detects the limit. The arguments get the values of a pod.
+WRAPPER = """#!/bin/sh
+name=gateway program=understudy-gateway previous=
+for argument; do
+  shift
+  case $previous in
+    --name) name=$argument program=understudy-broker ;;
+    --memory-sharers) argument=1 ;;
+    --lease-duration-ms) argument=10000 ;;
+  esac
+  set -- "$@" "$argument"
+  previous=$argument
+done
+case $name in
+{joins}
+  *) false ;;
+esac && exec {programs}/$program "$@"
+"""
+
+
+class System(Group):
+    def __init__(self, stack: contextlib.ExitStack, home: Path, limit: int) -> None:
+        self._home, wrapper = home, home / "in-cgroup"
+        super().__init__(1, [f"--broker-bin={wrapper}"], gateway=False)
+        self._groups = stack.enter_context(cgroups.limited([*BROKERS, GATEWAY], limit))
+        joins = "\n".join(f"  {name}) echo $$ >{shlex.quote(str(it.procs))} ;;" for name, it in self._groups.items())
+        wrapper.write_text(WRAPPER.format(joins=joins, programs=shlex.quote(os.path.abspath(os.environ["BIN_DIR"]))))
+        wrapper.chmod(0o755)
+
+        self._problems: list[str] = []
+        self._signalled: set[int] = set()
+        self._restarted: Sequence[str] = ()
+        self._expects_election = True
+        self.launch(str(home), 0, 0)
+        stack.callback(self.terminate)
+        self.brokers = self.await_ready()
+        self.await_in_sync()
+        self._addresses = {broker["name"]: broker for broker in self.brokers}
+        self._gateway = stack.enter_context(contextlib.closing(self._start_gateway(wrapper, limit)))
+
+        self._peak_bytes: dict[str, int] = defaultdict(int)
+        self._peak_ratios: dict[str, float] = {}
+        sampler = threading.Thread(target=self._sample, daemon=True)
+        sampler.start()
+        stack.callback(sampler.join)
+        stack.callback(self.leaving.set)
+
+    def _start_gateway(self, wrapper: Path, limit: int) -> Process:
+        port = brokers.free_ports([0, 1])  # type: ignore[no-untyped-call]
+        own = self._addresses[GATEWAY] = {"amqp": f"127.0.0.1:{port}", "http": f"127.0.0.1:{port + 1}"}
+        command = [str(wrapper), "--brokers=" + ",".join(broker["amqp"] for broker in self.brokers)]
+        # The operator gives the buffers this share of the limit.
+        command += [f"--listen={own['amqp']}", f"--http-listen={own['http']}", f"--max-buffer-bytes={limit // 4}"]
+        return Process(command, self._home / "gateway.log", own["amqp"])
+
+    def hear(self, event: dict[str, Any]) -> None:
+        if event["event"] == "started" and self.pids.get(event["name"]) not in (None, *self._signalled):
+            self._problems.append(f"{event['name']} exited by itself")
+        if event["event"] == "primary":
+            if not self._expects_election:
+                self._problems.append(f"a failover that the test did not cause: {event}")
+            self._expects_election = False
+        super().hear(event)
+
+    def problems(self) -> list[str]:
+        self.read_events()
+        kills = [f"{name} was OOM-killed" for name, group in self._groups.items() if group.oom_kills()]
+        return kills + self._problems + ([] if self._groups[GATEWAY].pids() else ["the gateway exited by itself"])
+
+    def complaints(self) -> list[str]:
+        lines = (self._home / "gateway.log").read_text(errors="replace").splitlines()
+        return super().complaints() + [f"gateway: {it}" for it in lines if " ERROR " in it or "panicked at" in it]
+
+    def process_of(self, route: str) -> str:
+        """Like a Service, the backup route avoids a broker that may still be starting."""
+        backup = min(BROKERS, key=lambda name: (name == self.primary, name in self._restarted))
+        return {"primary": self.primary, "backup": backup, "gateway": GATEWAY}[route]
+
+    def port(self, route: str) -> int:
+        return int(self._addresses[self.process_of(route)]["amqp"].rsplit(":", 1)[1])
+
+    def add_tenant(self, name: str) -> None:
+        self.administer("vhost", "add", name)
+        self.administer("user", "add", name, PASSWORD)
+        self.administer("permission", "set", name, ".*", ".*", ".*", "--vhost", name)
+
+    def delete_tenant(self, name: str) -> None:
+        self.administer("vhost", "delete", name, "--yes")
+        self.administer("user", "delete", name)
+
+    def inject(self, fault: str) -> None:
+        """The supervisor starts the brokers again."""
+        action, target = fault.split("-")
+        if target == GATEWAY:
+            self._gateway.kill()
+            self._gateway.start()
+            return
+        self._restarted = BROKERS if target == "all" else [self.process_of(target)]
+        self._expects_election = self.primary in self._restarted
+        for name in self._restarted:
+            self._signalled.add(self.pids[name])
+            if action == "wipe":
+                self.freeze(name)
+                shutil.rmtree(Path(self.brokers_directory, name))
+            os.kill(self.pids[name], signal.SIGTERM if action == "restart" else signal.SIGKILL)
+
+    def has_restarted(self) -> bool:
+        return not self._expects_election and self._signalled.isdisjoint(self.pids.values())
+
+    def has_no_alarm(self) -> bool:
+        return all(self._metrics(name).get("understudy_memory_alarm") == 0 for name in BROKERS)
+
+    def report(self) -> None:
+        print("\nprocess  peak resident MiB  peak of resident / (account + reserve)")
+        for name in self._groups:
+            ratio = f"{self._peak_ratios[name]:.2f}" if name in self._peak_ratios else "not exported"
+            print(f"{name:8} {self._peak_bytes[name] >> 20:17}  {ratio}")
+
+    def _metrics(self, name: str) -> dict[str, float]:
+        """Each metric's sum over its labels, or nothing if the process does not answer."""
+        sums: dict[str, float] = defaultdict(float)
+        connection = http.client.HTTPConnection(self._addresses[name]["http"], timeout=2)
+        with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
+            connection.request("GET", "/metrics")
+            text = connection.getresponse().read().decode()
+            for metric, value in re.findall(r"^(understudy_memory_\w+).* (\S+)$", text, re.MULTILINE):
+                sums[metric] += float(value)
+        return sums
+
+    def _memory(self, name: str, field: str) -> int:
+        """Zero while the process is down."""
+        for pid in self._groups[name].pids():
+            with contextlib.suppress(OSError):
+                if found := re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{pid}/status").read_text()):
+                    return int(found[1]) << 10
+        return 0
+
+    def _sample(self) -> None:
+        while not self.leaving.wait(SAMPLE_SECONDS):
+            for name in self._groups:
+                self._peak_bytes[name] = max(self._peak_bytes[name], self._memory(name, "VmHWM"))
+                # The lower of two readings keeps a change during the scrape from counting as an accounting error.
+                before, metrics, after = self._memory(name, "VmRSS"), self._metrics(name), self._memory(name, "VmRSS")
+                if all(it in metrics for it in ACCOUNT) and (accounted := sum(metrics[it] for it in ACCOUNT)):
+                    self._peak_ratios[name] = max(self._peak_ratios.get(name, 0), min(before, after) / accounted)
