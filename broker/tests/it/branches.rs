@@ -7,16 +7,17 @@ use std::net::SocketAddr;
 
 use understudy_client::{Channel, Connection, Message, Vote, Xid};
 
+pub(crate) use self::survival::finish;
 use crate::client_library::{builder, declare, drain, fill, run};
 
 pub(crate) const TRANSACTIONS: &str = "/api/understudy/transactions";
 
 /// A branch that takes the only message of the queue `in-NAME`, and publishes one to `out-NAME`.
 pub(crate) struct Transfer {
-    name: &'static str,
-    vhost: &'static str,
-    login: (&'static str, &'static str),
-    body: String,
+    pub(crate) name: &'static str,
+    pub(crate) vhost: &'static str,
+    pub(crate) login: (&'static str, &'static str),
+    pub(crate) body: String,
 }
 
 impl Transfer {
@@ -64,7 +65,7 @@ impl Transfer {
         ["in", "out"].map(|end| format!("{end}-{}", self.name))
     }
 
-    fn connect(&self, address: SocketAddr, work: impl AsyncFnOnce(&Connection, &Channel)) {
+    pub(crate) fn connect(&self, address: SocketAddr, work: impl AsyncFnOnce(&Connection, &Channel)) {
         run(async {
             let builder = builder(&[address]).credentials(self.login.0, self.login.1).virtual_host(self.vhost);
             let connection = builder.connect().await.unwrap();

@@ -20,7 +20,7 @@ fn recover(transfer: &Transfer, address: SocketAddr, commits: bool) {
     });
 }
 
-fn finish(transfer: &Transfer, address: SocketAddr, commits: bool) {
+pub(crate) fn finish(transfer: &Transfer, address: SocketAddr, commits: bool) {
     recover(transfer, address, commits);
     transfer.expect_messages(address, [!commits, commits]);
 }

@@ -2,7 +2,9 @@
 //! contents, and so does its backup file. A committed archive is never regenerated; each release adds its own.
 
 mod group;
+mod jms;
 mod version_4;
+mod version_5;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -17,7 +19,7 @@ use super::{files, patient, resumptions, small};
 use crate::harness::{Client, Cluster, Dev, Places, await_true, short, understudy};
 
 /// Each release's archive, and its cluster version.
-const ARCHIVES: [(&str, u32); 2] = [("store-2ebd1e9", 3), ("store-9e7eba4", 4)];
+const ARCHIVES: [(&str, u32); 3] = [("store-2ebd1e9", 3), ("store-9e7eba4", 4), ("store-6f235de", 5)];
 
 /// In the archives from cluster version 4 on.
 const BACKUP_FILE: &str = "cluster.backup";
@@ -57,6 +59,9 @@ fn every_replica_of_a_released_store_has_all_its_contents() {
                 version_4::check(&mut client);
                 version_4::check_marks(&mut client);
             }
+            if version >= 5 {
+                version_5::check(cluster.brokers[replica].amqp(), vhost);
+            }
         }
 
         // A full resync would hide a store that could not be read.
@@ -67,7 +72,7 @@ fn every_replica_of_a_released_store_has_all_its_contents() {
 
 #[test]
 fn a_released_backup_file_restores_all_its_contents() {
-    for (name, _) in ARCHIVES.into_iter().filter(|(_, version)| *version >= 4) {
+    for (name, version) in ARCHIVES.into_iter().filter(|(_, version)| *version >= 4) {
         let (_places, root) = (Places::take(2), tempfile::tempdir().unwrap());
         tar(root.path(), &["-xzf", &archive(name), BACKUP_FILE, "definitions.json"]);
         let file = root.path().join(BACKUP_FILE);
@@ -81,6 +86,9 @@ fn a_released_backup_file_restores_all_its_contents() {
             check_messages(&mut client);
             version_4::check(&mut client);
             assert_eq!(drain(&mut client, "marked"), ["delivered", "undelivered"]);
+            if version >= 5 {
+                version_5::check(address, vhost);
+            }
         }
     }
 }
@@ -93,7 +101,7 @@ fn archive(name: &str) -> String {
 fn check_definitions(root: &Path, current: &str) {
     let released = std::fs::read_to_string(root.join("definitions.json")).unwrap();
     let [mut released, current] = [&released, current].map(|text| text.parse::<Value>().unwrap());
-    // The releases exported Argon2id hashes as they are stored, which RabbitMQ refuses.
+    // Releases before 0.2.0 exported Argon2id hashes as they are stored, which RabbitMQ refuses.
     for hash in released["users"].as_array_mut().unwrap().iter_mut().map(|user| &mut user["password_hash"]) {
         if let Some(stored) = hash.as_str().filter(|text| text.starts_with("$argon2id")) {
             *hash = STANDARD.encode(stored).into();
@@ -193,7 +201,7 @@ fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("set {name} to an absolute path"))
 }
 
-fn write_vhost(cluster: &Cluster, vhost: &str) {
+fn write_vhost(cluster: &Cluster, vhost: &'static str) {
     cluster.understudy(&["vhost", "add", vhost]).unwrap();
     cluster.understudy_with(&["user", "add", vhost, "--tag", "monitoring"], "secret\n").unwrap();
     let dead_letters = r#"{"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}"#;
@@ -216,6 +224,8 @@ fn write_vhost(cluster: &Cluster, vhost: &str) {
     client.publish("transactions", "committed 1");
     client.publish("transactions", "committed 2");
     client.call(tx::Commit {}).unwrap();
+
+    version_5::write(cluster.brokers[cluster.primary()].amqp(), vhost, cluster.root.path().to_str().unwrap());
 }
 
 fn write_topology(client: &mut Client) {
