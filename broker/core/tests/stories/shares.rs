@@ -124,6 +124,19 @@ fn delayed_messages_and_dead_letters_that_fan_out_wait_for_consumers_and_all_arr
 }
 
 #[test]
+fn the_letters_of_a_transaction_wait_too() {
+    let mut story = tenants();
+    let dying = arguments(&[("x-dead-letter-exchange", text_value("amq.fanout"))]);
+    story.say(1, 2, [declare_with("work", "", dying), publish("work", "m")]).say(1, 2, [get("work", "")]);
+    fill(&mut story, &publish_to("amq.fanout", "", "m"));
+    story.say(1, 2, [Command::TxSelect, nack(1, false, false), Command::TxCommit]).wait(100);
+    assert!(!story.take_text().contains("tx.commit-ok"));
+    story.say(1, 1, [purge("a"), purge("b")]).wait(100);
+    assert!(story.take_text().contains("tx.commit-ok"));
+    assert_eq!(story.core.stats().messages_ready, 2);
+}
+
+#[test]
 fn an_idle_exchange_forgets_its_expired_keys_and_no_others() {
     let mut story = tenants();
     let cache = arguments(&[("x-cache-size", FieldValue::I32(1000)), ("x-cache-ttl", FieldValue::I32(1000))]);

@@ -4,7 +4,7 @@
 //! A message is routed and validated when it is published, and returned at the commit if no queue takes it. Whether it is a
 //! duplicate is decided at the commit. Consuming, `basic.get`, `basic.recover` and declarations are not transactional.
 //!
-//! A rejected message that is large or not in memory is dead-lettered by later records. The transaction therefore logs the
+//! A rejected message that is large, not in memory or without room is dead-lettered by later records. The transaction therefore logs the
 //! rejection itself, and a new primary writes the missing letters. Below cluster version 4 it cannot, and a failover before
 //! `commit-ok` may requeue that message, as it may for a rejection outside a transaction.
 
@@ -33,6 +33,9 @@ use crate::state::State;
 
 /// The cluster version from which transactions log their rejections.
 const REJECTIONS_SINCE: u32 = 4;
+
+/// Entries that a transaction's dead letters add in its own step. Further letters follow in slices, and can wait for memory.
+const MAX_LETTER_COPIES: usize = 1 << 16;
 
 /// The outcome of a transaction's acknowledgements and rejections.
 #[derive(Default)]
@@ -211,7 +214,7 @@ impl Primary {
         deliveries: impl IntoIterator<Item = (QueueId, Index, Settlement)>,
         batch: &RoutingBatch,
     ) -> Outcome {
-        let (mut outcome, mut settled) = (Outcome::default(), Settlements::default());
+        let (mut outcome, mut settled, mut copies) = (Outcome::default(), Settlements::default(), 0);
         for (id, index, settlement) in deliveries {
             self.count_acknowledgement(id, settlement);
             let Some(queue) = self.state.queue(id).filter(|queue| !queue.is_stream()) else { continue };
@@ -220,7 +223,9 @@ impl Primary {
                 batch.leave(id, index);
             }
             if let Fate::DeadLettered(reason) = fate {
-                let Some(letters) = self.router().route_rejected(queue, index, reason, batch) else {
+                let has_room = copies < MAX_LETTER_COPIES && !self.shares.is_full(queue.vhost, &self.cx);
+                let route = || self.router().route_rejected(queue, index, reason, batch);
+                let Some(letters) = has_room.then(route).flatten() else {
                     batch.stay(id, index);
                     self.dead_letters.add(id, index, reason);
                     // A snapshot cannot restore a message that is both rejected and retained.
@@ -232,6 +237,7 @@ impl Primary {
                         .extend((is_in_lane && self.cx.cluster_version >= REJECTIONS_SINCE).then_some(rejection));
                     continue;
                 };
+                copies += letters.iter().map(|letter| letter.targets.len()).sum::<usize>();
                 outcome.letters.extend(letters);
             }
             settled.add(id, index, fate);
