@@ -12,6 +12,7 @@ mod listener;
 mod properties;
 mod proxy;
 mod refusal;
+mod relay_windows;
 mod relocation;
 mod traffic;
 mod translated;
@@ -87,6 +88,8 @@ pub(crate) struct Amqp {
     uploads: Arc<AtomicUsize>,
     unbinds: Arc<Unbinds>,
     memory: Arc<MemoryAccount>,
+    /// Its limit follows that of `memory`.
+    relay_windows: Arc<MemoryAccount>,
     runtimes: ClientRuntimes,
 }
 
@@ -103,6 +106,7 @@ impl Amqp {
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
             unbinds: Arc::default(),
+            relay_windows: MemoryAccount::new(0),
             memory,
             runtimes,
             config,

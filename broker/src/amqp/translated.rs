@@ -65,6 +65,7 @@ struct Driver {
     is_blocked: bool,
     to_broker: Share,
     to_client: Share,
+    relay_window: Option<Share>,
     excuse: Excuse,
     untaken: Untaken,
     /// Since when [`ALARM_BYTES`] has stopped the client.
@@ -90,6 +91,7 @@ pub(super) async fn serve(
     let mut driver = Driver {
         to_broker: Share::new(amqp.memory.unassigned(), Direction::ToBroker),
         to_client: Share::new(amqp.memory.unassigned(), Direction::ToClient),
+        relay_window: None,
         excuse: Excuse::new(amqp.unread_timeout()),
         amqp,
         peer,
@@ -356,6 +358,11 @@ impl Driver {
                  broker's memory limit",
                 self.to_client.tenant().describe()
             );
+            self.translator.close_connection(ReplyCode::ResourceError, &text);
+        }
+        if self.peer.via.is_some()
+            && let Err(text) = self.amqp.review_relay_window(&self.to_broker, &mut self.relay_window)
+        {
             self.translator.close_connection(ReplyCode::ResourceError, &text);
         }
         // This client's memory may be what keeps the alarm on.

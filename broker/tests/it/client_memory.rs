@@ -45,6 +45,16 @@ fn a_message_that_is_never_finished_loses_its_memory_to_those_that_wait() {
 }
 
 #[test]
+fn the_publishers_that_wait_behind_a_backup_are_limited() {
+    let cluster = Cluster::start_with(|settings| configure(settings, &[LIMIT]));
+    let (primary, route) = (&cluster.brokers[cluster.primary()], cluster.brokers[cluster.backups()[0]].amqp());
+    primary.add_vhost("other");
+    let _slow = [primary.amqp(), route, route].map(begin_messages);
+    primary.await_log("too many clients of backups wait for memory: vhost '/' holds");
+    assert_neighbour_works(route);
+}
+
+#[test]
 fn an_incomplete_message_does_not_keep_the_traffic_between_its_frames_in_memory() {
     let broker = start(&[]);
     let mut client = broker.client().publishing_to("work");
@@ -229,6 +239,8 @@ pub(crate) fn leak_channels(route: SocketAddr, remedy: &str) -> Vec<Raw> {
 }
 
 fn configure(settings: &mut Settings, flags: &[&str]) {
+    // The code of a debug build takes a third of the limit.
+    settings.extra.push("--memory-watermark=95".to_owned());
     settings.extra.extend(flags.iter().map(ToString::to_string));
 }
 

@@ -47,6 +47,7 @@ pub(super) struct Memory {
     command_bytes: usize,
     submitted: Submitted,
     waits_since: Option<Instant>,
+    relay_window: Option<Share>,
     /// These two are set when the client names its virtual host.
     output: Option<Arc<Meter>>,
     objects: Option<Objects>,
@@ -95,6 +96,7 @@ impl Memory {
             command_bytes: 0,
             submitted: Submitted::default(),
             waits_since: None,
+            relay_window: None,
             output: None,
             objects: None,
             unread: Untaken::default(),
@@ -149,7 +151,7 @@ impl Memory {
 
     /// Refunds everything, without waiting for the client to hang up or for the core to drop the outbox.
     pub(super) fn release(&mut self) {
-        drop((self.input.detach(), self.objects.take()));
+        drop((self.input.detach(), self.objects.take(), self.relay_window.take()));
         self.output.take().into_iter().for_each(|meter| meter.0.set(0));
     }
 }
@@ -275,6 +277,7 @@ impl Connection {
             // Neither a charge nor a wait may outlast its cause for lack of an event.
             memory.input.recheck_at().or_else(|| (!may_read || submitted > 0).then(|| Instant::now() + NOTICE_DELAY))
         };
+        memory.relay_window.take_if(|_| may_read);
         let has_waited_long = memory.waits_since.is_some_and(|since| since.elapsed() >= NOTICE_DELAY);
         Allowance { may_read, has_waited_long, is_overfull: false, deadline }
     }
@@ -286,6 +289,11 @@ impl Connection {
         if self.memory.input.has_overstayed(timeout, !may_read) {
             let usage = self.memory.input.tenant().describe();
             let text = format!("an incomplete message has held up others for {timeout:?}: {usage}; send it faster");
+            self.close_for_memory(&text, MethodId::NONE);
+        }
+        if self.peer.via.is_some()
+            && let Err(text) = self.amqp.review_relay_window(&self.memory.input, &mut self.memory.relay_window)
+        {
             self.close_for_memory(&text, MethodId::NONE);
         }
         let (memory, timeout) = (&mut self.memory, self.amqp.unread_timeout());
