@@ -55,7 +55,7 @@ def dead_letter_fanout(channel: Any, _limit_mib: int) -> list[Client]:
 def binding_leak(channel: Any, _limit_mib: int) -> list[Client]:
     [queue] = declare_queues(channel, 1)
     binding = {"queue": queue, "exchange": "amq.topic", "nowait": True}
-    return [leaking(lambda key: method("queue.bind", 1, routing_key=f"user.{key}.order.*", **binding))]
+    return [leaking(lambda key: method("queue.bind", 1, routing_key=f"user.{key}.order.*", **binding))] * 32
 
 
 @misbehaviour
