@@ -119,6 +119,8 @@ impl Sampler {
         }
         let mut plan: MemoryPlan = self.memory.plan(self.watermarks.memory_limit);
         plan.sockets = self.memory.socket_bytes();
+        // Clients can exceed their allowance, mainly by a large message that has a turn.
+        plan.cache = plan.cache.saturating_sub((self.clients.used() as u64).saturating_sub(plan.clients));
         self.shared.memory.set_plan(plan);
         self.clients.set_limit(usize::try_from(plan.clients).unwrap_or(usize::MAX));
         plan

@@ -13,10 +13,10 @@ use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, Single, await_
 
 const MIB: usize = 1 << 20;
 
-/// A fifth of it, 40 MiB, is for clients, and one virtual host gets 32 MiB.
-const LIMIT: &str = "--memory-limit=209715200";
+/// Clients get 40 MiB of it, and one virtual host gets 32 MiB.
+const LIMIT: &str = "--memory-limit=237300000";
 
-/// Clients get 8 MiB. The memory alarm is always on, which stops only publishers.
+/// Clients get 9 MiB. The memory alarm is always on, which stops only publishers.
 const SMALLEST_LIMIT: &str = "--memory-limit=1048576";
 
 #[test]
