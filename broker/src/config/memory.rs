@@ -32,6 +32,11 @@ impl MemoryFlags {
         self.limit().unwrap_or(UNKNOWN_MEMORY_BYTES / self.sharers.max(1))
     }
 
+    /// Whether an administrator has chosen the size of the cache.
+    pub(crate) fn has_budget(&self) -> bool {
+        self.budget.is_some()
+    }
+
     /// This broker's part of its container's socket buffers.
     pub(crate) fn socket_bytes(&self) -> u64 {
         process_memory::socket_bytes().unwrap_or(0) / self.sharers.max(1)

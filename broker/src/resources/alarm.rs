@@ -34,7 +34,7 @@ fn default_free_watermark(total: u64) -> u64 {
 }
 
 impl Watermarks {
-    fn memory(&self, percent: u8) -> u64 {
+    pub(super) fn memory(&self, percent: u8) -> u64 {
         let bytes = u128::from(self.memory_limit) * u128::from(percent) / 100;
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }

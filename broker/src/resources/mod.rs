@@ -4,6 +4,7 @@
 //! The primary decides what follows from an alarm; this module frees nothing and blocks no publisher.
 
 mod alarm;
+mod cache;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +22,9 @@ use crate::config::{Config, MemoryFlags};
 /// The time between samples. The disk reserve must hold what publishers write meanwhile. At 1 GB/s, that is a quarter
 /// of the default watermark of a large volume, 2 GiB.
 const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The cache is resized this often in each interval, because a busy broker can fill its margin within one.
+const CACHE_CHECKS: u32 = 5;
 
 /// One measurement, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub(crate) struct Sampler {
     data_dir: PathBuf,
     watermarks: Watermarks,
     memory: MemoryFlags,
+    /// With the full size of the cache.
+    plan: MemoryPlan,
     shared: Arc<Shared>,
     clients: Arc<MemoryAccount>,
     events: mpsc::Sender<Event>,
@@ -68,6 +74,7 @@ impl Sampler {
             data_dir: config.data_dir.clone(),
             watermarks,
             memory: config.memory,
+            plan: config.memory.plan(config.memory_limit),
             shared,
             clients,
             events,
@@ -78,10 +85,13 @@ impl Sampler {
 
     /// Starts sampling on a separate thread, because measuring a network volume can block.
     pub(crate) fn start(mut self) -> std::io::Result<()> {
-        self.update_plan(); // before the node can become the primary
+        self.publish_plan(); // before the node can become the primary
         std::thread::Builder::new().name("resources".into()).spawn(move || {
             while self.take_sample() {
-                std::thread::sleep(INTERVAL);
+                for _ in 0..CACHE_CHECKS {
+                    std::thread::sleep(INTERVAL / CACHE_CHECKS);
+                    self.publish_plan();
+                }
             }
         })?;
         Ok(())
@@ -89,7 +99,7 @@ impl Sampler {
 
     /// Takes one sample. Returns `false` once the core thread has ended.
     fn take_sample(&mut self) -> bool {
-        let plan: MemoryPlan = self.update_plan();
+        self.update_plan();
         let by_vhost = self.clients.by_virtual_host().into_iter().map(|(name, bytes)| (name, bytes as u64));
         self.shared.memory.set_client_bytes(self.clients.used() as u64, by_vhost.collect());
         let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
@@ -98,7 +108,7 @@ impl Sampler {
         self.shared.usage.send_replace(Usage {
             resident: sample.resident,
             limit: self.watermarks.memory_limit,
-            budget: plan.cache,
+            budget: self.plan.cache,
             disk_free: sample.volume.map_or(0, |volume| volume.free),
             disk_free_watermark: sample.volume.map_or(0, |volume| self.watermarks.disk_free(volume.total)),
             alarms: self.alarms,
@@ -111,19 +121,25 @@ impl Sampler {
     }
 
     /// Socket buffers shrink the cache, but raise no alarm: those of blocked publishers would then keep it on.
-    fn update_plan(&mut self) -> MemoryPlan {
+    fn update_plan(&mut self) {
         let before: u64 = self.watermarks.memory_limit;
         if let Some(limit) = self.memory.limit().filter(|limit| *limit != before) {
             tracing::info!("the memory limit has changed from {} MiB to {} MiB", before >> 20, limit >> 20);
             self.watermarks.memory_limit = limit;
         }
-        let mut plan: MemoryPlan = self.memory.plan(self.watermarks.memory_limit);
-        plan.sockets = self.memory.socket_bytes();
-        // Clients can exceed their allowance, mainly by a large message that has a turn.
-        plan.cache = plan.cache.saturating_sub((self.clients.used() as u64).saturating_sub(plan.clients));
+        self.plan = self.memory.plan(self.watermarks.memory_limit);
+        self.plan.sockets = self.memory.socket_bytes();
+    }
+
+    fn publish_plan(&self) {
+        let (mut plan, cache): (MemoryPlan, u64) = (self.plan, self.shared.memory.report().cache);
+        if !self.memory.has_budget() && cache > 0 {
+            let resident: u64 = crate::process_memory::resident_bytes().unwrap_or(0);
+            let used = cache::InUse { resident, cache, clients: self.clients.used() as u64 };
+            plan.cache = cache::size(&plan, self.watermarks.memory(self.watermarks.memory_percent), used);
+        }
         self.shared.memory.set_plan(plan);
         self.clients.set_limit(usize::try_from(plan.clients).unwrap_or(usize::MAX));
-        plan
     }
 
     fn log_changes(&self, before: Alarms) {
