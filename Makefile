@@ -13,7 +13,7 @@ export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' too
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-console bench-backup bench-standby bench-streams need clean made-up
-.PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery statistics-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check exports-check overload upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+.PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery statistics-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check exports-check overload overload-quick upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -53,7 +53,7 @@ push: ## Build and push the images, and write the manifests for them to target/i
 CHECKS = fmt-check docs demo bench-instructions lint manifests-check interface-check exports-check dist-check test
 
 check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check docs builds demo clients-and-sim management-fuzz bench-instructions 'behaviours BEHAVIOURS="--only ours"' e2e-quick \
+	@tools/run-steps fmt-check docs builds demo clients-and-sim management-fuzz overload-quick bench-instructions 'behaviours BEHAVIOURS="--only ours"' e2e-quick \
 		lint-scripts deny manifests-check interface-check dist-check test-and-lint
 
 # Runs the first command, and meanwhile the second at the lowest priority. The output of the second follows at the end.
@@ -210,6 +210,9 @@ combination: release ## Compare random mixes of features with and without lifecy
 
 overload: release ## Run misbehaving tenants beside a quiet one in memory cgroups; needs root: OVERLOAD="--limit 1GiB --seconds 1800"
 	e2e/overload/run $(OVERLOAD)
+
+overload-quick: release ## Run the gate's round of `make overload`: two tenants fill the state, and all brokers are killed
+	e2e/overload/run --seed 1 --seconds 20 --only binding-leak,delayed-fanout --faults kill-all
 
 conformance: release ## Run third-party test suites against Understudy and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
 	e2e/conformance/run $(CONFORMANCE)
