@@ -14,7 +14,7 @@ use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, Single, await_
 const MIB: usize = 1 << 20;
 
 /// Clients get 40 MiB of it, and one virtual host gets 32 MiB.
-const LIMIT: &str = "--memory-limit=237300000";
+const LIMIT: &str = "--memory-limit=197200000";
 
 /// Clients get 9 MiB. The memory alarm is always on, which stops only publishers.
 const SMALLEST_LIMIT: &str = "--memory-limit=1048576";
