@@ -14,6 +14,7 @@ pub(crate) struct Broker {
     events: VecDeque<Event>,
     /// The AMQP 1.0 session that uses each open channel.
     owners: BTreeMap<ChannelId, u16>,
+    opening: BTreeSet<ChannelId>,
     closing: BTreeSet<ChannelId>,
     free: Vec<ChannelId>,
     /// 0: no limit.
@@ -50,6 +51,7 @@ impl Broker {
             ))
         })?;
         self.owners.insert(channel, session);
+        self.opening.insert(channel);
         self.push(Event::ChannelOpen(channel));
         Ok(channel)
     }
@@ -68,6 +70,14 @@ impl Broker {
 
     pub(crate) fn is_closing_any(&self) -> bool {
         !self.closing.is_empty()
+    }
+
+    pub(crate) fn is_opening(&self, channel: ChannelId) -> bool {
+        self.opening.contains(&channel)
+    }
+
+    pub(crate) fn handle_opened(&mut self, channel: ChannelId) {
+        self.opening.remove(&channel);
     }
 
     pub(crate) fn handle_closed(&mut self, channel: ChannelId) {

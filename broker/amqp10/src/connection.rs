@@ -6,12 +6,13 @@ use bytes::Bytes;
 use fe2o3_amqp_types::definitions::{AmqpError, ConnectionError};
 use fe2o3_amqp_types::performatives::{Begin, Performative};
 use understudy_protocol::extension::Answer;
-use understudy_protocol::{ChannelId, Method};
+use understudy_protocol::{ChannelId, Delivery, Method};
+use understudy_record::Body;
 use understudy_session::SessionEvent;
 
 use crate::error::{Error, error, of_reply};
 use crate::limits::MAX_SESSIONS;
-use crate::session::{Context, Held, Session, Then};
+use crate::session::{Context, Held, Session, StoredBody, Then};
 
 /// Errors that its methods return close the connection.
 #[derive(Default)]
@@ -22,6 +23,8 @@ pub(crate) struct Connection {
     changed: BTreeSet<u16>,
     /// The sum over all sessions at their last flush.
     held: Held,
+    /// The session that took the last piece of a stored payload. Sessions take turns.
+    last_served: u16,
 }
 
 impl Connection {
@@ -52,9 +55,8 @@ impl Connection {
 
     pub(crate) fn handle_event(&mut self, event: SessionEvent, cx: &mut Context) -> Result<(), Error> {
         match event {
-            SessionEvent::Delivery(channel, delivery) => {
-                self.owner(channel, cx).into_iter().for_each(|session| session.handle_delivery(&delivery, cx));
-            }
+            SessionEvent::Delivery(channel, delivery) => self.handle_delivery(channel, &delivery, None, cx),
+            SessionEvent::ChannelOpened(channel) => cx.broker.handle_opened(channel),
             SessionEvent::Method(
                 channel,
                 method @ (Method::BasicAck(_)
@@ -98,6 +100,32 @@ impl Connection {
         }
         self.run_jobs(cx);
         Ok(())
+    }
+
+    pub(crate) fn handle_delivery(
+        &mut self,
+        channel: ChannelId,
+        delivery: &Delivery,
+        stored: Option<StoredBody>,
+        cx: &mut Context,
+    ) {
+        if let Some(session) = self.owner(channel, cx) {
+            session.handle_delivery(delivery, stored, cx);
+        }
+    }
+
+    pub(crate) fn wanted_piece(&self) -> Option<(&StoredBody, usize)> {
+        let mut sessions = self.sessions.range(self.last_served + 1..).chain(self.sessions.range(..=self.last_served));
+        sessions.find_map(|(_, session)| session.wanted_piece())
+    }
+
+    pub(crate) fn add_piece(&mut self, place: (&StoredBody, usize), piece: &Body) {
+        if let Some(number) =
+            self.sessions.iter_mut().find_map(|(number, it)| it.add_piece(place, piece).then_some(*number))
+        {
+            self.last_served = number;
+            self.changed.insert(number);
+        }
     }
 
     /// Returns whether no job is left.

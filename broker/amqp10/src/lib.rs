@@ -34,4 +34,5 @@ mod translator;
 
 pub use client::{Adapter, AdapterFailure, Terminus};
 pub use server::{Protocol, Server};
+pub use session::StoredBody;
 pub use translator::Translator;

@@ -5,6 +5,9 @@ pub(crate) use understudy_selector::encoding::MAX_DEPTH;
 /// The largest frame that a client may send, as in AMQP 0-9-1.
 pub(crate) const MAX_FRAME_BYTES: u32 = 128 << 10;
 
+/// The parts in which a large message is passed to the broker. A sender has about three of them in memory.
+pub(crate) const PART_BYTES: usize = 256 << 10;
+
 /// Sessions per connection. JMS applications use one for each listener thread.
 pub(crate) const MAX_SESSIONS: u16 = 1024;
 

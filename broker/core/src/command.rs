@@ -161,8 +161,12 @@ pub enum Command {
         consumer_tag: ShortStr,
         no_wait: bool,
     },
-    /// The head of a large message, sent before its first part; `body` is ignored. It closes the channel if the publish
-    /// is not permitted, so that no part is stored. The final [`Self::BasicPublish`] is checked again.
+    /// The head of a large message, sent before its first part. It closes the channel if the publish is not permitted, so
+    /// that no part is stored. The final [`Self::BasicPublish`] is checked again.
+    ///
+    /// An AMQP 1.0 client can abandon a message, so on its connection this also discards the channel's earlier parts. There,
+    /// `body` is the framing of a data section, which the payload includes only if it turns out to have further sections.
+    /// Elsewhere `body` is ignored.
     PublishBegin(Publish),
     /// Part of a large message's body, sent before the [`Self::BasicPublish`] that carries the rest. It is logged at
     /// once.

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use understudy_record::ShortStr;
+use understudy_record::{Body, ShortStr};
 
-use crate::content::{Assembly, BodyLimits, Content, Delivery, GotMessage, PublishRef, Return};
+use crate::content::{Assembly, BodyLimits, Content, ContentHead, Delivery, GotMessage, PublishRef, Return};
 use crate::frame::{self, Frame, FrameKind, PROTOCOL_HEADER};
 use crate::heartbeat::{Heartbeat, HeartbeatAction};
 use crate::ids::{ChannelId, DeliveryTag, MethodId};
@@ -368,11 +368,21 @@ impl ClientConnection {
         message: &PublishRef<'_>,
         immediate: bool,
     ) -> Result<(), HeaderTooLarge> {
+        self.send_content(channel, &(message, immediate), message.properties, message.body)
+    }
+
+    pub(crate) fn send_content(
+        &mut self,
+        channel: ChannelId,
+        method: &impl ContentHead,
+        properties: &[u8],
+        body: &Body,
+    ) -> Result<(), HeaderTooLarge> {
         if !self.is_channel_open(channel) {
             return Ok(());
         }
         let frame_max = if self.frame_max == 0 { u32::MAX } else { self.frame_max };
-        self.output.push_content(channel, frame_max, &(message, immediate), message.properties, message.body)
+        self.output.push_content(channel, frame_max, method, properties, body)
     }
 
     /// Acknowledges deliveries.

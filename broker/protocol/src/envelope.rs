@@ -11,6 +11,9 @@ pub const ENVELOPE_HEADER: &str = "x-understudy-amqp10";
 /// The client property of a connection that serves an AMQP 1.0 client. Its deliveries keep their envelopes.
 pub const TRANSLATOR_PROPERTY: &str = "understudy.amqp10";
 
+/// The `type` property of a message whose payload is its encoded body sections, as in RabbitMQ.
+pub const ENCODED_BODY: &str = "amqp-1.0";
+
 /// The first byte of an envelope that begins with a [`Summary`].
 const WITH_SUMMARY: u8 = 2;
 

@@ -30,6 +30,7 @@ mod server;
 pub mod stream;
 mod table;
 mod ticket;
+mod upload;
 mod wire;
 pub mod xa;
 

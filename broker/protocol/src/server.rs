@@ -192,6 +192,7 @@ pub struct ServerConnection {
     stash: BytesMut,
     blocked: bool,
     announces_parts: bool,
+    accepts_uploads: bool,
 }
 
 /// An error that closes the connection.
@@ -229,12 +230,19 @@ impl ServerConnection {
             stash: BytesMut::new(),
             blocked: false,
             announces_parts: false,
+            accepts_uploads: false,
         }
     }
 
     /// Enables [`Event::PublishBegin`], so that the caller can refuse a large message before it stores any part.
     pub fn announce_parts(&mut self) {
         self.announces_parts = true;
+    }
+
+    /// Accepts the methods of [`ClientConnection::begin_upload`](crate::ClientConnection::begin_upload). The client must be
+    /// trusted to keep to `max_message_bytes`.
+    pub fn accept_uploads(&mut self) {
+        self.accepts_uploads = true;
     }
 
     /// For a proxy, which adopts its broker's limits before [`Self::accept_authentication`].

@@ -100,6 +100,11 @@ impl Adapter {
         }
     }
 
+    /// The memory of a source's incomplete message.
+    pub fn assembling_bytes(&self) -> usize {
+        if let Link::Receiver(receiver) = &self.link { receiver.assembling_bytes() } else { 0 }
+    }
+
     /// The bytes for the remote broker.
     pub fn output(&mut self) -> &mut Output {
         self.transport.output()

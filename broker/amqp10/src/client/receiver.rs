@@ -41,6 +41,10 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
+    pub(super) fn assembling_bytes(&self) -> usize {
+        if let Some((_, Ok(bytes))) = &self.partial { bytes.len() } else { 0 }
+    }
+
     pub(super) fn problem(&self) -> Option<&str> {
         self.problem.as_deref()
     }

@@ -165,11 +165,22 @@ impl FrameWriter {
 
     /// Writes one transfer frame with as much of `message` as fits, and removes that part. Returns its size.
     pub(crate) fn transfer(&mut self, channel: u16, head: TransferHead, message: &mut VecDeque<Bytes>) -> usize {
+        self.transfer_start(channel, head, message, false)
+    }
+
+    /// With `continues`, the message has further pieces that are not in `message` yet.
+    pub(crate) fn transfer_start(
+        &mut self,
+        channel: u16,
+        head: TransferHead,
+        message: &mut VecDeque<Bytes>,
+        continues: bool,
+    ) -> usize {
         let (room, mut size) = (self.max_frame_bytes - TRANSFER_BYTES, 0);
         let more = message.iter().any(|piece| {
             size += piece.len();
             size > room
-        });
+        }) || continues;
         let size = size.min(room);
         self.scratch.clear();
         Writer::new(&mut self.scratch).describe(0x14).list(|list| {

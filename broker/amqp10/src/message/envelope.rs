@@ -33,11 +33,16 @@ impl<'a> Envelope<'a> {
     }
 
     /// Any AMQP 0-9-1 client can set the header. So this is `None` unless the result is a well-formed message with the
-    /// user ID that the broker has checked.
-    pub(super) fn decode(encoded: &'a [u8], user_id: &[u8], payload: &Body) -> Option<Self> {
+    /// user ID that the broker has checked. The last two arguments describe the payload.
+    pub(super) fn decode(
+        encoded: &'a [u8],
+        user_id: &[u8],
+        size: usize,
+        is_encoded: impl Fn() -> bool,
+    ) -> Option<Self> {
         let (prefix, rest) = split_envelope(encoded)?;
         let sections = Sections::parse(rest).ok().filter(|it| it.encoded.body.is_empty() && it.user_id() == user_id)?;
-        let fits = if prefix.is_empty() { is_encoded_body(payload) } else { data_size(prefix)? == payload.len() };
+        let fits = if prefix.is_empty() { is_encoded() } else { data_size(prefix)? == size };
         fits.then_some(Self { sections, prefix })
     }
 }

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use understudy_protocol::envelope::ENVELOPE_HEADER;
 use understudy_protocol::{BasicProperties, Delivery, FieldTable, FieldValue, stream};
-use understudy_record::ShortStr;
 use understudy_record::variant::ExtraVariant;
+use understudy_record::{Body, ShortStr};
 use understudy_selector::encoding::parse_uuid_urn;
 
 use super::envelope::{Envelope, is_encoded_body, write_data_prefix};
@@ -18,27 +18,44 @@ use crate::codec::fields::distinct;
 use crate::codec::value::Value;
 use crate::codec::writer::Writer;
 
-/// The encoded message, in pieces that share the payload.
+/// The encoded message without its payload.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Wrapping {
+    pub(crate) head: Bytes,
+    pub(crate) footer: Bytes,
+}
+
+impl Wrapping {
+    /// With `is_from_stream`, the broker's offset replaces a publisher's annotation.
+    pub(crate) fn of(delivery: &Delivery, is_from_stream: bool) -> Self {
+        encode(delivery, is_from_stream, delivery.body.len(), || is_encoded_body(&delivery.body))
+    }
+
+    /// For a payload that is not in memory. `is_encoded`: it consists of body sections.
+    pub(crate) fn of_stored(delivery: &Delivery, is_from_stream: bool, size: usize, is_encoded: bool) -> Self {
+        encode(delivery, is_from_stream, size, || is_encoded)
+    }
+
+    /// The encoded message, in pieces that share the payload.
+    pub(crate) fn around(self, payload: &Body) -> VecDeque<Bytes> {
+        let footer: Option<Bytes> = Some(self.footer).filter(|footer| !footer.is_empty());
+        [self.head].into_iter().chain(payload.pieces().cloned()).chain(footer).collect()
+    }
+}
+
 pub(crate) fn from_delivery(delivery: &Delivery) -> VecDeque<Bytes> {
-    encode(delivery, false)
+    Wrapping::of(delivery, false).around(&delivery.body)
 }
 
-/// The same with the broker's offset, which replaces a publisher's annotation.
-pub(crate) fn from_stream_delivery(delivery: &Delivery) -> VecDeque<Bytes> {
-    encode(delivery, true)
-}
-
-fn encode(delivery: &Delivery, is_from_stream: bool) -> VecDeque<Bytes> {
+fn encode(delivery: &Delivery, is_from_stream: bool, size: usize, has_sections: impl Fn() -> bool) -> Wrapping {
     let mut properties = delivery.properties.decode();
     let mut headers = properties.headers.take().unwrap_or_default();
     let (stored, user_id) = (headers.remove(ENVELOPE_HEADER), properties.user_id.clone().unwrap_or_default());
     let stored = stored.filter(|_| !ExtraVariant::DropEnvelope.is_enabled());
-    let envelope = stored.as_ref().and_then(|it| Envelope::decode(it.as_bytes()?, user_id.as_bytes(), &delivery.body));
+    let envelope =
+        stored.as_ref().and_then(|it| Envelope::decode(it.as_bytes()?, user_id.as_bytes(), size, &has_sections));
     let is_encoded = envelope.is_none()
-        && properties
-            .kind
-            .take_if(|it| it.as_bytes() == ENCODED_BODY.as_bytes() && is_encoded_body(&delivery.body))
-            .is_some();
+        && properties.kind.take_if(|it| it.as_bytes() == ENCODED_BODY.as_bytes() && has_sections()).is_some();
 
     let mut head = Vec::with_capacity(160 + delivery.properties.as_bytes().len());
     let out = &mut Writer::new(&mut head);
@@ -63,11 +80,11 @@ fn encode(delivery: &Delivery, is_from_stream: bool) -> VecDeque<Bytes> {
         write_properties(out, &properties);
         write_application_properties(out, &headers);
         if !is_encoded {
-            write_data_prefix(out, delivery.body.len());
+            write_data_prefix(out, size);
         }
     }
     let footer = envelope.map(|envelope| Bytes::copy_from_slice(envelope.sections.encoded.footer));
-    [head.into()].into_iter().chain(delivery.body.pieces().cloned()).chain(footer).collect()
+    Wrapping { head: head.into(), footer: footer.unwrap_or_default() }
 }
 
 fn write_header(out: &mut Writer<'_>, delivery: &Delivery, properties: &BasicProperties, headers: &FieldTable) {

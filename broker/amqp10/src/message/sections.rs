@@ -1,6 +1,6 @@
 //! Splits an encoded message into its sections (AMQP 1.0, section 3.2). The inside of the body is not examined.
 
-use crate::codec::code::{BINARY, MAP, NULL};
+use crate::codec::code::{ARRAY, BINARY, DESCRIBED, LIST, LIST0, MAP, NULL, STRING, SYMBOL, WIDE};
 use crate::codec::value::Value;
 use crate::error::{Error, malformed, over_limit};
 use crate::limits::{MAX_DEPTH, MAX_METADATA_BYTES};
@@ -28,7 +28,7 @@ const NAMES: [&str; 9] = [
 ];
 
 /// Sections in one message. Each is visited, and a body of empty ones could have millions.
-const MAX_SECTIONS: usize = 65_536;
+pub(super) const MAX_SECTIONS: usize = 65_536;
 
 /// A missing section is null.
 pub(crate) struct Sections<'a> {
@@ -51,6 +51,41 @@ pub(crate) struct Encoded<'a> {
     pub(crate) properties: &'a [u8],
     pub(crate) body: &'a [u8],
     pub(crate) footer: &'a [u8],
+}
+
+/// The start of a section, which gives its size.
+#[derive(Clone, Copy)]
+pub(crate) struct Framing {
+    pub(crate) number: u8,
+    pub(crate) bytes: usize,
+    /// The bytes of the section that follow.
+    pub(crate) content_bytes: usize,
+}
+
+impl Framing {
+    /// `None` if it is incomplete or malformed.
+    pub(crate) fn read(input: &[u8]) -> Option<Self> {
+        let mut rest: &[u8] = input.strip_prefix(&[DESCRIBED])?;
+        let number: u8 =
+            number_of(Value::take(&mut rest)?).filter(|it| rest.first().is_some_and(|code| has_type(*it, *code)))?;
+        while let [DESCRIBED, after @ ..] = rest {
+            rest = after;
+            Value::take(&mut rest).filter(|descriptor| descriptor.code != DESCRIBED)?;
+        }
+        let code: u8 = *rest.first()?;
+        let size: &[u8] = match code & !WIDE {
+            BINARY | STRING | SYMBOL | LIST | MAP | ARRAY => {
+                &rest.split_off(..if code & WIDE == 0 { 2 } else { 5 })?[1..]
+            }
+            _ => Value::take(&mut rest).map(|_| &[])?,
+        };
+        let content_bytes: usize = size.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
+        Some(Self { number, bytes: input.len() - rest.len(), content_bytes })
+    }
+
+    pub(crate) fn is_body(self) -> bool {
+        (DATA..=VALUE).contains(&self.number)
+    }
 }
 
 impl<'a> Sections<'a> {
@@ -110,13 +145,17 @@ pub(super) fn is_data(descriptor: Value<'_>) -> bool {
 fn take_section<'a>(input: &mut &'a [u8]) -> Option<(u8, Value<'a>)> {
     let (descriptor, value) = Value::take(input)?.described()?;
     let number = number_of(descriptor)?;
-    let has_type = match number {
-        HEADER | PROPERTIES | SEQUENCE => value.is_list(),
-        DATA => value.kind() == BINARY,
+    has_type(number, value.code).then_some((number, value))
+}
+
+fn has_type(number: u8, code: u8) -> bool {
+    match number {
+        _ if code == NULL => true,
+        HEADER | PROPERTIES | SEQUENCE => code & !WIDE == LIST || code == LIST0,
+        DATA => code & !WIDE == BINARY,
         VALUE => true,
-        _ => value.kind() == MAP,
-    };
-    (has_type || value.code == NULL).then_some((number, value))
+        _ => code & !WIDE == MAP,
+    }
 }
 
 fn number_of(descriptor: Value<'_>) -> Option<u8> {

@@ -1,21 +1,24 @@
 //! Passes the broker's deliveries to their links, and the client's dispositions to the broker.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use fe2o3_amqp_types::definitions::{AmqpError, LinkError, Role};
 use fe2o3_amqp_types::messaging::{DeliveryState, Outcome};
 use fe2o3_amqp_types::performatives::Disposition;
 use understudy_protocol::Delivery;
-use understudy_record::ShortStr;
+use understudy_record::{Body, ShortStr};
 
+use super::download::{Download, StoredBody};
 use super::settlements::Verdict;
 use super::window::Outgoing;
 use super::{Context, Link, Session};
 use crate::error::{Error, error, over_limit};
 use crate::limits::MAX_RESPONSES;
-use crate::message::{from_delivery, from_stream_delivery};
+use crate::message::Wrapping;
 
 impl Session {
-    pub(crate) fn handle_delivery(&mut self, delivery: &Delivery, cx: &mut Context) {
+    pub(crate) fn handle_delivery(&mut self, delivery: &Delivery, stored: Option<StoredBody>, cx: &mut Context) {
         let tag = delivery.delivery_tag;
         let Some(&handle) = self.consumers.get(&delivery.consumer_tag) else {
             // It has crossed the link's detach. The session ignores the release of a browser's copy.
@@ -27,14 +30,27 @@ impl Session {
         if !outlet.sends_copies() {
             self.settlements.note_delivered(delivery);
         }
-        let pieces = if outlet.reads_stream() { from_stream_delivery(delivery) } else { from_delivery(delivery) };
-        let (bytes, max) = (pieces.iter().map(Bytes::len).sum(), outlet.max_message_bytes());
+        let (pieces, download) = match stored.map(|body| Download::begin(delivery, outlet.reads_stream(), body)) {
+            Some((download, start)) => (VecDeque::from([start]), Some(Box::new(download))),
+            None => (Wrapping::of(delivery, outlet.reads_stream()).around(&delivery.body), None),
+        };
+        let present: usize = pieces.iter().map(Bytes::len).sum();
+        let (bytes, max) = (present + download.as_ref().map_or(0, |it| it.bytes()), outlet.max_message_bytes());
         if bytes as u64 <= max {
-            return outlet.push(Outgoing { tag: Some(tag), pieces, bytes });
+            return outlet.push(Outgoing { tag: Some(tag), pieces, bytes: present, download });
         }
         let text = format!("a message of {bytes} bytes exceeds the link's max-message-size of {max}");
         self.fail_link(handle, error(LinkError::MessageSizeExceeded, text), cx);
         self.settlements.settle(tag, Verdict::Requeue);
+    }
+
+    pub(crate) fn wanted_piece(&self) -> Option<(&StoredBody, usize)> {
+        self.window.wanted_piece()
+    }
+
+    /// Returns whether this session has taken it.
+    pub(crate) fn add_piece(&mut self, place: (&StoredBody, usize), piece: &Body) -> bool {
+        self.window.add_piece(place, piece)
     }
 
     pub(crate) fn handle_drained(&mut self, consumer_tag: &ShortStr, number: u64) {
@@ -47,7 +63,7 @@ impl Session {
         let Some(handle) = self.responses else { return };
         match self.link(handle) {
             Ok(Link::Out(outlet)) if outlet.held_messages() < MAX_RESPONSES => {
-                outlet.push(Outgoing { tag: None, bytes: response.len(), pieces: [response].into() });
+                outlet.push(Outgoing { tag: None, bytes: response.len(), pieces: [response].into(), download: None });
             }
             _ => self.fail_link(handle, over_limit(format!("{MAX_RESPONSES} responses are waiting for credit")), cx),
         }

@@ -5,6 +5,7 @@ use fe2o3_amqp_types::definitions::LinkError;
 use fe2o3_amqp_types::messaging::DeliveryState;
 use fe2o3_amqp_types::performatives::{Flow, Transfer};
 
+use super::upload::{Rest, Upload};
 use super::window::LinkFlow;
 use crate::error::{Error, error, invalid, unsupported};
 
@@ -14,16 +15,28 @@ const CREDIT: u32 = 2048;
 pub(super) struct Inlet {
     flow: LinkFlow,
     max_message_bytes: u64,
-    partial: Option<(Incoming, BytesMut)>,
+    partial: Option<(Incoming, Content)>,
     owes_echo: bool,
 }
 
-#[derive(Clone)]
+/// What has arrived of a message.
+#[derive(Default)]
+struct Content {
+    size: usize,
+    /// Empty once there is an upload.
+    whole: BytesMut,
+    upload: Option<Box<Upload>>,
+    considered_bytes: usize,
+}
+
+#[derive(Clone, Default)]
 pub(crate) struct Incoming {
     /// The delivery ID. `None` if the client has settled it, and expects no outcome.
     pub(super) id: Option<u32>,
     pub(super) transaction: Option<Vec<u8>>,
     pub(super) message: Bytes,
+    /// Set if `message` is the skeleton of an upload.
+    pub(super) rest: Option<Box<Rest>>,
 }
 
 impl Inlet {
@@ -41,9 +54,9 @@ impl Inlet {
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        self.partial
-            .as_ref()
-            .map_or(0, |(incoming, bytes)| bytes.len() + incoming.transaction.as_ref().map_or(0, Vec::len))
+        let Some((incoming, content)) = &self.partial else { return 0 };
+        content.upload.as_ref().map_or(content.whole.len(), |upload| upload.held_bytes())
+            + incoming.transaction.as_ref().map_or(0, Vec::len)
     }
 
     /// The transaction of the message that is arriving.
@@ -57,7 +70,7 @@ impl Inlet {
 
     /// Returns the message with its last transfer. An error ends the link.
     pub(super) fn handle_transfer(&mut self, transfer: Transfer, payload: Bytes) -> Result<Option<Incoming>, Error> {
-        let (first_id, size) = self.partial.as_ref().map_or((None, 0), |(incoming, bytes)| (incoming.id, bytes.len()));
+        let (first_id, size) = self.partial.as_ref().map_or((None, 0), |(incoming, it)| (incoming.id, it.size));
         if first_id.zip(transfer.delivery_id).is_some_and(|(first, this)| first != this) {
             return Err(invalid("a delivery has begun before the previous one was complete"));
         }
@@ -65,9 +78,9 @@ impl Inlet {
             let text = format!("the message exceeds the link's max-message-size of {} bytes", self.max_message_bytes);
             return Err(error(LinkError::MessageSizeExceeded, text));
         }
-        let (mut incoming, mut bytes) = match self.partial.take() {
-            Some(partial) => partial,
-            None => (self.begin_delivery(&transfer)?, BytesMut::new()),
+        let (mut incoming, content) = match self.partial.take() {
+            Some((incoming, content)) => (incoming, Some(content)),
+            None => (self.begin_delivery(&transfer)?, None),
         };
         if transfer.aborted {
             return Ok(None);
@@ -76,15 +89,48 @@ impl Inlet {
         if let Some(DeliveryState::TransactionalState(state)) = transfer.state {
             incoming.transaction = Some(state.txn_id.into_vec());
         }
-        if bytes.is_empty() && !transfer.more {
+        if size == 0 && !transfer.more {
             return Ok(Some(Incoming { message: payload, ..incoming }));
         }
-        bytes.extend_from_slice(&payload);
+        let mut content: Content = content.unwrap_or_default();
+        content.size += payload.len();
+        match &mut content.upload {
+            Some(upload) => upload.add(&payload),
+            None => content.whole.extend_from_slice(&payload),
+        }
         if transfer.more {
-            self.partial = Some((incoming, bytes));
+            self.partial = Some((incoming, content));
             return Ok(None);
         }
-        Ok(Some(Incoming { message: bytes.freeze(), ..incoming }))
+        Ok(Some(match content.upload.map(|upload| upload.finish()) {
+            Some((message, rest)) => Incoming { message, rest: Some(Box::new(rest)), ..incoming },
+            None => Incoming { message: content.whole.freeze(), ..incoming },
+        }))
+    }
+
+    /// The arriving message as an upload, if it is large. It is examined again only once its size has doubled.
+    pub(super) fn consider_upload(&mut self, whole_bytes: usize) -> Option<Upload> {
+        let (incoming, content) = self.partial.as_mut()?;
+        if incoming.transaction.is_some() || content.whole.len() <= 2 * content.considered_bytes {
+            return None;
+        }
+        content.considered_bytes = content.whole.len();
+        Upload::begin(&content.whole, whole_bytes)
+    }
+
+    pub(super) fn reconsider_upload(&mut self) {
+        self.partial.iter_mut().for_each(|(_, content)| content.considered_bytes = 0);
+    }
+
+    /// Takes the result of [`Self::consider_upload`].
+    pub(super) fn continue_as(&mut self, upload: Upload) {
+        if let Some((_, content)) = &mut self.partial {
+            (content.whole, content.upload) = (BytesMut::new(), Some(Box::new(upload)));
+        }
+    }
+
+    pub(super) fn upload(&mut self) -> Option<&mut Upload> {
+        self.partial.as_mut()?.1.upload.as_deref_mut()
     }
 
     pub(super) fn poll_flow(&mut self, has_room: bool) -> Option<LinkFlow> {
@@ -103,6 +149,6 @@ impl Inlet {
         let credit = self.flow.credit.checked_sub(1);
         self.flow.credit = credit.ok_or_else(|| error(LinkError::TransferLimitExceeded, "the link has no credit"))?;
         self.flow.delivery_count = self.flow.delivery_count.wrapping_add(1);
-        Ok(Incoming { id: Some(id), transaction: None, message: Bytes::new() })
+        Ok(Incoming { id: Some(id), ..Incoming::default() })
     }
 }

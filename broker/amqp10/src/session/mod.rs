@@ -1,9 +1,10 @@
-//! One AMQP 1.0 session. `attach`, `sources`, `publishing`, `delivering`, `coordinator` and `xa` handle its frames. The other
-//! modules are its components.
+//! One AMQP 1.0 session. `attach`, `sources`, `publishing`, `uploading`, `delivering`, `coordinator` and `xa` handle its
+//! frames. The other modules are its components.
 
 mod attach;
 mod coordinator;
 mod delivering;
+mod download;
 mod inlet;
 mod listing;
 mod outlet;
@@ -12,6 +13,8 @@ mod publishing;
 mod settlements;
 mod sources;
 mod transaction;
+mod upload;
+mod uploading;
 mod window;
 mod xa;
 
@@ -24,6 +27,7 @@ use understudy_protocol::{ChannelId, FieldTable, Method, MethodId, basic};
 use understudy_record::ShortStr;
 
 use self::attach::Node;
+pub use self::download::StoredBody;
 use self::inlet::{Incoming, Inlet};
 use self::outlet::Outlet;
 use self::publisher::Publisher;
@@ -51,6 +55,8 @@ pub(crate) struct Context {
     /// Stands for the container ID in messages and no-local filters.
     pub(crate) origin: u64,
     pub(crate) max_message_bytes: u64,
+    /// A larger body is passed on in parts. `None` if the caller takes only whole messages.
+    pub(crate) whole_body_bytes: Option<usize>,
     /// Publishers get no new credit.
     pub(crate) is_blocked: bool,
     /// A session may have unsettled deliveries of a detached link, or deliveries whose credit has been withdrawn.
@@ -78,6 +84,8 @@ pub(crate) enum Then {
     End,
     /// Publishes a message whose own address had to be checked.
     Publish(u32, Incoming, Address),
+    /// The same for a large message that is still arriving.
+    Upload(u32, Address),
     Delay(Box<Delayed>),
     Respond(management::Request),
     /// Commits a transaction, and answers the delivery that has discharged it.
@@ -140,6 +148,7 @@ impl Context {
             container_id: String::new(),
             origin: 0,
             max_message_bytes: 0,
+            whole_body_bytes: None,
             is_blocked: false,
             has_stranded: false,
             listings: BTreeMap::new(),
@@ -266,6 +275,7 @@ impl Session {
                 }
             }
             Then::Publish(handle, incoming, address) => self.publish_checked(handle, &incoming, address, report, cx),
+            Then::Upload(handle, address) => self.upload_checked(handle, address, &report, cx),
             Then::Delay(delayed) => self.continue_delayed(delayed, report, cx),
             Then::Respond(request) => self.respond(request.respond(report, &cx.location), cx),
             Then::Commit(transaction, delivery) => self.commit(&transaction, delivery, report.error, cx),

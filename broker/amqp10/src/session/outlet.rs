@@ -112,7 +112,7 @@ impl Outlet {
     }
 
     pub(super) fn push(&mut self, message: Outgoing) {
-        self.unsent_bytes += message.bytes;
+        self.unsent_bytes += message.held_bytes();
         self.unsent.push_back(message);
     }
 
@@ -135,7 +135,7 @@ impl Outlet {
 
     pub(super) fn flush(&mut self, window: &mut Window, settlements: &mut Settlements, cx: &mut Context) {
         while let Some(message) = self.unsent.pop_front_if(|_| self.flow.credit > 0 && window.is_open()) {
-            (self.unsent_bytes, self.sent) = (self.unsent_bytes - message.bytes, self.sent + 1);
+            (self.unsent_bytes, self.sent) = (self.unsent_bytes - message.held_bytes(), self.sent + 1);
             self.use_credit(1);
             window.transfer(self.flow.handle, self.sends_settled, message, settlements, &mut cx.frames);
         }

@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use understudy_protocol::extension::Extension;
 use understudy_protocol::{ChannelId, DeliveryTag, Event, Publish, confirm};
+use understudy_record::Body;
 
 use crate::address::Address;
 use crate::broker::Broker;
@@ -23,6 +25,8 @@ pub(super) struct Publisher {
     /// Publish numbers in ascending order, with the IDs of unsettled deliveries.
     unconfirmed: VecDeque<(u64, Option<u32>)>,
     has_lost_queue: bool,
+    /// The head of the message whose parts the broker holds.
+    upload: Option<Box<Publish>>,
 }
 
 impl Publisher {
@@ -36,6 +40,7 @@ impl Publisher {
             published: 0,
             unconfirmed: VecDeque::new(),
             has_lost_queue: false,
+            upload: None,
         }
     }
 
@@ -70,7 +75,29 @@ impl Publisher {
         self.checked.push_front(address);
     }
 
+    pub(super) fn begin_upload(&mut self, head: Publish, broker: &mut Broker) {
+        self.upload = Some(Box::new(Publish { body: Body::default(), ..head.clone() }));
+        broker.push(Event::PublishBegin(self.channel, head));
+    }
+
+    pub(super) fn send_parts(&self, parts: Vec<Bytes>, broker: &mut Broker) {
+        parts.into_iter().for_each(|part| broker.push(Event::PublishPart(self.channel, part.into())));
+    }
+
+    /// Starting again makes the broker discard the parts.
+    pub(super) fn abandon_upload(&mut self, broker: &mut Broker) {
+        if let Some(head) = self.upload.take() {
+            broker.push(Event::PublishBegin(self.channel, *head));
+        }
+    }
+
+    /// Lets the next publish have the parts. Returns `false` if they have been discarded.
+    pub(super) fn complete_upload(&mut self) -> bool {
+        self.upload.take().is_some()
+    }
+
     pub(super) fn publish(&mut self, id: Option<u32>, publish: Publish, broker: &mut Broker) {
+        self.abandon_upload(broker);
         self.published += 1;
         self.unconfirmed.push_back((self.published, id));
         broker.push(Event::Publish(self.channel, publish));

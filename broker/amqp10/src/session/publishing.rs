@@ -50,8 +50,8 @@ impl Session {
         };
         match result {
             Ok(Some(incoming)) => self.take_message(handle, &incoming, cx),
-            Ok(None) => {}
-            Err(error) => self.refuse(handle, &Incoming { id: None, transaction, message: Bytes::new() }, error, cx),
+            Ok(None) => self.continue_upload(handle, cx),
+            Err(error) => self.refuse(handle, &Incoming { transaction, ..Incoming::default() }, error, cx),
         }
         Ok(())
     }
@@ -71,6 +71,7 @@ impl Session {
             }
             (_, None) => self.refuse(handle, incoming, detached(), cx),
             _ if report.was_missing && incoming.transaction.is_none() => {
+                self.abandon_upload(handle, cx);
                 self.answer(incoming.id, &Verdict::Release.state(), cx)
             }
             (_, Some(error)) => self.refuse(handle, incoming, error, cx),
@@ -148,7 +149,8 @@ impl Session {
     }
 
     fn try_take_message(&mut self, handle: u32, incoming: &Incoming, cx: &mut Context) -> Result<(), Error> {
-        let sections = Sections::parse(&incoming.message)?;
+        let mut sections = Sections::parse(&incoming.message)?;
+        incoming.rest.iter().for_each(|rest| rest.describe(&mut sections));
         let publisher = match self.links.get_mut(&handle) {
             Some(Link::In(_, Sink::Publisher(publisher))) => publisher,
             Some(Link::In(_, Sink::Coordinator)) => return self.coordinate(handle, incoming.id, sections.value, cx),
@@ -162,7 +164,8 @@ impl Session {
             self.start_job([Step::require_target(&address)], Then::Publish(handle, incoming.clone(), address), cx);
             return Ok(());
         }
-        let publish = to_publish_from(cx.origin, &incoming.message, &sections, &address)?;
+        let mut publish = to_publish_from(cx.origin, &incoming.message, &sections, &address)?;
+        incoming.rest.iter().for_each(|rest| publish.body = rest.body.clone());
         let delay @ Some(_) = Delay::of(&sections)? else {
             return self.publish(handle, incoming, &address, publish, cx);
         };
@@ -182,6 +185,9 @@ impl Session {
         cx: &mut Context,
     ) -> Result<(), Error> {
         let Some(Link::In(_, Sink::Publisher(publisher))) = self.links.get_mut(&handle) else { return Err(detached()) };
+        if incoming.rest.is_some() && (incoming.transaction.is_some() || !publisher.complete_upload()) {
+            return Err(invalid("a large message must name its transaction in its first transfer"));
+        }
         if let Some(id) = &incoming.transaction {
             self.transactions.find(id)?.add_message(address, publish);
             self.accept_within(id, incoming.id, cx);
@@ -206,11 +212,12 @@ impl Session {
         if let Some(Ok(transaction)) = incoming.transaction.as_ref().map(|id| self.transactions.find(id)) {
             transaction.fail(&error);
         }
+        self.abandon_upload(handle, cx);
         if incoming.id.is_some() { self.reject(incoming.id, error, cx) } else { self.fail_link(handle, error, cx) }
     }
 }
 
-fn own_address(message: &Sections<'_>) -> Result<Address, Error> {
+pub(super) fn own_address(message: &Sections<'_>) -> Result<Address, Error> {
     let to = message.to().ok_or_else(|| invalid("a message needs 'to' if its link has no target address"))?;
     Address::parse(to, Hint::of_annotation(message.annotations.get("x-opt-jms-dest").content))
 }

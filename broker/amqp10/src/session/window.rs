@@ -7,13 +7,18 @@ use fe2o3_amqp_types::definitions::{Handle, Role};
 use fe2o3_amqp_types::messaging::DeliveryState;
 use fe2o3_amqp_types::performatives::{Begin, Disposition, Flow};
 use understudy_protocol::DeliveryTag;
+use understudy_record::Body;
 
+use super::download::{Download, StoredBody};
 use super::settlements::{Settlements, Verdict};
 use crate::codec::frame::{FrameWriter, TransferHead};
 use crate::limits::MAX_SESSION_LINKS;
 
 /// The server's windows, which every flow renews. Link credit and the socket limit the client instead.
 const OWN_WINDOW: u32 = i32::MAX.cast_unsigned();
+
+/// What the caller keeps in memory for a stored payload, at most: the bytes after its last part.
+const STORED_BYTES: usize = 512 << 10;
 
 pub(super) struct Window {
     channel: u16,
@@ -29,7 +34,16 @@ pub(super) struct Outgoing {
     /// `None` for a management response.
     pub(super) tag: Option<DeliveryTag>,
     pub(super) pieces: VecDeque<Bytes>,
+    /// The size of `pieces`.
     pub(super) bytes: usize,
+    /// The rest of the message.
+    pub(super) download: Option<Box<Download>>,
+}
+
+impl Outgoing {
+    pub(super) fn held_bytes(&self) -> usize {
+        self.bytes + self.download.as_ref().map_or(0, |_| STORED_BYTES)
+    }
 }
 
 /// The link's part of a flow.
@@ -76,7 +90,24 @@ impl Window {
     }
 
     pub(super) fn unsent_bytes(&self) -> usize {
-        self.sending.as_ref().map_or(0, |(_, message)| message.bytes)
+        self.sending.as_ref().map_or(0, |(_, message)| message.held_bytes())
+    }
+
+    /// The piece of a stored payload that could be sent now.
+    pub(super) fn wanted_piece(&self) -> Option<(&StoredBody, usize)> {
+        let (_, message) = self.sending.as_ref().filter(|(_, message)| message.bytes == 0 && self.remote_room > 0)?;
+        Some(message.download.as_ref()?.wanted())
+    }
+
+    /// Returns `false` if the piece is not the next one of the current delivery.
+    pub(super) fn add_piece(&mut self, place: (&StoredBody, usize), piece: &Body) -> bool {
+        let Some((_, message)) = &mut self.sending else { return false };
+        let Some(download) = message.download.as_mut().filter(|it| it.wanted() == place) else { return false };
+        if download.add(piece, &mut message.pieces) {
+            message.download = None;
+        }
+        message.bytes = message.pieces.iter().map(Bytes::len).sum();
+        true
     }
 
     pub(super) fn note_received(&mut self) {
@@ -105,9 +136,13 @@ impl Window {
     /// A message that is sent settled is acknowledged with its last frame.
     pub(super) fn continue_transfer(&mut self, settlements: &mut Settlements, frames: &mut FrameWriter) {
         while let Some((head, message)) = self.sending.as_mut().filter(|_| self.remote_room > 0) {
-            message.bytes -= frames.transfer(self.channel, *head, &mut message.pieces);
+            let continues: bool = message.download.is_some();
+            if continues && message.bytes == 0 {
+                return;
+            }
+            message.bytes -= frames.transfer_start(self.channel, *head, &mut message.pieces, continues);
             (self.remote_room, self.next_outgoing) = (self.remote_room - 1, self.next_outgoing.wrapping_add(1));
-            if message.bytes == 0 {
+            if message.bytes == 0 && !continues {
                 message
                     .tag
                     .filter(|_| head.settled)

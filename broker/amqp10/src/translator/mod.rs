@@ -1,6 +1,7 @@
-//! A connection's life: input, timers and the close. `handshake` has SASL and `open`.
+//! A connection's life: input, timers and the close. `handshake` has SASL and `open`, and `streaming` large messages.
 
 mod handshake;
+mod streaming;
 
 use std::time::Duration;
 

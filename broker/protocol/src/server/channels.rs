@@ -8,6 +8,7 @@ use crate::frame::{Frame, FrameKind, frame_at};
 use crate::ids::{ChannelId, MethodId};
 use crate::method::{self, Method, Sender, access, basic, channel};
 use crate::reply::ReplyCode;
+use crate::upload::UploadMethod;
 use crate::wire::{DecodeError, Reader};
 
 /// The state of one channel number.
@@ -83,7 +84,11 @@ impl ServerConnection {
                 match taken {
                     Ok(None) => {}
                     Ok(Some(content)) => {
-                        self.events.push_back(Event::Publish(frame.channel, Publish::from_content(content)));
+                        let publish = Publish::from_content(content);
+                        self.events.push_back(match self.upload_method(frame.channel) {
+                            Some(method) => method.event(frame.channel, publish),
+                            None => Event::Publish(frame.channel, publish),
+                        });
                     }
                     Err(error) => return self.handle_content_error(frame.channel, &error, cause),
                 }
@@ -110,6 +115,13 @@ impl ServerConnection {
         if id == basic::Publish::ID {
             let head = basic::Publish::read(&mut reader).map_err(|error| malformed(id, &error))?;
             return self.handle_publish(bytes, frame.channel, head, next);
+        }
+        if self.accepts_uploads
+            && let upload @ Some(_) = UploadMethod::of(id)
+        {
+            let head = basic::Publish::read(&mut reader).map_err(|error| malformed(id, &error))?;
+            self.begin_assembly(frame.channel, head, upload);
+            return Ok(());
         }
         let method = Method::read_arguments(id, &mut reader).map_err(|error| malformed(id, &error))?;
         if method.sender() == Sender::Server {
@@ -156,7 +168,7 @@ impl ServerConnection {
     ) -> Result<(), Fault> {
         let of_channel = |at, kind| frame_at(bytes, at).filter(|frame| frame.channel == channel && frame.kind == kind);
         let Some(header) = of_channel(*next, FrameKind::Header) else {
-            self.begin_assembly(channel, head);
+            self.begin_assembly(channel, head, None);
             return Ok(());
         };
         let whole = of_channel(header.end + 1, FrameKind::Body);
@@ -177,7 +189,7 @@ impl ServerConnection {
                 bytes.slice(body.start..body.end)
             }
             _ => {
-                self.begin_assembly(channel, head);
+                self.begin_assembly(channel, head, None);
                 return Ok(());
             }
         };

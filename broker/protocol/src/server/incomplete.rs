@@ -8,6 +8,7 @@ use super::channels::{Channel, State};
 use crate::content::Assembly;
 use crate::ids::ChannelId;
 use crate::method::basic;
+use crate::upload::UploadMethod;
 
 /// About one read buffer, which the connection holds anyway.
 const SLACK_BYTES: usize = 64 << 10;
@@ -16,6 +17,8 @@ const SLACK_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(super) struct Receiving {
     channel: ChannelId,
+    /// `None` for `basic.publish`.
+    upload: Option<UploadMethod>,
     /// The connection's input other than this message, when the message began or was last copied.
     other_bytes: u64,
     /// The bytes of the message that had arrived when it was last copied.
@@ -34,10 +37,14 @@ impl ServerConnection {
         })
     }
 
-    pub(super) fn begin_assembly(&mut self, channel: ChannelId, head: basic::Publish) {
+    pub(super) fn begin_assembly(&mut self, channel: ChannelId, head: basic::Publish, upload: Option<UploadMethod>) {
         self.set_state(channel, State::Open(Assembly::Header(head)));
         self.receiving.retain(|it| it.channel != channel);
-        self.receiving.push(Receiving { channel, other_bytes: self.consumed_bytes, copied_at: None });
+        self.receiving.push(Receiving { channel, upload, other_bytes: self.consumed_bytes, copied_at: None });
+    }
+
+    pub(super) fn upload_method(&self, channel: ChannelId) -> Option<UploadMethod> {
+        self.receiving.iter().rfind(|it| it.channel == channel)?.upload
     }
 
     /// Forgets the complete messages, and copies those that keep too much alive. `is_idle`: the read buffer is being freed.

@@ -157,7 +157,10 @@ impl Primary {
             Command::BasicPublish(publish) if origin.connection.is_pull() => {
                 return self.publish_pulled(caller, publish, out);
             }
-            Command::PublishBegin(head) => return self.check_publish(caller, &head).map(drop),
+            Command::PublishBegin(head) => {
+                self.check_publish(caller, &head)?;
+                return self.uploads.begin(origin, head.body, &self.sessions, &mut self.state, out);
+            }
             Command::PublishPart { body } => {
                 return self.uploads.add(origin, body, &self.sessions, &mut self.state, out);
             }

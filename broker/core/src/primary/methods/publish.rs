@@ -45,7 +45,7 @@ pub(super) struct Checked {
 impl Primary {
     pub(super) fn publish(&mut self, caller: Caller, publish: Publish, out: &mut Outputs) -> Result<(), Failure> {
         let Caller { origin, vhost } = caller;
-        let parts = self.uploads.take(origin);
+        let parts = self.uploads.finish(origin, &publish.properties, &mut self.state, out);
         let checked = self.check_publish(caller, &publish);
         let Checked { more_keys, stored, replicate } =
             checked.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
