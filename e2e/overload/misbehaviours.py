@@ -130,6 +130,21 @@ def stuck_subscribers(channel: Any, _limit_mib: int) -> list[Client]:
 
 
 @misbehaviour
+def stuck_pollers(channel: Any, limit_mib: int) -> list[Client]:
+    """Workers ask for one message after another, and read none."""
+    [queue] = declare_queues(channel, 1)
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            while True:
+                channel.send("basic.get", queue=queue)
+                yield
+                time.sleep(1)
+
+    return [*[client] * (limit_mib // 4), repeating(message("", queue, 500_000) * 2, times=limit_mib * 2)]
+
+
+@misbehaviour
 def channel_leak(channel: Any, limit_mib: int) -> list[Client]:
     [queue] = declare_queues(channel, 1)
     pairs = (method("channel.open", it) + method("basic.consume", it, queue=queue) for it in range(2, 2001))

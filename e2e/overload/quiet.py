@@ -1,14 +1,13 @@
 """The quiet tenant: one client for each protocol and route, which publishes numbered messages and consumes them."""
 
 import contextlib
-import math
 import re
 import threading
 import time
 from collections.abc import Callable, Iterator
 
 from connections import DISCONNECTS, REFUSALS, Endpoint, Refused, body_of, sections
-from system import ROUTES, System
+from system import ROUTES, System, percentile
 from xa.processes import Failure
 
 TENANT = "quiet"
@@ -140,6 +139,7 @@ class QuietTenant:
         # Infinite during a fault.
         self.fault_ended_at = 0.0
         self._probes = [Probe(self, protocol, route) for protocol in PROTOCOLS for route in ROUTES]
+        self._reported = [0] * len(self._probes)
         system.add_tenant(TENANT)
         for probe in self._probes:
             probe.thread.start()
@@ -157,16 +157,18 @@ class QuietTenant:
             probe.thread.join()
 
     def p99_ms(self) -> float:
-        return percentile_ms([seconds for probe in self._probes for seconds in probe.latencies], 0.99)
+        return percentile([seconds for probe in self._probes for seconds in probe.latencies], 0.99) * 1000
+
+    def recent_p99_ms(self) -> float:
+        """Of the messages since the last call."""
+        starts, self._reported = self._reported, [len(probe.latencies) for probe in self._probes]
+        recent = (probe.latencies[start:] for probe, start in zip(self._probes, starts, strict=True))
+        return percentile([seconds for some in recent for seconds in some], 0.99) * 1000
 
     def report(self) -> None:
         print("\nquiet client   confirmed  undelivered  repeated  median ms  p99 ms  max ms")
         for it in self._probes:
             counts = f"{len(it.confirmed):9} {len(it.confirmed - it.received):12} {it.repeats:9}"
-            median, p99, longest = (percentile_ms(it.latencies, share) for share in (0.5, 0.99, 1))
+            median, p99, longest = (percentile(it.latencies, share) * 1000 for share in (0.5, 0.99, 1))
             print(f"{it.name:14} {counts} {median:10.1f} {p99:7.1f} {longest:7.1f}")
         print(f"p99 of the quiet tenant: {self.p99_ms():.1f} ms")
-
-
-def percentile_ms(seconds: list[float], share: float) -> float:
-    return sorted(seconds)[math.ceil(len(seconds) * share) - 1] * 1000 if seconds else math.nan

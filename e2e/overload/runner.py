@@ -58,6 +58,7 @@ class Run:
                 self._system.delete_tenant(name)
             self._await("the end of all memory alarms", self._system.has_no_alarm)
             self._await_service()
+            print(f"        quiet p99 {self._quiet.recent_p99_ms():.0f} ms; up to {self._system.recent_peaks()}")
             if time.monotonic() - began >= arguments.seconds:
                 return self._finish()
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import math
 import os
 import re
 import shlex
@@ -65,7 +66,8 @@ class System(Group):
         self._gateway = stack.enter_context(contextlib.closing(self._start_gateway(wrapper, limit)))
 
         self._peak_bytes: dict[str, int] = defaultdict(int)
-        self._peak_ratios: dict[str, float] = {}
+        self._recent_bytes: dict[str, int] = defaultdict(int)
+        self._ratios: dict[str, list[float]] = defaultdict(list)
         sampler = threading.Thread(target=self._sample, daemon=True)
         sampler.start()
         stack.callback(sampler.join)
@@ -136,10 +138,16 @@ class System(Group):
     def has_no_alarm(self) -> bool:
         return all(self._metrics(name).get("understudy_memory_alarm") == 0 for name in BROKERS)
 
+    def recent_peaks(self) -> str:
+        """The highest resident memory that was sampled since the last call."""
+        peaks, self._recent_bytes = self._recent_bytes, defaultdict(int)
+        return f"{max(peaks[name] for name in BROKERS) >> 20} MiB in a broker, {peaks[GATEWAY] >> 20} in the gateway"
+
     def report(self) -> None:
-        print("\nprocess  peak resident MiB  peak of resident / (account + reserve)")
+        print("\nprocess  peak resident MiB  resident / (account + reserve): median, p95, peak")
         for name in self._groups:
-            ratio = f"{self._peak_ratios[name]:.2f}" if name in self._peak_ratios else "not exported"
+            figures = (f"{percentile(self._ratios[name], share):.2f}" for share in (0.5, 0.95, 1))
+            ratio = " ".join(figures) if self._ratios[name] else "not exported"
             print(f"{name:8} {self._peak_bytes[name] >> 20:17}  {ratio}")
 
     def _metrics(self, name: str) -> dict[str, float]:
@@ -167,5 +175,10 @@ class System(Group):
                 self._peak_bytes[name] = max(self._peak_bytes[name], self._memory(name, "VmHWM"))
                 # The lower of two readings keeps a change during the scrape from counting as an accounting error.
                 before, metrics, after = self._memory(name, "VmRSS"), self._metrics(name), self._memory(name, "VmRSS")
+                self._recent_bytes[name] = max(self._recent_bytes[name], before, after)
                 if all(it in metrics for it in ACCOUNT) and (accounted := sum(metrics[it] for it in ACCOUNT)):
-                    self._peak_ratios[name] = max(self._peak_ratios.get(name, 0), min(before, after) / accounted)
+                    self._ratios[name].append(min(before, after) / accounted)
+
+
+def percentile(values: list[float], share: float) -> float:
+    return sorted(values)[math.ceil(len(values) * share) - 1] if values else math.nan
