@@ -101,7 +101,7 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
     // Bound only now, so that an earlier client is refused at once and tries its next address.
     let listeners = ClientListeners::bind(&config)?;
     tracing::info!(%me, version = env!("CARGO_PKG_VERSION"), "starting");
-    Sampler::new(&config, broker.shared.clone(), broker.client_memory.clone(), broker.events.clone()).start()?;
+    broker.start_sampler()?;
 
     let (lease, kubernetes) = broker.lease_store().await?;
     let catch_ups = Arc::new(Bandwidth::new(config.catch_up_bandwidth));
@@ -230,6 +230,13 @@ impl Broker {
             queue_metrics: Arc::default(),
         };
         Ok((broker, amqps))
+    }
+
+    fn start_sampler(&self) -> std::io::Result<()> {
+        let management = Arc::downgrade(&self.queue_metrics);
+        let api_bytes = move || management.upgrade()?.get().map(QueueMetrics::api_bytes);
+        Sampler::new(&self.config, self.shared.clone(), self.client_memory.clone(), self.events.clone())
+            .start(api_bytes)
     }
 
     /// Starts first, so that health checks are answered while the log is read.

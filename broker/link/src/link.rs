@@ -103,6 +103,7 @@ pub struct Link {
     /// `None` unless the link taps an exchange.
     rebind_at: Option<Duration>,
     has_demand: bool,
+    has_memory: bool,
     /// How many messages the link of a fragment or a federated queue may move in all.
     allowance: u64,
     /// How many messages a shovel moves in all, once that is known.
@@ -141,6 +142,7 @@ impl Link {
             protected: [false; 2],
             bindings: Vec::new(),
             limit,
+            has_memory: true,
             holds_cycle: false,
             withheld: None,
             stop: None,
@@ -236,7 +238,18 @@ impl Link {
     }
 
     pub fn may_read(&self, end: End) -> bool {
-        end == End::Destination || self.window.bytes() < WINDOW_BYTES || self.window.has_copies() || self.discards()
+        let has_room: bool = self.has_memory && self.window.bytes() < WINDOW_BYTES;
+        end == End::Destination || has_room || self.window.has_copies() || self.discards()
+    }
+
+    /// The bytes of the complete messages that it holds.
+    pub fn held_bytes(&self) -> usize {
+        self.window.bytes()
+    }
+
+    /// Without memory the source is not read, as with a full window.
+    pub fn set_memory(&mut self, has_memory: bool) {
+        self.has_memory = has_memory;
     }
 
     /// The bindings of a link that taps an exchange.

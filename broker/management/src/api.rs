@@ -199,6 +199,11 @@ impl Api {
         &self.budget
     }
 
+    /// The bytes of memory that requests have reserved.
+    pub fn reserved_bytes(&self) -> usize {
+        self.budget.reserved_bytes()
+    }
+
     pub(crate) fn options(&self) -> Options {
         self.options
     }

@@ -49,6 +49,7 @@ struct Handlers {
 
 struct Pool {
     all: Arc<Semaphore>,
+    size: usize,
     share_size: usize,
     /// By user, while one holds or awaits something.
     shares: Mutex<HashMap<String, Weak<Semaphore>>>,
@@ -87,6 +88,11 @@ impl Budget {
             computations: Turns::new((processors / 2).clamp(1, 2)),
             hashes: Turns::new(1),
         }
+    }
+
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        let of_handlers = |it: &Handlers| it.slots.taken() * SLOT_BYTES + it.reads.taken() + it.changes.taken();
+        self.uploads.taken() + of_handlers(&self.own) + of_handlers(&self.of_sets)
     }
 
     /// Fails at once if the user has too many requests.
@@ -149,7 +155,11 @@ impl Turns {
 
 impl Pool {
     fn new(size: usize) -> Self {
-        Self { all: Arc::new(Semaphore::new(size)), share_size: (size / 2).max(1), shares: Mutex::default() }
+        Self { all: Arc::new(Semaphore::new(size)), size, share_size: (size / 2).max(1), shares: Mutex::default() }
+    }
+
+    fn taken(&self) -> usize {
+        self.size - self.all.available_permits()
     }
 
     /// More than a share counts as the whole share.

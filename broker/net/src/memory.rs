@@ -16,7 +16,7 @@ mod objects;
 mod share;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 pub use backlog::Backlog;
@@ -27,13 +27,17 @@ pub use share::{Direction, Held, Share};
 /// A virtual host may hold this many times what is free.
 const FAIR_FACTOR: usize = 4;
 
+/// It is short of memory once it uses this many times what is free.
+const SHORT_FACTOR: usize = 2;
+
 /// All sizes are in bytes.
 pub struct MemoryAccount {
     limit: Counter,
     total: Usage,
     tenants: Mutex<BTreeMap<String, Weak<Tenant>>>,
     /// By [`Direction`], the turn to exceed the limit by a large message.
-    turns: [Queue; 2],
+    turns: [Queue; 3],
+    is_under_pressure: AtomicBool,
 }
 
 /// One virtual host's part of the account. It exists while a connection refers to it.
@@ -44,7 +48,7 @@ pub struct Tenant {
     /// The sum of its [`Backlog`]s.
     backlog: Counter,
     /// By [`Direction`], the turn to read without a reservation.
-    turns: [Queue; 2],
+    turns: [Queue; 3],
 }
 
 /// Each counter includes the next.
@@ -60,8 +64,8 @@ struct Counter(AtomicUsize);
 
 impl MemoryAccount {
     pub fn new(limit: usize) -> Arc<Self> {
-        let (total, tenants, turns) = Default::default();
-        Arc::new(Self { limit: Counter(limit.into()), total, tenants, turns })
+        let (total, tenants, turns, is_under_pressure) = Default::default();
+        Arc::new(Self { limit: Counter(limit.into()), total, tenants, turns, is_under_pressure })
     }
 
     pub fn limit(&self) -> usize {
@@ -71,6 +75,11 @@ impl MemoryAccount {
     /// A lower limit revokes no reservation. Waiting connections notice a higher one within a second.
     pub fn set_limit(&self, limit: usize) {
         self.limit.0.store(limit, Ordering::Relaxed);
+    }
+
+    /// Whether the process is close to its memory limit; see [`Share::reason_to_shed`].
+    pub fn set_pressure(&self, is_under_pressure: bool) {
+        self.is_under_pressure.store(is_under_pressure, Ordering::Relaxed);
     }
 
     /// Everything that is held or reserved. It can exceed the limit, mainly by the messages that have a turn.
@@ -116,6 +125,12 @@ impl Tenant {
         let (used, limit) = (self.usage.used.get() >> 20, self.account.limit() >> 20);
         // A reply text has 255 bytes, which must also hold the remedy.
         format!("vhost '{:.48}' holds {used} of {limit} MiB of client memory", self.name)
+    }
+
+    /// Whether to do without the memory that only adds speed. This begins before reservations are refused.
+    #[inline]
+    pub fn is_short(&self) -> bool {
+        !self.has_room(0, SHORT_FACTOR, |usage| &usage.used)
     }
 
     /// Threads that ask at the same time may each get the same room.

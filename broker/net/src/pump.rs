@@ -11,6 +11,9 @@ use understudy_protocol::{ClientConnection, Output, ServerConnection};
 use crate::read_buffer::ReadBuffer;
 use crate::socket::{Written, write_some};
 
+/// What is read without permission from a client that has gone. Its last acknowledgements fit, but not a socket full of messages.
+const LAST_INPUT_BYTES: usize = 128 << 10;
+
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
@@ -54,6 +57,8 @@ pub struct Socket<S = Box<dyn Stream>> {
     unflushed: bool,
     cannot_write: bool,
     has_ended: bool,
+    /// How much more may be read without permission.
+    last_input_bytes: usize,
     /// The first error of a read or a write.
     error: Option<std::io::ErrorKind>,
 }
@@ -67,7 +72,27 @@ impl Socket {
 
 impl<S: Stream> Socket<S> {
     pub fn unboxed(stream: S, buffer: ReadBuffer) -> Self {
-        Self { stream, buffer, unflushed: false, cannot_write: false, has_ended: false, error: None }
+        Self {
+            stream,
+            buffer,
+            unflushed: false,
+            cannot_write: false,
+            has_ended: false,
+            last_input_bytes: usize::MAX,
+            error: None,
+        }
+    }
+
+    /// Limits what is read after a failed write, because many clients can go at once.
+    #[must_use]
+    pub fn of_client(self) -> Self {
+        Self { last_input_bytes: LAST_INPUT_BYTES, ..self }
+    }
+
+    /// Calls [`ReadBuffer::keep_small`], and returns [`ReadBuffer::spare_bytes`].
+    pub fn size_buffer(&mut self, stays_small: bool) -> usize {
+        self.buffer.keep_small(stays_small);
+        self.buffer.spare_bytes()
     }
 
     pub fn into_stream(self) -> S {
@@ -113,7 +138,10 @@ impl<S: Stream> Socket<S> {
             let read = pin!(self.buffer.read(&mut self.stream, wanted)).poll(context);
             match read {
                 Poll::Pending => return progress,
-                Poll::Ready(Ok(1..)) => machine.handle_bytes(now, self.buffer.bytes()),
+                Poll::Ready(Ok(count @ 1..)) if may_read || count <= self.last_input_bytes => {
+                    self.last_input_bytes -= if may_read { 0 } else { count };
+                    machine.handle_bytes(now, self.buffer.bytes());
+                }
                 Poll::Ready(end) => {
                     self.has_ended = true;
                     self.error = self.error.or(end.err().map(|error| error.kind()));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-/// A busy connection's buffer grows by at least this much. One read's worth of publishes is one batch for the core.
+/// A busy connection's buffer has this size. One read's worth of publishes is one batch for the core.
 const BUSY_BYTES: usize = 64 << 10;
 
 /// The most that any other connection reads at once. Thousands are idle most of the time.
@@ -16,6 +16,10 @@ const QUIET_BYTES: usize = 4 << 10;
 
 /// A read of this size makes a connection busy.
 const LARGE_READ_BYTES: usize = QUIET_BYTES / 4;
+
+/// A frame of this size gets a buffer of its own if it does not fit the current one. A message keeps the buffers of its frames
+/// alive, and with them the unused start of any frame that had to move.
+const LARGE_FRAME_BYTES: usize = BUSY_BYTES / 2;
 
 /// A connection is quiet again after a whole period without a large read.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -26,6 +30,7 @@ pub struct ReadBuffer {
     /// The end of the current period; `None` while the connection is quiet.
     period_ends: Option<Instant>,
     had_large_read: bool,
+    stays_small: bool,
 }
 
 impl ReadBuffer {
@@ -36,12 +41,19 @@ impl ReadBuffer {
 
     /// Appends to the buffer. `missing`: the bytes that its last frame lacks. Nothing is lost if the future is dropped.
     pub async fn read<R: AsyncRead + Unpin>(&mut self, from: &mut R, missing: usize) -> std::io::Result<usize> {
-        let count = if self.period_ends.is_none() && missing <= QUIET_BYTES {
+        let (frame, is_quiet) = (self.bytes.len() + missing, self.spare_bytes() == 0);
+        let count = if missing > 0 && frame > if is_quiet { QUIET_BYTES } else { LARGE_FRAME_BYTES } {
+            if self.bytes.capacity() < frame {
+                let start = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(frame));
+                self.bytes.extend_from_slice(&start);
+            }
+            from.read_buf(&mut self.bytes).await?
+        } else if is_quiet {
             self.read_quietly(from).await?
         } else {
-            let wanted = missing.max(BUSY_BYTES);
-            if self.bytes.capacity() - self.bytes.len() < wanted / 4 {
-                self.bytes.reserve(wanted);
+            if self.bytes.capacity() - self.bytes.len() < BUSY_BYTES / 4 {
+                // Any more would take the allocator's next size.
+                self.bytes.reserve(BUSY_BYTES - self.bytes.len().min(LARGE_FRAME_BYTES));
             }
             from.read_buf(&mut self.bytes).await?
         };
@@ -50,6 +62,21 @@ impl ReadBuffer {
             self.period_ends.get_or_insert_with(|| Instant::now() + PERIOD);
         }
         Ok(count)
+    }
+
+    /// While this is set, even a busy connection reads only a few KiB or one frame at a time, and keeps no spare memory.
+    #[inline]
+    pub fn keep_small(&mut self, stays_small: bool) {
+        self.stays_small = stays_small;
+        if stays_small && self.bytes.len() <= QUIET_BYTES {
+            self.bytes = BytesMut::from(&self.bytes[..]);
+        }
+    }
+
+    /// The memory that it usually keeps between reads.
+    #[inline]
+    pub fn spare_bytes(&self) -> usize {
+        if self.period_ends.is_some() && !self.stays_small { BUSY_BYTES } else { 0 }
     }
 
     /// Reads onto the stack, so that no memory is reserved during the wait.
@@ -86,6 +113,27 @@ impl ReadBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_large_frame_has_a_buffer_of_its_own_size() {
+        let (mut buffer, mut input) = (ReadBuffer::default(), &vec![7; 500_000][..]);
+        let start = buffer.read(&mut input, 0).await.unwrap();
+        buffer.read(&mut input, 40_000 - start).await.unwrap();
+        assert_eq!((buffer.bytes().len(), buffer.bytes().capacity()), (40_000, 40_000));
+    }
+
+    #[tokio::test]
+    async fn a_busy_connection_reads_little_while_memory_is_short() {
+        let (mut buffer, mut input) = (ReadBuffer::default(), &vec![7; 500_000][..]);
+        for (stays_small, bytes) in
+            [(false, QUIET_BYTES), (false, BUSY_BYTES), (true, QUIET_BYTES), (false, BUSY_BYTES)]
+        {
+            buffer.keep_small(stays_small);
+            assert_eq!(buffer.read(&mut input, 0).await.unwrap(), bytes);
+            assert_eq!(buffer.bytes().capacity(), bytes);
+            buffer.bytes().clear();
+        }
+    }
 
     #[tokio::test]
     async fn is_small_again_after_a_burst_and_keeps_an_unfinished_frame() {

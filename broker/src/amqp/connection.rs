@@ -39,6 +39,7 @@ use super::large::Streaming;
 use super::read_buffer::ReadBuffer;
 use super::relocation::Relocation;
 use super::socket::{Untaken, Written, await_hang_up, part, sleep_until, write_some};
+use super::stored_bodies::BodySender;
 use super::traffic::Traffic;
 use super::{Amqp, Peer};
 use crate::auth::Proof;
@@ -71,6 +72,8 @@ pub(super) struct Connection {
     /// The large message that is being sent. Later output waits in `held`.
     streaming: Option<Streaming>,
     held: VecDeque<Outgoing>,
+    /// Set behind a translator, which sends large messages itself.
+    bodies: Option<BodySender>,
     /// Whether the core knows this connection.
     registered: bool,
     /// This connection's permit under `--max-connections`.
@@ -129,6 +132,7 @@ impl Connection {
             inbox,
             streaming: None,
             held: VecDeque::new(),
+            bodies: None,
             registered: false,
             place: None,
             user: String::new(),
@@ -167,14 +171,16 @@ impl Connection {
         let mut input_time = Duration::ZERO;
         while !(self.protocol.is_closed() && self.protocol.output().is_empty()) {
             if let Some(vhost) = self.proxied.take() {
-                return Box::pin(self.serve_by_proxy(Socket::new(reading.unsplit(writing), buffer), vhost)).await;
+                return Box::pin(self.serve_by_proxy(Socket::new(reading.unsplit(writing), buffer).of_client(), vhost))
+                    .await;
             }
             if input_time > INPUT_SLICE {
                 input_time = Duration::ZERO;
                 tokio::task::yield_now().await;
             }
             let is_upload_full = self.registered && upload.is_full();
-            let (decision, allowance) = self.control_flow(is_upload_full, buffer.shrinks_at().is_some());
+            self.size_buffers(&mut buffer);
+            let (decision, allowance) = self.control_flow(is_upload_full, buffer.spare_bytes());
             let Decision { sendable, may_read, may_encode, expects_client_to_read, probes, wake, .. } = decision;
             next_probe = probes.then(|| next_probe.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
             if self.flow_control.is_empty() {
@@ -272,6 +278,7 @@ impl Connection {
                 () = sleep_until(next_probe), if probes => {
                     next_probe = None;
                     self.protocol.probe();
+                    self.shed_if_needed();
                 }
                 changed = flow_change(&mut flow, wake, &self.amqp.core.shared().memory, &self.vhost), if wake != Wake::Never => {
                     if changed.is_err() { return self.end().await }
@@ -297,11 +304,11 @@ impl Connection {
     }
 
     /// Makes the next flow control decision, and sends `connection.blocked` or `connection.unblocked` if it says so.
-    fn control_flow(&mut self, is_upload_full: bool, is_busy: bool) -> (Decision, Allowance) {
+    fn control_flow(&mut self, is_upload_full: bool, buffer_bytes: usize) -> (Decision, Allowance) {
         let output_bytes = self.protocol.output().remaining();
         let deferred = self.streaming.as_ref().map_or(0, |streaming| self.protocol.deferred_bytes(streaming.channel));
         let unsent_bytes = self.outbox.pending_bytes.load(Ordering::Acquire) + deferred + output_bytes;
-        let allowance = self.review_memory(unsent_bytes, is_busy);
+        let allowance = self.review_memory(unsent_bytes, buffer_bytes);
         let admission = self.admission();
         let decision = self.flow_control.decide(Conditions {
             admission,
@@ -390,6 +397,7 @@ impl Connection {
 
     fn push(&mut self, channel: ChannelId, command: Command) {
         self.traffic.note_read(channel, &command);
+        self.memory.note_command();
         self.flow_control.push(channel, command);
     }
 

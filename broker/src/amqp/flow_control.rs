@@ -185,6 +185,11 @@ impl FlowControl {
         self.gets.sendable(&self.commands).min(before_publish.unwrap_or(usize::MAX))
     }
 
+    /// See [`Gets::limit`].
+    pub(super) fn limit_gets(&mut self, lower_limit: impl FnOnce() -> Option<usize>) -> bool {
+        self.gets.limit(lower_limit)
+    }
+
     /// Whether a publish, or a part of one, has been read and not taken.
     pub(super) fn has_publish(&self) -> bool {
         self.first_publish.is_some()

@@ -16,19 +16,27 @@ pub(super) struct Gets {
     waiting: usize,
     /// By channel, the gets that were passed to the core and whose replies have not been encoded.
     unanswered: HashMap<ChannelId, usize>,
+    /// Replaces [`MAX_GETS`] while memory is short.
+    lower_limit: Option<usize>,
 }
 
 impl Gets {
+    /// Evaluates the limit only if a get is waiting. Returns whether one waits under a lower limit.
+    pub(super) fn limit(&mut self, lower_limit: impl FnOnce() -> Option<usize>) -> bool {
+        self.lower_limit = (self.waiting > 0).then(lower_limit).flatten();
+        self.lower_limit.is_some()
+    }
+
     pub(super) fn note_read(&mut self, command: &Command) {
         self.waiting += usize::from(matches!(command, Command::BasicGet { .. }));
     }
 
-    /// The number of leading commands that can go to the core without exceeding [`MAX_GETS`].
+    /// The number of leading commands that can go to the core without exceeding the limit.
     pub(super) fn sendable(&self, commands: &[(ChannelId, Command)]) -> usize {
         if self.waiting == 0 {
             return commands.len();
         }
-        let room = MAX_GETS.saturating_sub(self.unanswered.values().sum());
+        let room = self.lower_limit.unwrap_or(MAX_GETS).saturating_sub(self.unanswered.values().sum());
         if self.waiting <= room {
             return commands.len();
         }

@@ -14,6 +14,7 @@ mod proxy;
 mod refusal;
 mod relay_windows;
 mod relocation;
+mod stored_bodies;
 mod traffic;
 mod translated;
 
@@ -126,6 +127,7 @@ impl Amqp {
             local: self.clone(),
             credentials_dir: self.config.links.credentials_dir.clone(),
             unbinds: self.unbinds.clone(),
+            memory: self.memory.clone(),
         }
     }
 

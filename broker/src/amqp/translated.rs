@@ -14,7 +14,6 @@ use understudy_net::pump::{Machine, Socket, Stream};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::{Untaken, await_hang_up, part};
 use understudy_net::timer::Timer;
-use understudy_node::Flow;
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, End, Event, FieldTable, FieldValue, Output,
@@ -26,9 +25,10 @@ use understudy_session::{Request, Session, SessionConfig, SessionEvent};
 use super::connection::{Connection, PIPE_BYTES};
 use super::excuse::Excuse;
 use super::relocation::Relocation;
+use super::stored_bodies::StoredBodies;
 use super::{Amqp, Peer};
 use crate::config::Users;
-use crate::peers::RELAY_LOST;
+use crate::peers::{RELAY_BUFFER_BYTES, RELAY_LOST};
 
 /// Uncommitted requests above which the client is not read.
 const SESSION_BYTES: usize = 4 << 20;
@@ -38,9 +38,6 @@ const OUTPUT_BYTES: usize = 256 << 10;
 
 /// A client that does not read may be stuck in a write. It is read until this much waits in either direction.
 const CONGESTED_BYTES: usize = 16 << 20;
-
-/// During an alarm, a client is not read once its incomplete messages and open transactions exceed this.
-const ALARM_BYTES: usize = 256 << 10;
 
 /// Room for other messages and requests beside one message of the largest size.
 const PARTIAL_SLACK_BYTES: u64 = 1 << 20;
@@ -68,8 +65,10 @@ struct Driver {
     relay_window: Option<Share>,
     excuse: Excuse,
     untaken: Untaken,
-    /// Since when [`ALARM_BYTES`] has stopped the client.
-    alarmed_since: Option<Instant>,
+    /// Set with `pipe`.
+    bodies: Option<StoredBodies>,
+    /// A part of a large message waits for the pipe. The session does not count it.
+    has_unsent_part: bool,
     upkeep: Option<Instant>,
     /// When to give up on the last requests and the last output.
     linger: Option<Instant>,
@@ -86,6 +85,7 @@ pub(super) async fn serve(
 ) {
     let now = amqp.started.elapsed();
     let mut translator = Translator::new(now, amqp.server_for(&peer), amqp.config.users == Users::OpenGuest);
+    translator.stream_publishes();
     translator.handle_bytes(now, buffer.bytes());
     let config = SessionConfig { secret: rand::random(), timeout: Duration::ZERO, max_buffered_bytes: SESSION_BYTES };
     let mut driver = Driver {
@@ -97,13 +97,14 @@ pub(super) async fn serve(
         peer,
         relocation,
         translator,
-        client: Socket::new(stream, buffer),
+        client: Socket::new(stream, buffer).of_client(),
         pipe: None,
         login: None,
         session: Session::new(config),
         is_blocked: false,
         untaken: Untaken::default(),
-        alarmed_since: None,
+        bodies: None,
+        has_unsent_part: false,
         upkeep: None,
         linger: None,
         timer: Timer::default(),
@@ -117,7 +118,7 @@ pub(super) async fn serve(
         poll_fn(|context| driver.poll_progress(context)).await;
     }
     let is_closed_by_peer = driver.translator.is_closed_by_peer();
-    drop((driver.pipe, driver.translator, driver.session, driver.to_broker, driver.to_client));
+    drop((driver.pipe, driver.bodies, driver.translator, driver.session, driver.to_broker, driver.to_client));
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
     if is_closed_by_peer {
         await_hang_up(&mut reading).await;
@@ -166,7 +167,17 @@ impl Driver {
                     self.session.link().into_iter().for_each(|link| link.send_method(ChannelId::CONNECTION, &update));
                 }
                 Event::Ended(end) => self.handle_client_end(&end),
-                Event::PublishBegin(..) | Event::PublishPart(..) | Event::ChannelFailed { .. } => {}
+                Event::PublishBegin(channel, head) => {
+                    if let Some(Err(error)) = self.session.link().map(|link| link.begin_upload(channel, &head)) {
+                        self.fail(ReplyCode::FrameError, &error.to_string());
+                    }
+                }
+                Event::PublishPart(channel, part) => {
+                    self.to_broker.note_complete();
+                    self.has_unsent_part = true;
+                    self.session.link().into_iter().for_each(|link| link.continue_upload(channel, &part));
+                }
+                Event::ChannelFailed { .. } => {}
             }
         }
         any
@@ -192,7 +203,18 @@ impl Driver {
                     self.is_blocked = event != SessionEvent::Unblocked;
                     self.translator.handle_session_event(event);
                 }
-                SessionEvent::Delivery(..) | SessionEvent::Return(..) => {
+                SessionEvent::Delivery(channel, ref delivery) => {
+                    self.to_client.note_complete();
+                    match self.bodies.as_mut().and_then(|bodies| bodies.claim(channel, delivery)) {
+                        Some(body) => self.translator.handle_stored_delivery(channel, delivery, body),
+                        None => self.translator.handle_session_event(event),
+                    }
+                }
+                SessionEvent::ChannelClosed(channel) => {
+                    self.bodies.iter_mut().for_each(|bodies| bodies.forget_channel(channel));
+                    self.translator.handle_session_event(event);
+                }
+                SessionEvent::Return(..) => {
                     self.to_client.note_complete();
                     self.translator.handle_session_event(event);
                 }
@@ -219,7 +241,11 @@ impl Driver {
         self.login.insert(ClientConnection::new(self.amqp.started.elapsed(), config)).defer_open();
         let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
         self.pipe = Some(Socket::unboxed(ours, ReadBuffer::default()));
-        let connection = Connection::new(self.amqp.clone(), self.peer.clone()).behind_pipe(self.excuse.flag());
+        let (bodies, sender) = StoredBodies::new();
+        self.bodies = Some(bodies);
+        let connection = Connection::new(self.amqp.clone(), self.peer.clone())
+            .behind_pipe(self.excuse.flag())
+            .for_translator(sender);
         self.amqp.runtimes.spawn(|relocation| connection.relocating(relocation).run(theirs));
     }
 
@@ -274,24 +300,23 @@ impl Driver {
         // Without the broker's reports the session cannot empty.
         let has_room = !self.session.is_full() || !reads_broker && self.session.buffered_bytes() < CONGESTED_BYTES;
         let is_overfull = unsent as u64 > CONGESTED_BYTES as u64 + self.amqp.server.max_message_bytes;
-        let is_alarmed = self.translator.assembling_bytes() > ALARM_BYTES
-            && matches!(*self.amqp.core.shared().flow.borrow(), Flow::Blocked(_));
-        self.alarmed_since = is_alarmed.then(|| self.alarmed_since.unwrap_or_else(Instant::now));
         let is_congested = unsent >= OUTPUT_BYTES || !self.translator.wants_deliveries() || self.to_client.is_waiting();
-        let has_memory = self.admits_requests(context, is_alarmed || self.is_blocked, is_congested);
-        let reads_client = has_room && has_memory && !is_alarmed && !is_overfull && self.translator.wants_input();
+        let has_memory = self.admits_requests(context, is_congested);
+        let reads_client =
+            has_room && has_memory && !self.has_unsent_part && !is_overfull && self.translator.wants_input();
 
         let mut progress =
             self.client.transfer(context, now, &mut Client(&mut self.translator, self.amqp.started), reads_client);
         if let Some((pipe, link)) = self.pipe.as_mut().zip(self.login.as_mut().or(self.session.link())) {
             progress |= pipe.transfer(context, now, link, reads_broker);
         }
+        progress |= self.advance_bodies(context, unsent);
         if progress || !reads_client || !reads_broker {
             self.upkeep.get_or_insert_with(|| Instant::now() + UPKEEP_INTERVAL);
         }
         let is_stalled =
             unsent > 0 && self.translator.output().len() >= unsent && !self.is_blocked && self.linger.is_none();
-        let send_deadline = self.untaken.since(is_stalled).map(|since| since + self.amqp.config.clients.send_timeout);
+        let send_deadline = self.untaken.since(is_stalled).map(|since| since + self.send_timeout());
         self.excuse.review(
             self.to_client.is_waiting(),
             unsent >= OUTPUT_BYTES,
@@ -307,6 +332,24 @@ impl Driver {
             progress = true;
         }
         if progress { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Returns whether the translator has new work.
+    fn advance_bodies(&mut self, context: &mut Context<'_>, output: usize) -> bool {
+        let Some(bodies) = self.bodies.as_mut().filter(|bodies| !bodies.is_empty()) else { return false };
+        let has_room: bool = output < OUTPUT_BYTES && self.linger.is_none();
+        let Poll::Ready(result) = bodies.poll_piece(context, &mut self.translator, &self.amqp, has_room) else {
+            return false;
+        };
+        result.unwrap_or_else(|reason| self.fail(ReplyCode::InternalError, &reason));
+        true
+    }
+
+    /// The connection behind the pipe cannot tell that a large delivery is unread, and keeps others waiting.
+    fn send_timeout(&self) -> Duration {
+        let usual: Duration = self.amqp.config.clients.send_timeout;
+        let holds_up = self.bodies.as_ref().is_some_and(|it| !it.is_empty()) && self.to_client.tenant().is_short();
+        if holds_up { self.amqp.unread_timeout().min(usual) } else { usual }
     }
 
     /// Charges what is on its way to the client, and returns whether the session's link may be read.
@@ -326,7 +369,7 @@ impl Driver {
     }
 
     /// Charges what is on its way to the broker, and returns whether there is memory for more.
-    fn admits_requests(&mut self, context: &mut Context<'_>, is_blocked: bool, is_congested: bool) -> bool {
+    fn admits_requests(&mut self, context: &mut Context<'_>, is_congested: bool) -> bool {
         let (partial, one_message) = (self.translator.assembling_bytes(), self.amqp.server.max_message_bytes);
         if partial as u64 > one_message + PARTIAL_SLACK_BYTES
             && partial > self.amqp.memory.limit()
@@ -339,16 +382,26 @@ impl Driver {
             self.translator.close_connection(ReplyCode::ResourceError, &text);
             context.waker().wake_by_ref();
         }
-        let whole = self.session.buffered_bytes();
+        let parts: usize = self.session.link().filter(|_| self.has_unsent_part).map_or(0, |link| link.output().len());
+        self.has_unsent_part = parts > 0;
+        let whole: usize = self.session.buffered_bytes() + parts;
+        let fills_relay: bool = self.peer.via.is_some() && (self.is_blocked || self.to_broker.is_waiting());
+        let is_short: bool = self.to_broker.tenant().is_short();
+        let buffers: usize = self.client.size_buffer(is_short)
+            + self.pipe.as_mut().map_or(0, |pipe| pipe.size_buffer(is_short))
+            + usize::from(fills_relay) * RELAY_BUFFER_BYTES;
         // A client may read again only after it has written its message, so it may finish that one.
-        self.to_broker.admits(context, Held::new(whole, partial).stalled(is_blocked || is_congested && whole > partial))
+        self.to_broker.admits(
+            context,
+            Held::new(whole, partial).with_buffers(buffers).stalled(self.is_blocked || is_congested && whole > partial),
+        )
     }
 
     fn handle_timeout(&mut self, reads_client: bool, send_deadline: Option<Instant>) {
         let now = Instant::now();
         if send_deadline.is_some_and(|at| at <= now) {
             self.amqp.metrics.unread_connections.inc();
-            let text = format!("the client has not read any data for {:?}", self.amqp.config.clients.send_timeout);
+            let text = format!("the client has not read any data for {:?}", self.send_timeout());
             self.translator.close_connection(ReplyCode::ResourceError, &text);
         }
         let timeout = self.amqp.config.clients.send_timeout;
@@ -365,12 +418,12 @@ impl Driver {
         {
             self.translator.close_connection(ReplyCode::ResourceError, &text);
         }
-        // This client's memory may be what keeps the alarm on.
-        if self.alarmed_since.is_some_and(|since| now >= since + self.amqp.config.clients.send_timeout) {
-            let text = "an incomplete message or open transaction has held memory for too long during an alarm; send it again later";
-            self.translator.close_connection(ReplyCode::ResourceError, text);
+        if let Some(text) = self.to_broker.reason_to_shed() {
+            self.translator
+                .close_connection(ReplyCode::ResourceError, &format!("{text}, or raise the broker's memory limit"));
         }
         if self.upkeep.take_if(|at| *at <= now).is_some() {
+            self.bodies.iter_mut().for_each(|bodies| bodies.refund_waiting(&self.translator));
             self.session.shrink_to_fit();
             self.translator.shrink_to_fit();
             if !reads_client {

@@ -10,6 +10,7 @@ mod entry;
 mod federated_queues;
 mod fragments;
 mod group_port;
+mod memory;
 mod metrics;
 mod orphans;
 mod pull_gate;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 
 use tokio::io::DuplexStream;
 use understudy_core::Core;
+use understudy_net::memory::MemoryAccount;
 pub(crate) use understudy_net::pump::Socket;
 
 pub(crate) use self::backlogs::BacklogService;
@@ -51,6 +53,7 @@ pub(crate) struct Host {
     pub(crate) local: Arc<dyn LocalBroker>,
     pub(crate) credentials_dir: Option<PathBuf>,
     pub(crate) unbinds: Arc<Unbinds>,
+    pub(crate) memory: Arc<MemoryAccount>,
 }
 
 impl understudy_link_plan::Inspect for CoreHandle {

@@ -16,6 +16,7 @@ use understudy_protocol::ClientConfig;
 
 use super::Host;
 use super::amqp10::Amqp10;
+use super::memory::Memory;
 use super::{LinkMetrics, Socket, dial, group_port};
 
 /// The supervisor's instructions for a running link. The task ends at once if the sender is dropped.
@@ -35,6 +36,7 @@ pub(super) struct Task {
     host: Arc<Host>,
     id: LinkId,
     link: Link,
+    memory: Memory,
     ends: [Endpoint; 2],
     /// For an AMQP 1.0 source: the name of its stored offset, and whether a connection has found a stream.
     offset_name: Option<String>,
@@ -68,7 +70,18 @@ impl Task {
             link.allow_requeues();
         }
         let ends = addresses.map(|address| Endpoint { address, dialling: None, socket: None, amqp10: None });
-        Self { host, id, link, ends, offset_name, was_stream: false, started: Instant::now(), timer: Timer::default() }
+        let memory = Memory::new(host.memory.tenant(&id.vhost.to_text()));
+        Self {
+            host,
+            id,
+            link,
+            memory,
+            ends,
+            offset_name,
+            was_stream: false,
+            started: Instant::now(),
+            timer: Timer::default(),
+        }
     }
 
     /// Runs the link. Returns whether a shovel has reached its limit, or the link has removed its own queue.
@@ -114,9 +127,12 @@ impl Task {
     }
 
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let in_adapter: usize =
+            self.ends[End::Source as usize].amqp10.as_mut().map_or(0, |it| it.adapter().assembling_bytes());
+        let recheck: Option<Instant> = self.memory.review(context, &mut self.link, in_adapter);
         let mut progress = End::BOTH.map(|end| self.drive(context, end)).contains(&true);
         let of_ends = self.ends.iter().filter_map(|end| end.amqp10.as_ref()?.poll_timeout());
-        let deadline = of_ends.chain(self.link.poll_timeout()).min().map(|at| self.started + at);
+        let deadline = of_ends.chain(self.link.poll_timeout()).map(|at| self.started + at).chain(recheck).min();
         progress |= self.timer.poll_until(context, deadline).is_ready();
         if progress { Poll::Ready(()) } else { Poll::Pending }
     }

@@ -66,6 +66,11 @@ pub(crate) struct QueueMetrics {
 }
 
 impl QueueMetrics {
+    /// The bytes of memory that the management API has reserved.
+    pub(crate) fn api_bytes(&self) -> usize {
+        self.api.reserved_bytes()
+    }
+
     pub(super) fn new(
         api: Arc<Api>,
         config: Arc<Config>,

@@ -8,6 +8,9 @@ use super::Sample;
 /// The memory alarm clears this many percentage points below its watermark.
 const MEMORY_BAND_PERCENT: u8 = 5;
 
+/// Samples for which memory may be slightly above its watermark. Evicting the cache and returning its pages takes a second.
+const GRACE_SAMPLES: u8 = 3;
+
 /// The disk alarm clears at 6/5 of its watermark.
 const DISK_BAND: (u64, u64) = (6, 5);
 
@@ -39,9 +42,32 @@ impl Watermarks {
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
 
+    /// Above this the memory alarm has no grace: an eighth over the watermark, or halfway to the limit if that is less.
+    pub(super) fn urgent_memory(&self) -> u64 {
+        let watermark: u64 = self.memory(self.memory_percent);
+        watermark + (watermark / 8).min(self.memory_limit.saturating_sub(watermark) / 2)
+    }
+
     /// The disk watermark for a volume of `total` bytes.
     pub(crate) fn disk_free(&self, total: u64) -> u64 {
         self.disk_free.unwrap_or_else(|| default_free_watermark(total))
+    }
+}
+
+/// Delays the start of a memory alarm, which blocks every virtual host, while freed memory may still avert it.
+#[derive(Default)]
+pub(super) struct Grace {
+    used_samples: u8,
+}
+
+impl Grace {
+    pub(super) fn filter(&mut self, alarm: Option<Shortage>, marks: &Watermarks) -> Option<Shortage> {
+        self.used_samples = match alarm {
+            None => 0,
+            Some(shortage) if shortage.bytes > marks.urgent_memory() => u8::MAX,
+            Some(_) => self.used_samples.saturating_add(1),
+        };
+        alarm.filter(|_| self.used_samples > GRACE_SAMPLES)
     }
 }
 
@@ -102,6 +128,17 @@ mod tests {
             alarms
         });
         after.collect()
+    }
+
+    #[test]
+    fn a_memory_alarm_waits_for_a_small_excess_to_pass_but_not_for_a_large_one() {
+        let marks = Watermarks { memory_limit: 1000, memory_percent: 80, disk_free: None };
+        let (mut alarms, mut grace) = (Alarms::default(), Grace::default());
+        let raised = [810, 890, 790, 810, 810, 810, 810, 760, 740, 901, 760].map(|resident| {
+            alarms.memory = grace.filter(after(alarms, &Sample { resident, volume: None }, &marks).memory, &marks);
+            u8::from(alarms.memory.is_some())
+        });
+        assert_eq!(raised, [0, 0, 0, 0, 0, 0, 1, 1, 0, 1, 1]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use understudy_net::memory::MemoryAccount;
+use understudy_net::memory::{Direction, MemoryAccount, Share};
 use understudy_node::{Event, MemoryPlan, Shared, Usage};
 use understudy_record::Alarms;
 
@@ -25,6 +25,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The cache is resized this often in each interval, because a busy broker can fill its margin within one.
 const CACHE_CHECKS: u32 = 5;
+
+/// Clients that overdraw their account are closed once the memory outside the cache is within this fraction of the watermark.
+const PRESSURE_FRACTION: u64 = 16;
 
 /// One measurement, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,6 +56,7 @@ pub(crate) struct Sampler {
     clients: Arc<MemoryAccount>,
     events: mpsc::Sender<Event>,
     alarms: Alarms,
+    grace: alarm::Grace,
     /// The last measurement of the volume failed. The warning is logged only once.
     blind: bool,
 }
@@ -79,18 +83,24 @@ impl Sampler {
             clients,
             events,
             alarms: Alarms::default(),
+            grace: alarm::Grace::default(),
             blind: false,
         }
     }
 
-    /// Starts sampling on a separate thread, because measuring a network volume can block.
-    pub(crate) fn start(mut self) -> std::io::Result<()> {
+    /// Starts sampling on a separate thread, because measuring a network volume can block. `api_bytes` is the memory of
+    /// the management API, once that runs.
+    pub(crate) fn start(mut self, api_bytes: impl Fn() -> Option<usize> + Send + 'static) -> std::io::Result<()> {
         self.publish_plan(); // before the node can become the primary
         std::thread::Builder::new().name("resources".into()).spawn(move || {
+            let mut api = Share::new(self.clients.unassigned(), Direction::ToClient);
             while self.take_sample() {
                 for _ in 0..CACHE_CHECKS {
                     std::thread::sleep(INTERVAL / CACHE_CHECKS);
-                    self.publish_plan();
+                    api.charge(api_bytes().unwrap_or(0));
+                    if self.publish_plan() > self.watermarks.urgent_memory() && self.alarms.memory.is_none() {
+                        break;
+                    }
                 }
             }
         })?;
@@ -100,11 +110,10 @@ impl Sampler {
     /// Takes one sample. Returns `false` once the core thread has ended.
     fn take_sample(&mut self) -> bool {
         self.update_plan();
-        let by_vhost = self.clients.by_virtual_host().into_iter().map(|(name, bytes)| (name, bytes as u64));
-        self.shared.memory.set_client_bytes(self.clients.used() as u64, by_vhost.collect());
         let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
         let before = self.alarms;
         self.alarms = alarm::after(before, &sample, &self.watermarks);
+        self.alarms.memory = self.grace.filter(self.alarms.memory, &self.watermarks);
         self.shared.usage.send_replace(Usage {
             resident: sample.resident,
             limit: self.watermarks.memory_limit,
@@ -131,15 +140,22 @@ impl Sampler {
         self.plan.sockets = self.memory.socket_bytes();
     }
 
-    fn publish_plan(&self) {
+    /// Returns the resident memory.
+    fn publish_plan(&self) -> u64 {
+        let by_vhost = self.clients.by_virtual_host().into_iter().map(|(name, bytes)| (name, bytes as u64));
+        self.shared.memory.set_client_bytes(self.clients.used() as u64, by_vhost.collect());
         let (mut plan, cache): (MemoryPlan, u64) = (self.plan, self.shared.memory.report().cache);
+        let resident: u64 = crate::process_memory::resident_bytes().unwrap_or(0);
+        let watermark: u64 = self.watermarks.memory(self.watermarks.memory_percent);
+        self.clients
+            .set_pressure(resident.saturating_sub(cache) + plan.sockets > watermark - watermark / PRESSURE_FRACTION);
         if !self.memory.has_budget() && cache > 0 {
-            let resident: u64 = crate::process_memory::resident_bytes().unwrap_or(0);
             let used = cache::InUse { resident, cache, clients: self.clients.used() as u64 };
-            plan.cache = cache::size(&plan, self.watermarks.memory(self.watermarks.memory_percent), used);
+            plan.cache = cache::size(&plan, watermark, used);
         }
         self.shared.memory.set_plan(plan);
         self.clients.set_limit(usize::try_from(plan.clients).unwrap_or(usize::MAX));
+        resident
     }
 
     fn log_changes(&self, before: Alarms) {

@@ -8,7 +8,7 @@ use understudy_protocol::{ChannelId, ClientConfig, Method, basic, channel, confi
 
 use crate::gateway::Gateway;
 use crate::harness::raw::{Answer, BODY, HEADER, Raw, frame, handshake, header, method};
-use crate::harness::raw10::Raw10;
+use crate::harness::raw10::{Raw10, data_section};
 use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, Single, await_true, short};
 
 const MIB: usize = 1 << 20;
@@ -109,27 +109,48 @@ fn consumers_beyond_the_share_get_nothing_until_the_others_read() {
 }
 
 #[test]
-fn large_amqp10_publishes_take_turns() {
-    let broker = start(&[LIMIT]);
+fn large_amqp10_publishes_can_all_be_incomplete_at_once() {
+    let broker = start(&[LIMIT, "--send-timeout-ms=600000"]);
     let mut client = broker.client().publishing_to("work");
-    let (body, before) = (vec![0; 6 * MIB], peak_bytes(&broker));
-    let senders = (0..24).map(|_| Raw10::sender(broker.amqp(), "work")).collect();
-    // Senders at 5 MB a second, whose messages are all incomplete at once.
-    concurrently(senders, |mut sender| sender.publish(&body, || std::thread::sleep(Duration::from_millis(20))));
-    assert_growth_below(&broker, before, 120);
-    assert_eq!(client.declare("work").unwrap().message_count, 24);
+    let (message, before) = (data_section(&vec![0; 24 * MIB]), peak_bytes(&broker));
+    let mut senders: Vec<_> = (0..6).map(|_| Raw10::sender(broker.amqp(), "work")).collect();
+    senders.iter_mut().for_each(|sender| sender.send_start(&message));
+    concurrently(senders, |mut sender| assert!(sender.finish()));
+    assert_growth_below(&broker, before, 64);
+    assert_eq!(client.declare("work").unwrap().message_count, 6);
 }
 
 #[test]
-fn large_amqp10_deliveries_take_turns() {
-    let broker = start(&[LIMIT]);
+fn large_amqp10_deliveries_can_all_be_incomplete_at_once() {
+    let broker = start(&[LIMIT, "--send-timeout-ms=600000"]);
     let mut client = broker.client().publishing_to("work");
-    let queues = fan_out(&mut client, 16, 0, &[]);
-    let receivers = queues.iter().map(|queue| Raw10::receiver(broker.amqp(), queue)).collect();
+    let queues = fan_out(&mut client, 8, 1, &vec![0; 24 * MIB]);
     let before = peak_bytes(&broker);
-    fan_out(&mut client, 0, 1, &[vec![0; 16 * MIB], vec![0xff]].concat());
-    concurrently(receivers, |mut receiver| assert!(receiver.receive_until(0xff) > 16 * MIB));
-    assert_growth_below(&broker, before, 120);
+    let mut receivers: Vec<_> = queues.iter().map(|queue| Raw10::receiver(broker.amqp(), queue)).collect();
+    receivers.iter_mut().for_each(|receiver| assert!(receiver.receive_frame().1));
+    concurrently(receivers, |mut receiver| assert_eq!(receiver.receive().len(), 24 * MIB));
+    assert_growth_below(&broker, before, 48);
+}
+
+#[test]
+fn shovels_to_a_full_queue_share_the_client_memory_and_lose_nothing() {
+    let cluster = Cluster::start_with(|settings| configure(settings, &[LIMIT, "--memory-budget=4000000"]));
+    let (primary, mut client) = (&cluster.brokers[cluster.primary()], cluster.client().publishing_to("work"));
+    let full = r#"{"max-length": 0, "overflow": "reject-publish"}"#;
+    cluster.understudy(&["policy", "set", "full", "^work$", full]).unwrap();
+    let queues = fan_out(&mut client, 8, 30, &vec![0; MIB / 2]);
+    let before = peak_bytes(primary);
+    for queue in &queues {
+        let shovel =
+            format!(r#"{{"src-uri": "amqp://", "src-queue": "{queue}", "dest-uri": "amqp://", "dest-queue": "work"}}"#);
+        cluster.understudy(&["parameter", "set", "shovel", queue, &shovel]).unwrap();
+    }
+    await_true("the shovels are charged", || primary.metric(r#"memory_used_bytes{part="clients"}"#) > Some(26 << 20));
+    primary.add_vhost("other");
+    assert_neighbour_works(primary.amqp());
+    assert_growth_below(primary, before, 100);
+    cluster.understudy(&["policy", "clear", "full"]).unwrap();
+    await_true("every message is moved", || client.declare("work").unwrap().message_count >= 8 * 30);
 }
 
 #[test]

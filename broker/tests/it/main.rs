@@ -6,6 +6,7 @@
 mod addresses;
 mod administration;
 mod alarms;
+mod amqp10_streaming;
 mod arrows;
 mod backup_file;
 mod bad_clients;

@@ -234,12 +234,12 @@ class ThroughTheGateway(OnThePrimary):
 
 
 class DuringAnAlarm(unittest.TestCase):
-    def test_a_large_message_is_not_read_into_memory(self):
+    def test_a_large_message_waits_like_any_other(self):
         flags = [f"--broker-arg=--disk-free-watermark={2**60}", "--broker-arg=--send-timeout-ms=1000"]
         alarmed = self.enterContext(brokers.Understudy(cluster.choose, flags))
         sender = BlockingConnection(alarmed.addresses()[0], timeout=30).create_sender("q")
-        with self.assertRaisesRegex(ConnectionClosed, "during an alarm"):
-            sender.send(Message(bytes(2 << 20)))
+        with self.assertRaises(Timeout):
+            sender.send(Message(bytes(2 << 20)), timeout=3)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,9 @@ const READ_BYTES: usize = 512 << 10;
 /// The excess over a reservation that needs only the virtual host's turn.
 const SMALL_EXCESS_BYTES: usize = 4 << 20;
 
+/// A connection that holds less than this without a reservation is not worth closing.
+const SHED_BYTES: usize = 256 << 10;
+
 /// How often the holder of a turn looks for room. When it finds some, it passes the turn on, which wakes the next in line.
 const HOLDER_RECHECK: Duration = Duration::from_millis(20);
 
@@ -40,6 +44,8 @@ pub(super) type Queue = Arc<Mutex<()>>;
 pub enum Direction {
     ToBroker,
     ToClient,
+    /// From a link's source to its destination, which may be down for long. Links therefore have their own turns.
+    ThroughLink,
 }
 
 /// What one connection holds in one direction, in bytes.
@@ -135,6 +141,21 @@ impl Share {
         fits
     }
 
+    /// Counts memory that has a bound of its own, and so needs no room.
+    pub fn charge(&mut self, bytes: usize) {
+        self.set_used(self.reserved + bytes);
+    }
+
+    /// The last resort against an alarm for all virtual hosts. While the process is under pressure and the account is overdrawn,
+    /// the connections that overdraw it are closed, unless their virtual host holds little.
+    pub fn reason_to_shed(&self) -> Option<String> {
+        let account = &self.tenant.account;
+        let is_cause: bool =
+            self.used >= self.reserved + SHED_BYTES && self.tenant.usage.used.get() > account.limit() / 4;
+        (is_cause && account.used() > account.limit() && account.is_under_pressure.load(Ordering::Relaxed))
+            .then(|| format!("memory is running out: {}; send less at once", self.tenant.describe()))
+    }
+
     /// Whether it waits for a turn.
     #[inline]
     pub fn is_waiting(&self) -> bool {
@@ -203,7 +224,7 @@ impl Share {
             // Passing the turn on lets one more message exceed the limit, so that is allowed only up to a total.
             Some(turn) if held.is_stalled => {
                 // An alarm can block one virtual host indefinitely, whereas a consumer has a deadline.
-                turn.of_process.take_if(|place| self.direction == Direction::ToBroker || !place.is_held());
+                turn.of_process.take_if(|place| self.direction != Direction::ToClient || !place.is_held());
                 if usage.used.get().saturating_sub(usage.reserved.get()) < self.tenant.account.limit() / 4 {
                     self.end_turn();
                 }

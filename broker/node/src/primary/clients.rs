@@ -287,7 +287,11 @@ pub fn cost(effect: &Effect) -> usize {
     match &effect.kind {
         EffectKind::BasicDeliver { message, .. }
         | EffectKind::BasicGetOk { message, .. }
-        | EffectKind::BasicReturn { message, .. } => EFFECT_BYTES + message.properties.len() + message.body.len(),
+        | EffectKind::BasicReturn { message, .. } => {
+            // One part is read from the log while another is written to the socket.
+            let part: u32 = message.parts.as_ref().and_then(|parts| parts.last()).map_or(0, |part| part.bytes);
+            EFFECT_BYTES + message.properties.len() + message.body.len() + 2 * part as usize
+        }
         _ => EFFECT_BYTES,
     }
 }

@@ -13,6 +13,7 @@ use understudy_record::ShortStr;
 use super::Connection;
 use crate::amqp::excuse::Excuse;
 use crate::amqp::proxy::{self, PROXY_CAPABILITY};
+use crate::amqp::stored_bodies::BodySender;
 use crate::amqp::{Amqp, Peer, translated};
 use crate::auth::Proof;
 use crate::config::Mechanism;
@@ -79,6 +80,13 @@ impl Connection {
     pub(super) async fn translate(self, client: impl Stream + 'static, buffer: ReadBuffer) {
         self.amqp.metrics.connections.dec();
         translated::serve(self.amqp, self.peer, client, buffer, self.relocation).await;
+    }
+
+    /// Lets the translator at the other end of the pipe stream large messages.
+    pub(in crate::amqp) fn for_translator(mut self, bodies: BodySender) -> Self {
+        self.protocol.accept_uploads();
+        self.bodies = Some(bodies);
+        self
     }
 
     fn start_as(mut self, user: String, account: Account, proof: Proof, mechanism: Mechanism) -> DuplexStream {

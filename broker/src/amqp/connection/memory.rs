@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use understudy_core::{Command, EffectKind, SessionCommand};
 use understudy_net::memory::{Backlog, Direction, Held, NoRoom, Objects, Share, Tenant, Weights};
+use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::Untaken;
 use understudy_node::OutputMeter;
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
@@ -25,8 +26,8 @@ const WEIGHTS: Weights = Weights::new(14 << 10, 1000, 1000);
 const RELAYED_WEIGHTS: Weights = Weights::new(25 << 10, 1000, 1000);
 const TRANSLATED_WEIGHTS: Weights = Weights::new(46 << 10, 3000, 3000);
 
-/// The usual size of a busy connection's read buffer.
-const READ_BUFFER_BYTES: usize = 64 << 10;
+/// A command takes a place in two growing lists, which for a small message is several times its size on the wire.
+const COMMAND_BYTES: usize = (size_of::<Event>() + size_of::<(ChannelId, Command)>()) * 3 / 2;
 
 /// Less input or output than this is not charged, so that a small message touches no shared counter.
 const MIN_CHARGE_BYTES: usize = 4 << 10;
@@ -39,6 +40,9 @@ const OVERFULL_BYTES: usize = 6 << 20;
 
 /// How often a connection without room checks whether the core has taken its commands, which no event announces.
 const SUBMITTED_RECHECK: Duration = Duration::from_millis(2);
+
+/// The same for a `basic.get` that waits until other clients have read their output.
+const GET_RECHECK: Duration = Duration::from_millis(100);
 
 pub(super) struct Memory {
     input: Share,
@@ -66,6 +70,12 @@ pub(super) struct Allowance {
     pub(super) is_overfull: bool,
     /// When to call [`Connection::handle_memory_timeout`].
     pub(super) deadline: Option<Instant>,
+}
+
+impl Allowance {
+    fn wake_by(&mut self, deadline: Instant) {
+        self.deadline = Some(self.deadline.map_or(deadline, |other| other.min(deadline)));
+    }
 }
 
 struct Meter(Backlog);
@@ -116,6 +126,11 @@ impl Memory {
     /// `are_all`: no command is left that has been read.
     pub(super) fn note_submitted(&mut self, commands: usize, are_all: bool) {
         self.submitted.add(commands, if are_all { std::mem::take(&mut self.command_bytes) } else { 0 });
+    }
+
+    #[inline]
+    pub(super) fn note_command(&mut self) {
+        self.command_bytes += COMMAND_BYTES;
     }
 
     pub(super) fn note_written(&mut self) {
@@ -226,28 +241,42 @@ impl Connection {
         }
     }
 
-    /// Reports to the account what the connection holds. `is_busy`: it has a large read buffer.
+    /// One read needs no reservation, so it must be small while the virtual host is short of memory.
     #[inline]
-    pub(super) fn review_memory(&mut self, unsent_bytes: usize, is_busy: bool) -> Allowance {
-        let mut allowance = self.review_input(is_busy);
+    pub(super) fn size_buffers(&mut self, buffer: &mut ReadBuffer) {
+        let is_short: bool = buffer.shrinks_at().is_some() && self.memory.input.tenant().is_short();
+        if is_short && buffer.spare_bytes() > 0 {
+            self.protocol.shrink_to_fit();
+        }
+        buffer.keep_small(is_short);
+    }
+
+    /// Reports to the account what the connection holds. `buffer_bytes` are those of its read buffer.
+    #[inline]
+    pub(super) fn review_memory(&mut self, unsent_bytes: usize, buffer_bytes: usize) -> Allowance {
+        let mut allowance = self.review_input(buffer_bytes);
         let (memory, is_relayed) = (&mut self.memory, self.peer.via.is_some());
         let Some(meter) = &memory.output else { return allowance };
-        let backlog = unsent_bytes + self.streaming.as_ref().map_or(0, |_| self.amqp.server.part_bytes);
+        // Gets pause like deliveries. Their size is unknown in advance, so they run one at a time before that.
+        if self.flow_control.limit_gets(|| meter.0.tenant().is_short().then(|| usize::from(!meter.0.is_full()))) {
+            allowance.wake_by(Instant::now() + GET_RECHECK);
+        }
+        let part: usize = self.streaming.as_ref().map_or(0, |_| self.amqp.server.part_bytes);
+        let backlog: usize = unsent_bytes.max(part) + part;
         if backlog < MIN_CHARGE_BYTES {
             meter.0.set(0);
             return allowance;
         }
         meter.0.set(backlog + usize::from(is_relayed) * backlog.min(RELAY_BUFFER_BYTES));
         if let Some(since) = memory.unread.since(!self.protocol.output().is_empty()) {
-            let deadline = since + self.amqp.unread_timeout();
-            allowance.deadline = Some(allowance.deadline.map_or(deadline, |other| other.min(deadline)));
+            allowance.wake_by(since + self.amqp.unread_timeout());
             allowance.is_overfull = unsent_bytes > OVERFULL_BYTES && meter.0.is_full();
         }
         allowance
     }
 
     #[inline]
-    fn review_input(&mut self, is_busy: bool) -> Allowance {
+    fn review_input(&mut self, buffer_bytes: usize) -> Allowance {
         if self.flow_control.is_empty() {
             self.memory.command_bytes = 0;
         } else if self.flow_control.has_publish() {
@@ -259,7 +288,7 @@ impl Connection {
         let is_blocked = holds_input && self.admission() == Admission::Blocked;
         let memory = &mut self.memory;
         let fills_relay = self.peer.via.is_some() && (is_blocked || memory.waits_since.is_some());
-        let buffers = usize::from(is_busy) * READ_BUFFER_BYTES + usize::from(fills_relay) * RELAY_BUFFER_BYTES;
+        let buffers = buffer_bytes + usize::from(fills_relay) * RELAY_BUFFER_BYTES;
         memory.held = if !holds_input {
             Held::default().with_buffers(buffers)
         } else if self.is_in_process || memory.excuse.is_some() {
@@ -271,7 +300,8 @@ impl Connection {
         // If it must wait, the task polls again with its own waker.
         let may_read = memory.poll_turn(&mut Context::from_waker(Waker::noop())).is_ready();
         memory.waits_since = memory.input.is_waiting().then(|| memory.waits_since.unwrap_or_else(Instant::now));
-        let deadline = if !may_read && submitted > 0 && !self.outbox.upload.is_full() {
+        let needs_window: bool = fills_relay && memory.waits_since.is_some() && memory.relay_window.is_none();
+        let deadline = if needs_window || !may_read && submitted > 0 && !self.outbox.upload.is_full() {
             Some(Instant::now() + SUBMITTED_RECHECK)
         } else {
             // Neither a charge nor a wait may outlast its cause for lack of an event.
@@ -296,6 +326,7 @@ impl Connection {
         {
             self.close_for_memory(&text, MethodId::NONE);
         }
+        self.shed_if_needed();
         let (memory, timeout) = (&mut self.memory, self.amqp.unread_timeout());
         if memory.unread.since(!self.protocol.output().is_empty()).is_none_or(|since| since.elapsed() < timeout) {
             return false;
@@ -313,6 +344,20 @@ impl Connection {
             memory.input.tenant().describe()
         );
         true
+    }
+
+    /// Closes the connection if the process needs its memory, without waiting for an answer behind its unread input. The
+    /// other end of a pipe decides for itself.
+    pub(super) fn shed_if_needed(&mut self) {
+        if !self.is_in_process
+            && self.memory.excuse.is_none()
+            && self.protocol.is_open()
+            && let Some(text) = self.memory.input.reason_to_shed()
+        {
+            tracing::warn!(peer = %self.peer, user = %self.user, "closing the connection: {text}");
+            self.close_for_memory(&text, MethodId::NONE);
+            self.protocol.handle_eof();
+        }
     }
 
     pub(super) fn close_for_memory(&mut self, text: &str, cause: MethodId) {

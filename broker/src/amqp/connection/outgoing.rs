@@ -69,11 +69,12 @@ impl Connection {
                 }));
                 let mut bytes = 0;
                 let mut effects = effects.into_iter();
-                for effect in effects.by_ref() {
+                for mut effect in effects.by_ref() {
                     bytes += effect_cost(&effect);
                     self.flow_control.note_sent(effect.channel, &effect.kind);
                     self.traffic.note_sent(effect.channel, &effect.kind);
                     self.memory.note_sent(effect.channel, &effect.kind);
+                    self.bodies.iter().for_each(|bodies| bodies.divert(&mut effect, &self.outbox));
                     let channel = ChannelId(effect.channel.0);
                     match wire::send(&mut self.protocol, now, channel, effect.kind) {
                         Ok(None) => {}

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use understudy_node::Upload;
 
-/// Smaller batches are not tracked. The length of the core's inbox bounds them to 32 MiB in all.
-const LARGE_BYTES: usize = 128 << 10;
+/// Smaller batches are not tracked. The length of the core's inbox bounds them to 4 MiB in all.
+const LARGE_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
 pub(super) struct Submitted {

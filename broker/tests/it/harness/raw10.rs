@@ -20,10 +20,15 @@ const SASL_INIT: u8 = 0x41;
 const SASL_OUTCOME: u8 = 0x44;
 
 const NULL: &[u8] = &[0x40];
+const TRUE: &[u8] = &[0x41];
+const TAG: &[u8] = b"\xa0\x01t";
 const ZERO: &[u8] = &[0x43];
 const MANY: &[u8] = &[0x70, 0, 2, 0, 0];
 
-pub(crate) struct Raw10(TcpStream);
+pub(crate) struct Raw10 {
+    stream: TcpStream,
+    deliveries: usize,
+}
 
 impl Raw10 {
     pub(crate) fn sender(to: SocketAddr, queue: &str) -> Self {
@@ -32,46 +37,86 @@ impl Raw10 {
         client
     }
 
+    /// A sender whose messages have their own addresses.
+    pub(crate) fn anonymous_sender(to: SocketAddr) -> Self {
+        Self::sender(to, "")
+    }
+
     pub(crate) fn receiver(to: SocketAddr, queue: &str) -> Self {
+        Self::receiver_with_window(to, queue, 1 << 17)
+    }
+
+    pub(crate) fn receiver_with_window(to: SocketAddr, queue: &str, frames: usize) -> Self {
         let mut client = Self::attach(to, queue, true);
-        client.send(FLOW, &[ZERO, MANY, ZERO, MANY, ZERO, ZERO, MANY], &[]);
+        client.allow_frames(frames);
         client
     }
 
-    /// Sends the link's first message, calls `between` after each frame, and waits until the message is accepted.
-    pub(crate) fn publish(&mut self, body: &[u8], mut between: impl FnMut()) {
-        let section = [&[0, 0x53, 0x75, 0xb0][..], &length(body.len())].concat();
-        for payload in [&section[..]].into_iter().chain(body.chunks(100_000)).chain([&[][..]]) {
-            let more = [0x56, u8::from(!payload.is_empty())];
-            self.send(TRANSFER, &[ZERO, ZERO, b"\xa0\x01t", ZERO, NULL, &more], payload);
-            between();
-        }
-        assert!(self.await_frame(DISPOSITION).windows(3).any(|it| it == [0, 0x53, ACCEPTED]));
+    /// Sets the number of transfer frames that the broker may send in all.
+    pub(crate) fn allow_frames(&mut self, frames: usize) {
+        self.send(FLOW, &[ZERO, &uint(frames), ZERO, MANY, ZERO, ZERO, MANY], &[]);
     }
 
-    /// Reads transfers up to the one that ends with `end`, and returns their total length.
-    pub(crate) fn receive_until(&mut self, end: u8) -> usize {
-        let mut bytes = 0;
+    /// Sends encoded sections, and returns whether the message is accepted.
+    pub(crate) fn publish(&mut self, message: &[u8]) -> bool {
+        self.send_start(message);
+        self.finish()
+    }
+
+    pub(crate) fn send_start(&mut self, sections: &[u8]) {
+        for payload in sections.chunks(100_000) {
+            self.send(TRANSFER, &[ZERO, &uint(self.deliveries), TAG, ZERO, NULL, TRUE], payload);
+        }
+    }
+
+    /// Returns whether the message is accepted.
+    pub(crate) fn finish(&mut self) -> bool {
+        self.send(TRANSFER, &[ZERO], &[]);
+        self.deliveries += 1;
+        self.await_frame(DISPOSITION).windows(3).any(|it| it == [0, 0x53, ACCEPTED])
+    }
+
+    pub(crate) fn abort(&mut self) {
+        self.send(TRANSFER, &[ZERO, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, TRUE], &[]);
+        self.deliveries += 1;
+    }
+
+    /// The payload of the next transfer, and whether its message has more.
+    pub(crate) fn receive_frame(&mut self) -> (Vec<u8>, bool) {
+        let mut frame = self.await_frame(TRANSFER);
+        let size_at = if frame[3] == 0xc0 { 4 } else { 7 };
+        let payload = frame.split_off(size_at + 1 + usize::from(frame[size_at]));
+        (payload, frame.ends_with(TRUE))
+    }
+
+    /// The encoded sections of the next message, or the rest of them. It is not settled.
+    pub(crate) fn receive(&mut self) -> Vec<u8> {
+        let mut message = Vec::new();
         loop {
-            let transfer = self.await_frame(TRANSFER);
-            bytes += transfer.len();
-            if transfer.last() == Some(&end) {
-                return bytes;
+            let (payload, has_more) = self.receive_frame();
+            message.extend_from_slice(&payload);
+            if !has_more {
+                return message;
             }
         }
     }
 
+    pub(crate) fn detach(&mut self) {
+        self.send(DETACH, &[ZERO, TRUE], &[]);
+        self.await_frame(DETACH);
+    }
+
     fn attach(to: SocketAddr, queue: &str, receives: bool) -> Self {
-        let mut client = Self(TcpStream::connect(to).unwrap());
-        client.0.set_read_timeout(Some(PATIENCE)).and(client.0.set_write_timeout(Some(PATIENCE))).unwrap();
-        client.0.set_nodelay(true).unwrap();
+        let mut client = Self { stream: TcpStream::connect(to).unwrap(), deliveries: 0 };
+        client.stream.set_read_timeout(Some(PATIENCE)).and(client.stream.set_write_timeout(Some(PATIENCE))).unwrap();
+        client.stream.set_nodelay(true).unwrap();
         client.exchange_headers(3);
         client.send(SASL_INIT, &[b"\xa3\x05PLAIN", b"\xa0\x0c\0guest\0guest"], &[]);
         client.await_frame(SASL_OUTCOME);
         client.exchange_headers(0);
-        client.send(OPEN, &[&string(&client.0.local_addr().unwrap().to_string()), NULL, MANY], &[]);
+        client.send(OPEN, &[&string(&client.stream.local_addr().unwrap().to_string()), NULL, MANY], &[]);
         client.send(BEGIN, &[NULL, ZERO, MANY, MANY], &[]);
-        let address = string(&format!("/queues/{queue}"));
+        let address = if queue.is_empty() { NULL.to_vec() } else { string(&format!("/queues/{queue}")) };
         let [source, target] =
             [SOURCE, TARGET].map(|end| list(end, &[if receives == (end == SOURCE) { &address } else { NULL }]));
         let role = [0x56, u8::from(receives)];
@@ -81,23 +126,23 @@ impl Raw10 {
     }
 
     fn exchange_headers(&mut self, layer: u8) {
-        self.0.write_all(&[b'A', b'M', b'Q', b'P', layer, 1, 0, 0]).unwrap();
-        self.0.read_exact(&mut [0; 8]).unwrap();
+        self.stream.write_all(&[b'A', b'M', b'Q', b'P', layer, 1, 0, 0]).unwrap();
+        self.stream.read_exact(&mut [0; 8]).unwrap();
     }
 
     fn send(&mut self, code: u8, fields: &[&[u8]], payload: &[u8]) {
         let (body, kind) = (list(code, fields), u8::from(code == SASL_INIT));
         let size = length(8 + body.len() + payload.len());
-        self.0.write_all(&[&size[..], &[2, kind, 0, 0], &body, payload].concat()).unwrap();
+        self.stream.write_all(&[&size[..], &[2, kind, 0, 0], &body, payload].concat()).unwrap();
     }
 
     fn await_frame(&mut self, wanted: u8) -> Vec<u8> {
         let deadline = std::time::Instant::now() + PATIENCE;
         loop {
             let mut head = [0; 8];
-            self.0.read_exact(&mut head).unwrap();
+            self.stream.read_exact(&mut head).unwrap();
             let mut body = vec![0; (u64::from_be_bytes(head) >> 32) as usize - head.len()];
-            self.0.read_exact(&mut body).unwrap();
+            self.stream.read_exact(&mut body).unwrap();
             match body.get(2) {
                 Some(code) if *code == wanted => return body,
                 Some(DETACH..=CLOSE) => panic!("{}", body.escape_ascii()),
@@ -105,6 +150,23 @@ impl Raw10 {
             }
         }
     }
+}
+
+pub(crate) fn data_section(content: &[u8]) -> Vec<u8> {
+    [&[0, 0x53, 0x75, 0xb0][..], &length(content.len()), content].concat()
+}
+
+pub(crate) fn text_section(text: &str) -> Vec<u8> {
+    [&[0, 0x53, 0x77][..], &string(text)].concat()
+}
+
+/// A properties section with only `to`.
+pub(crate) fn addressed_to(address: &str) -> Vec<u8> {
+    list(0x73, &[NULL, NULL, &string(address)])
+}
+
+fn uint(number: usize) -> Vec<u8> {
+    [&[0x70][..], &length(number)].concat()
 }
 
 fn list(code: u8, fields: &[&[u8]]) -> Vec<u8> {

@@ -1,0 +1,44 @@
+//! Charges the messages that a link holds to its virtual host.
+//!
+//! A link whose destination is down keeps its messages indefinitely. It therefore stops filling its window as soon as the
+//! virtual host is short of memory, which leaves room for clients, and for other links to move one message at a time.
+
+use std::sync::Arc;
+use std::task::Context;
+use std::time::{Duration, Instant};
+
+use understudy_link::{End, Link};
+use understudy_net::memory::{Direction, Held, Share, Tenant};
+
+/// The window that every link may have.
+const MIN_WINDOW_BYTES: usize = 16 << 10;
+
+/// No event announces that a shortage has ended.
+const RECHECK: Duration = Duration::from_secs(1);
+
+pub(super) struct Memory {
+    share: Share,
+    /// The bytes of the incomplete message at the last review. A fall means that it is complete.
+    partial_bytes: usize,
+}
+
+impl Memory {
+    pub(super) fn new(tenant: Arc<Tenant>) -> Self {
+        Self { share: Share::new(tenant, Direction::ThroughLink), partial_bytes: 0 }
+    }
+
+    /// Tells the link whether it may read its source. Returns when to call this again at the latest.
+    pub(super) fn review(&mut self, context: &mut Context<'_>, link: &mut Link, in_adapter: usize) -> Option<Instant> {
+        let (partial, awaited) = link.connection(End::Source).map_or((0, 0), |source| source.incomplete_bytes());
+        let (whole, partial) = (link.held_bytes(), partial + in_adapter);
+        if partial < std::mem::replace(&mut self.partial_bytes, partial) {
+            self.share.note_complete();
+        }
+        let has_window: bool = whole >= MIN_WINDOW_BYTES;
+        let is_stopped: bool = has_window && self.share.tenant().is_short();
+        let held = Held::new(whole, partial).awaiting(if is_stopped { 0 } else { awaited }).stalled(has_window);
+        let has_memory: bool = self.share.admits(context, held) && !is_stopped;
+        link.set_memory(has_memory);
+        self.share.recheck_at().or_else(|| (!has_memory).then(|| Instant::now() + RECHECK))
+    }
+}
