@@ -101,6 +101,7 @@ mod effect;
 mod error;
 mod group_repair;
 mod inspection;
+mod key_horizon;
 mod memory;
 mod move_command;
 mod pause_command;

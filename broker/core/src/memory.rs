@@ -50,6 +50,8 @@ pub struct MemoryUse {
     pub branches: u64,
     /// Open transactions, which are not replicated.
     pub transactions: u64,
+    /// The bodies and properties in its queues and streams. They are on disk, so this is not one of the [parts](Self::parts).
+    pub stored: u64,
 }
 
 impl MemoryUse {
@@ -58,9 +60,9 @@ impl MemoryUse {
         self.messages + self.topology() + self.keys + self.branches
     }
 
-    /// Each field with its name.
+    /// Each use of memory with its name.
     pub fn parts(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
-        let Self { messages, queues, exchanges, bindings, keys, branches, transactions } = *self;
+        let Self { messages, queues, exchanges, bindings, keys, branches, transactions, stored: _ } = *self;
         let names = ["messages", "queues", "exchanges", "bindings", "keys", "branches", "transactions"];
         names.into_iter().zip([messages, queues, exchanges, bindings, keys, branches, transactions])
     }
@@ -73,8 +75,13 @@ impl MemoryUse {
         Self { queues: self.queues, exchanges: self.exchanges, bindings: self.bindings, ..Self::default() }
     }
 
-    /// Names the largest part of the state, and how to free it.
+    /// The reason for a block or a refusal at the virtual host's share.
     pub(crate) fn explain(&self, vhost: &ShortStr) -> String {
+        format!("vhost '{vhost}' is low on memory: it holds {}, or raise the memory limit", self.largest_part())
+    }
+
+    /// Names the largest part of the state, and how to free it.
+    pub(crate) fn largest_part(&self) -> String {
         let parts = [
             (self.messages, "queued messages; consume or purge them"),
             (self.queues, "queues; delete unused ones"),
@@ -85,11 +92,11 @@ impl MemoryUse {
         ];
         let (bytes, what) = parts.into_iter().max().unwrap_or_default();
         let megabytes: f64 = bytes as f64 / 1e6;
-        format!("vhost '{vhost}' is low on memory: it holds {megabytes:.1} MB for {what}, or raise the memory limit")
+        format!("{megabytes:.1} MB for {what}")
     }
 }
 
-/// A virtual host whose publishers must wait, because it has used its share of memory.
+/// A virtual host whose publishers must wait, because it has used its share of memory or reached a quota.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct VhostBlock {

@@ -69,7 +69,8 @@ pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<P
     let mut plan = Plan { unserved: unserved_before, ..Plan::default() };
     let of_bridges = BTreeSet::from_iter(of_bridges);
     let mut by_vhost: BTreeMap<_, _> = of_bridges.iter().map(|vhost| (vhost, Vec::new())).collect();
-    parameters.iter().for_each(|(vhost, parameter)| by_vhost.entry(vhost).or_default().push(parameter));
+    let of_links = parameters.iter().filter(|(_, parameter)| !parameter.is_quota());
+    of_links.for_each(|(vhost, parameter)| by_vhost.entry(vhost).or_default().push(parameter));
     for (vhost, parameters) in by_vhost {
         let name = vhost.clone();
         let read = move |core: &Core| {

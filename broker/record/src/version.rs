@@ -9,6 +9,7 @@
 //! | 3 | Time, expiry, priorities in checkpoints, virtual hosts, users, permissions, limits, policies, deduplication |
 //! | 4 | The features in the next paragraph |
 //! | 5 | Streams, distributed transactions, paused queues, location tables in checkpoints |
+//! | 6 | Quotas of virtual hosts, the key horizon |
 //!
 //! Version 4 adds delivery marks, the consumer history of auto-delete queues, the log ID on the replication stream,
 //! batched backlog requests, rejections in transactions, retained dead letters, property sizes in checkpoints, default
@@ -37,7 +38,7 @@ impl ClusterVersion {
     pub const OLDEST: Self = Self::FIRST;
 
     /// The newest cluster version that this build supports.
-    pub const NEWEST: Self = Self(5 + cfg!(feature = "made-up-version") as u32);
+    pub const NEWEST: Self = Self(6 + cfg!(feature = "made-up-version") as u32);
 
     /// Converts a number from a message or a file, where 0 means that the version was omitted.
     pub fn said(number: u32) -> Self {

@@ -14,11 +14,11 @@ use crate::primary::session::origin::Origin;
 use crate::spread::{FragmentCounts, FragmentUse, SpreadObject, SpreadStep};
 
 impl Core {
-    /// Changes whenever the set of links or proxies may have changed. `None` if there is no runtime parameter, group or
+    /// Changes whenever the set of links or proxies may have changed. `None` if there is no link parameter, group or
     /// bridge queue, and so no link.
     pub fn links_index(&self) -> Option<Index> {
         let state = self.state();
-        (!state.parameters().is_empty() || self.group().is_some() || state.counts().bridges > 0)
+        (state.parameters().may_concern_links() || self.group().is_some() || state.counts().bridges > 0)
             .then(|| state.configuration_index())
     }
 
@@ -48,7 +48,7 @@ impl Core {
 
     /// The number of runtime parameters that belong to another log than `log`, so that their links do not run.
     pub fn foreign_parameters(&self, log: understudy_record::LogId) -> usize {
-        self.state().parameters().configured().filter(|(_, parameter)| parameter.owner != log).count()
+        self.state().parameters().of_links().filter(|parameter| parameter.owner != log).count()
     }
 
     pub fn parameter(&self, vhost: &ShortStr, component: &ShortStr, name: &ShortStr) -> Option<ParameterSpec> {

@@ -115,7 +115,7 @@ impl Core {
         let (Role::Primary(primary), origin) = (&mut self.role, Origin { connection: id, channel }) else { return };
         primary.write_batch_before(origin, &command, out);
         primary.handle(origin, command, out);
-        primary.note_growth();
+        primary.note_growth_by(id);
     }
 
     /// Writes what [`Self::handle_in_batch`] has collected.
@@ -163,9 +163,11 @@ impl Core {
     /// If the command is refused. Nothing has changed then.
     pub fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<bool, Refusal> {
         let before = self.last_index();
+        let is_quota: bool = matches!(&command, AdminCommand::SetParameter { parameter, .. } if parameter.is_quota());
         self.on_primary(|primary| Some(primary.administer(command, out))).unwrap_or_else(|| refused(NOT_PRIMARY))?;
-        self.on_primary(Primary::note_growth);
-        Ok(self.last_index() > before)
+        let has_written: bool = self.last_index() > before;
+        self.on_primary(if is_quota && has_written { Primary::adopt_quotas } else { Primary::note_growth });
+        Ok(has_written)
     }
 
     /// Does one slice of what [`Self::administer`] has left to do. Returns `false` once its commands have taken their whole effect.

@@ -1,4 +1,4 @@
-//! The estimated memory of queues, without the content of their messages.
+//! The estimated memory of queues, and the size of their messages.
 
 use crate::bounds::KEY_BYTES;
 use crate::memory::{QUEUE_BYTES, TREE_ENTRY_BYTES};
@@ -12,6 +12,8 @@ pub(crate) struct Footprint {
     pub(crate) fixed: u64,
     pub(crate) messages: u64,
     pub(crate) keys: u64,
+    /// Bodies and properties, which need not be in memory.
+    pub(crate) stored: u64,
 }
 
 impl Footprint {
@@ -25,6 +27,7 @@ impl Footprint {
                 + queue.retained.len() as u64 * TREE_ENTRY_BYTES
                 + queue.stream.as_ref().map_or(0, |stream| stream.memory_bytes()),
             keys: queue.remembered() as u64 * KEY_BYTES,
+            stored: queue.bytes(),
         }
     }
 
@@ -32,5 +35,6 @@ impl Footprint {
         self.fixed = self.fixed - old.fixed + new.fixed;
         self.messages = self.messages - old.messages + new.messages;
         self.keys = self.keys - old.keys + new.keys;
+        self.stored = self.stored - old.stored + new.stored;
     }
 }

@@ -4,6 +4,8 @@
 //! that changes a queue need not maintain the totals. A mutable borrow also copies the queue for scans that have not
 //! read it yet.
 
+use std::collections::BTreeSet;
+
 use hashbrown::HashMap;
 use understudy_record::{QueueId, VhostId};
 
@@ -22,6 +24,8 @@ pub(crate) struct Queues {
     counted: Depth,
     /// The sums of the slots' footprints, for each virtual host that has a queue.
     footprints: HashMap<VhostId, Footprint>,
+    /// The queues whose deduplication keys outlive their messages.
+    with_cache: BTreeSet<QueueId>,
     scans: Scans,
 }
 
@@ -111,6 +115,12 @@ impl Queues {
         ids
     }
 
+    /// The queues whose oldest cached key has expired at `now_ms`, oldest first.
+    pub(crate) fn with_expired_keys(&self, now_ms: u64) -> impl Iterator<Item = QueueId> {
+        let keys = |id: &QueueId| self.get(id)?.keys.as_deref();
+        self.with_cache.iter().copied().filter(move |id| keys(id).is_some_and(|it| it.first_expired(now_ms).is_some()))
+    }
+
     pub(crate) fn begin_scan(&mut self, scope: SnapshotScope) -> ScanHandle {
         self.scans.begin(self.ids(), scope)
     }
@@ -126,11 +136,15 @@ impl Queues {
         self.counted = self.counted.replacing(Depth::default(), counted);
         let footprint = Footprint::of(&queue);
         self.footprints.entry(queue.vhost).or_default().replace(Footprint::default(), footprint);
+        if queue.keys.as_ref().is_some_and(|keys| keys.outlive_messages()) {
+            self.with_cache.insert(queue.id);
+        }
         self.by_id.insert(queue.id, Box::new(Slot { is_changed: false, counted, footprint, queue }));
     }
 
     pub(crate) fn remove(&mut self, id: &QueueId) -> Option<Queue> {
         let slot = self.by_id.remove(id)?;
+        self.with_cache.remove(id);
         self.scans.preserve(&slot.queue);
         self.counted = self.counted.replacing(slot.counted, Depth::default());
         let total = self.footprints.entry(slot.queue.vhost).or_default();
@@ -156,6 +170,11 @@ impl Queues {
     }
 
     pub(crate) fn recount(&mut self) {
+        self.recount_with(|_| {});
+    }
+
+    /// Passes the virtual host of each changed queue to `note`.
+    pub(crate) fn recount_with(&mut self, mut note: impl FnMut(VhostId)) {
         for id in self.changed.drain(..) {
             let Some(slot) = self.by_id.get_mut(&id) else { continue };
             let depth = Depth::of(&slot.queue);
@@ -163,6 +182,7 @@ impl Queues {
             let old = std::mem::replace(&mut slot.footprint, Footprint::of(&slot.queue));
             self.footprints.entry(slot.queue.vhost).or_default().replace(old, slot.footprint);
             slot.is_changed = false;
+            note(slot.queue.vhost);
         }
     }
 

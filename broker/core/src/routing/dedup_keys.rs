@@ -172,6 +172,24 @@ impl Keys {
         self.kept.len() > count && self.kept.values().take(count).all(|kept| kept.is_due(now_ms))
     }
 
+    /// The place of the oldest key or stand-in, if it has expired at `now_ms`.
+    pub(crate) fn first_expired(&self, now_ms: u64) -> Option<u64> {
+        let (place, kept) = self.kept.first_key_value()?;
+        (!Lifetime::of(kept.expires_ms).lasts(now_ms)).then_some(*place)
+    }
+
+    /// Drops up to `limit` of the oldest keys while they have expired, and returns their number.
+    pub(crate) fn drop_expired(&mut self, limit: usize, now_ms: u64) -> usize {
+        let mut dropped: usize = 0;
+        while dropped < limit
+            && let Some(place) = self.first_expired(now_ms)
+        {
+            self.forget(place);
+            dropped += 1;
+        }
+        dropped
+    }
+
     pub(crate) fn newest(&self) -> Option<HeldKey> {
         self.held_from(*self.kept.last_key_value()?.0).next()
     }

@@ -9,6 +9,7 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Admin, Index, Message, QueueId, Record, VhostId};
 
 use crate::bounds::MESSAGES_PER_SLICE;
+use crate::key_horizon::KeyHorizon;
 use crate::queue::Queue;
 use crate::queue::detach::detached;
 use crate::queue::entry::{Entry, message_bytes};
@@ -62,6 +63,11 @@ impl State {
             | Record::Unbind(_) => self.change(index, VhostId::DEFAULT, record)?,
             Record::In { vhost, change } => self.change(index, *vhost, change)?,
             Record::QueueDelete { queue } => self.delete_queue(index, *queue)?,
+            Record::Admin(change @ Admin::Parameter { parameter, .. }) => match KeyHorizon::of(parameter) {
+                // It is not configuration, so it must not make links and groups read theirs again.
+                Some(horizon) => self.set_key_horizon(parameter, horizon),
+                None => self.administer(index, change)?,
+            },
             Record::Admin(change) => self.administer(index, change)?,
             Record::Publish { targets, message } => self.publish(index, targets, &[], message, keep)?,
             Record::PublishHere { targets, here, message } => self.publish(index, targets, here, message, keep)?,

@@ -18,6 +18,7 @@ impl State {
             queues: queues.fixed,
             keys: queues.keys + routing.keys,
             branches: self.branches.size_of(vhost.id).memory_bytes,
+            stored: queues.stored,
             ..routing
         }
     }

@@ -1,12 +1,13 @@
-//! The runtime parameters of all virtual hosts. The core stores their values without interpreting them.
+//! The runtime parameters of all virtual hosts. The core does not interpret those of links.
 //!
 //! *Internal* parameters are state that the broker keeps for itself. They belong to the default virtual host, which cannot be
 //! deleted, and are replicated like the others, but are not part of the definitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use understudy_record::{ParameterSpec, QueueId, ShortStr, VhostId};
+use understudy_record::{ParameterSpec, QueueId, Quota, ShortStr, VhostId};
 
+use crate::key_horizon::KeyHorizon;
 use crate::pause_command::QueuePause;
 
 /// Whether parameters of this component are internal.
@@ -14,12 +15,18 @@ pub fn is_internal_component(component: &ShortStr) -> bool {
     component.as_bytes().starts_with(b"understudy.")
 }
 
+/// In bytes.
+pub(crate) type QuotaTable = BTreeMap<(VhostId, Quota), u64>;
+
 #[derive(Debug, Default)]
 pub(crate) struct Parameters {
     /// By virtual host, component and name.
     all: BTreeMap<(VhostId, ShortStr, ShortStr), ParameterSpec>,
     /// An index of the parameters that pause queues, because every delivery consults it.
     paused: BTreeSet<QueueId>,
+    /// The parsed values of the parameters that are quotas.
+    quotas: QuotaTable,
+    has_key_horizon: bool,
 }
 
 impl Parameters {
@@ -31,8 +38,17 @@ impl Parameters {
         self.all.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+    pub(crate) fn may_concern_links(&self) -> bool {
+        self.all.len() > self.quotas.len() + usize::from(self.has_key_horizon)
+    }
+
+    pub(crate) fn quotas(&self) -> &QuotaTable {
+        &self.quotas
+    }
+
+    /// Shovels, upstreams and upstream sets.
+    pub(crate) fn of_links(&self) -> impl Iterator<Item = &ParameterSpec> {
+        self.configured().map(|(_, parameter)| parameter).filter(|parameter| !parameter.is_quota())
     }
 
     /// Those that administrators have set.
@@ -61,6 +77,15 @@ impl Parameters {
         if let Some(QueuePause { queue, is_paused }) = QueuePause::of(parameter) {
             _ = if is_paused { self.paused.insert(queue) } else { self.paused.remove(&queue) };
         }
+        if parameter.is_quota()
+            && let Ok((quota, bytes)) = Quota::parse(&name.to_text(), &parameter.value)
+        {
+            match bytes {
+                Some(bytes) => self.quotas.insert((vhost, quota), bytes),
+                None => self.quotas.remove(&(vhost, quota)),
+            };
+        }
+        self.has_key_horizon |= KeyHorizon::of(parameter).is_some();
         if parameter.value.is_empty() {
             self.all.remove(&key);
         } else {
@@ -70,5 +95,6 @@ impl Parameters {
 
     pub(super) fn forget_vhost(&mut self, vhost: VhostId) {
         self.all.retain(|(of, ..), _| *of != vhost);
+        self.quotas.retain(|(of, _), _| *of != vhost);
     }
 }

@@ -36,6 +36,7 @@ mod pauses;
 mod permissions;
 mod policies;
 mod priorities;
+mod quotas;
 mod random;
 mod ranks;
 mod redelivery;

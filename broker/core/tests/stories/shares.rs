@@ -11,7 +11,7 @@ use crate::harness::*;
 const ALLOWANCE: u64 = 400_000;
 
 /// Connection 1 is in `/`, where the queues `a` and `b` are bound to `amq.fanout`. Connection 2 is in `other`, with queue `n`.
-fn tenants() -> Story {
+pub(crate) fn tenants() -> Story {
     let mut story = marked_story();
     story.core.set_memory_allowance(ALLOWANCE, ALLOWANCE);
     story.administer([add_vhost("other")]).enter(2, "+anna", "other").say(2, 1, [declare("n", "durable")]);
@@ -23,12 +23,12 @@ fn tenants() -> Story {
 }
 
 /// Of `/`.
-fn used(core: &mut Core) -> MemoryUse {
+pub(crate) fn used(core: &mut Core) -> MemoryUse {
     core.update_stats();
     core.memory_by_vhost().next().unwrap().1
 }
 
-fn blocked(story: &Story) -> Vec<String> {
+pub(crate) fn blocked(story: &Story) -> Vec<String> {
     story.core.blocked_vhosts().map(|(name, _)| name.to_string()).collect()
 }
 
@@ -44,7 +44,7 @@ fn fill(story: &mut Story, publish: &Command) -> u64 {
     panic!("the virtual host never filled");
 }
 
-fn with_header(exchange: &str, name: &'static str, value: i64) -> Command {
+pub(crate) fn with_header(exchange: &str, name: &'static str, value: i64) -> Command {
     let headers = Some(FieldTable::new().with(name, value));
     publish_with(exchange, "", "m", "", &BasicProperties { headers, ..BasicProperties::default() })
 }

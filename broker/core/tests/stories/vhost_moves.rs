@@ -1,5 +1,6 @@
 //! The default virtual host moves from set `a` to set `b`.
 
+mod quotas;
 mod sessions;
 mod streams;
 

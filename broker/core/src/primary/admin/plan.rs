@@ -2,7 +2,7 @@
 //! write, or none if the state is already as requested. Nothing is changed here.
 
 use understudy_record::{
-    Admin, ParameterSpec, PasswordHash, Permission, PolicySpec, ShortStr, TopicPermission, UserLimits, UserSpec,
+    Admin, ParameterSpec, PasswordHash, Permission, PolicySpec, Quota, ShortStr, TopicPermission, UserLimits, UserSpec,
     VhostId, VhostLimits, VhostSpec,
 };
 
@@ -88,6 +88,9 @@ impl Planner<'_> {
                 here => self.setting("a default queue type", Admin::DefaultQueueType { vhost: here.id, queue_type })?,
             },
             AdminCommand::SetGlobalParameter { name, value } => self.set_global_parameter(name, value)?,
+            AdminCommand::SetParameter { vhost, parameter } if parameter.is_quota() => {
+                self.set_quota(&vhost, parameter)?
+            }
             AdminCommand::SetParameter { vhost, parameter } => self.set_parameter(&vhost, parameter)?,
             AdminCommand::DescribeVhost(spec) => match self.vhost(&spec.name)? {
                 here if here.spec == spec => Vec::new(),
@@ -285,11 +288,23 @@ impl Planner<'_> {
                     &component.to_text(),
                 )?;
             }
-            None => {
-                check_room(parameters.configured().count(), MAX_PARAMETERS, "shovels, upstreams and upstream sets")?
-            }
+            None => check_room(parameters.of_links().count(), MAX_PARAMETERS, "shovels, upstreams and upstream sets")?,
         }
         self.setting("a shovel or an upstream", Admin::Parameter { vhost, parameter })
+    }
+
+    fn set_quota(&self, vhost: &ShortStr, mut parameter: ParameterSpec) -> Changes {
+        let vhost: VhostId = self.vhost(vhost)?.id;
+        let (_, bytes) = Quota::parse(&parameter.name.to_text(), &parameter.value).or_else(refused)?;
+        match self.state.parameters().get(vhost, &parameter.component, &parameter.name) {
+            Some(stored) if stored.value == parameter.value && stored.owner == parameter.owner => return Ok(Vec::new()),
+            Some(stored) => parameter.origin = stored.origin,
+            None if bytes.is_none() => return Ok(Vec::new()),
+            // A set must take its group's catalog at any version. The caller checks the version of the first set.
+            None if self.state.group().is_some() => {}
+            None => Quota::check_version(self.cluster_version).map_err(Refusal::Unsupported)?,
+        }
+        Ok(vec![Admin::Parameter { vhost, parameter }])
     }
 
     fn setting(&self, what: &str, change: Admin) -> Changes {

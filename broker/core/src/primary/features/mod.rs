@@ -13,6 +13,7 @@ pub(crate) mod loads;
 pub(crate) mod long_waits;
 pub(crate) mod moves;
 pub(crate) mod part_copy;
+pub(crate) mod quotas;
 pub(crate) mod retries;
 pub(crate) mod router;
 pub(crate) mod settlements;

@@ -2,7 +2,7 @@
 //! replica with the same memory limit has room for everything in the log.
 //!
 //! Each decision compares what a virtual host holds with what is still free. The one that holds most is therefore stopped
-//! first, and some memory stays free for the others.
+//! first, and some memory stays free for the others. A [quota](super::quotas) can stop it earlier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use understudy_record::{Index, VhostId};
 use crate::context::Context;
 use crate::error::{Failure, precondition_failed};
 use crate::memory::{DELIVERY_BYTES, MemoryUse, SHARE_FACTOR, VhostBlock};
+use crate::primary::features::quotas::{self, Quotas};
 use crate::state::State;
 
 /// Between [`SHARE_FACTOR`] and this, commands that were already read still run, and consumers may publish their results.
@@ -35,14 +36,21 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
+    /// Combines `at_share` with the blocks of `quotas`.
     blocks: BTreeMap<VhostId, VhostBlock>,
+    at_share: BTreeMap<VhostId, VhostBlock>,
     /// The virtual hosts that may not add topology, with the reason.
     refusals: BTreeMap<VhostId, String>,
+    quotas: Quotas,
+    /// Whether the state takes half of its allowance, or there is an alarm.
+    is_crowded: bool,
     used_bytes: u64,
     reviews: u64,
     /// The next review is due at this [`State::growth`], or at this time.
     next_growth: u64,
     next_time: Duration,
+    /// The same as `next_growth`, except that quotas are checked after any growth.
+    next_check: u64,
     reviewed_topology: Index,
 }
 
@@ -72,15 +80,39 @@ impl Shares {
     }
 
     /// Fails if the virtual host may not have another queue, exchange or binding.
-    pub(crate) fn check_topology(&self, vhost: VhostId) -> Result<(), Failure> {
+    pub(crate) fn check_topology(&self, vhost: VhostId, state: &State) -> Result<(), Failure> {
+        quotas::check_topology(vhost, state)?;
         self.refusals.get(&vhost).map_or(Ok(()), |reason| Err(precondition_failed(reason.as_str())))
+    }
+
+    /// Whether freeing memory could end or avert a block or a refusal.
+    pub(crate) fn is_memory_scarce(&self) -> bool {
+        self.is_crowded || !self.blocks.is_empty()
+    }
+
+    /// Whether to call [`Self::update`].
+    #[inline]
+    pub(crate) fn are_outdated(&self, state: &State) -> bool {
+        state.growth() >= self.next_check || self.may_end_refusal(state)
+    }
+
+    /// Reviews if a decision may have changed. `acting` is the virtual host of the command that has just run.
+    pub(crate) fn update(&mut self, acting: Option<VhostId>, state: &mut State, cx: &Context) {
+        if state.growth() >= self.next_growth || self.may_end_refusal(state) || self.quotas.need_review(acting, state) {
+            self.review(state, cx);
+        } else {
+            self.schedule_check(state);
+        }
+    }
+
+    fn schedule_check(&mut self, state: &State) {
+        self.next_check = if state.parameters().quotas().is_empty() { self.next_growth } else { state.growth() + 1 };
     }
 
     /// A deletion counts at once while declarations are refused, because the next command may be one.
     #[inline]
-    pub(crate) fn are_outdated(&self, state: &State) -> bool {
-        state.growth() >= self.next_growth
-            || !self.refusals.is_empty() && state.topology_index() != self.reviewed_topology
+    fn may_end_refusal(&self, state: &State) -> bool {
+        !self.refusals.is_empty() && state.topology_index() != self.reviewed_topology
     }
 
     /// Returns `true` once per interval.
@@ -100,10 +132,22 @@ impl Shares {
         self.reviews += 1;
         self.next_growth = state.growth() + (cx.state_allowance / REVIEW_FRACTION).max(1);
         self.reviewed_topology = state.topology_index();
+        self.schedule_check(state);
+        self.review_shares(total, state, cx);
+        self.quotas.review(state);
+        self.blocks.clear();
+        for (vhost, block) in self.quotas.blocks().chain(self.at_share.iter().map(|(vhost, block)| (*vhost, block))) {
+            self.blocks.entry(vhost).or_insert_with(|| block.clone()).admits_workers &= block.admits_workers;
+        }
+    }
+
+    /// `total` is the state of all virtual hosts.
+    fn review_shares(&mut self, total: u64, state: &State, cx: &Context) {
         self.refusals.clear();
-        let mut earlier: BTreeMap<VhostId, VhostBlock> = std::mem::take(&mut self.blocks);
+        let mut earlier: BTreeMap<VhostId, VhostBlock> = std::mem::take(&mut self.at_share);
         let free: u64 = cx.state_allowance.saturating_sub(total);
-        if total < free && !cx.has_memory_alarm {
+        self.is_crowded = total >= free || cx.has_memory_alarm;
+        if !self.is_crowded {
             return;
         }
         let guaranteed: u64 = cx.state_allowance / GUARANTEED_FRACTION / state.vhosts().len() as u64;
@@ -117,7 +161,8 @@ impl Shares {
             let margin: u64 = if reason.is_some() { used.state() / HYSTERESIS_FRACTION } else { 0 };
             if used.state() + margin > share(SHARE_FACTOR) {
                 let reason: String = reason.unwrap_or_else(|| used.explain(vhost.name()));
-                self.blocks.insert(vhost.id, VhostBlock { reason, admits_workers: used.state() <= share(FULL_FACTOR) });
+                self.at_share
+                    .insert(vhost.id, VhostBlock { reason, admits_workers: used.state() <= share(FULL_FACTOR) });
             }
         }
     }

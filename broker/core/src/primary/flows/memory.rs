@@ -1,10 +1,11 @@
-//! Applies the virtual hosts' shares of memory to commands, and frees what has expired.
+//! Applies the virtual hosts' shares of memory and their quotas to commands, and frees what has expired.
 
 use understudy_record::{Binding, HeldKey, Record, SeenKey, VhostId};
 
 use crate::command::{Command, ConnectionId};
 use crate::effect::Outputs;
 use crate::error::Failure;
+use crate::key_horizon::KeyHorizon;
 use crate::primary::Primary;
 use crate::state::vhost::Vhost;
 
@@ -26,8 +27,22 @@ impl Primary {
     #[inline]
     pub(crate) fn note_growth(&mut self) {
         if self.shares.are_outdated(&self.state) {
-            self.review_memory();
+            self.shares.update(None, &mut self.state, &self.cx);
         }
+    }
+
+    /// The same after a client's command, which may have added to its virtual host without changing a queue.
+    #[inline]
+    pub(crate) fn note_growth_by(&mut self, id: ConnectionId) {
+        if self.shares.are_outdated(&self.state) {
+            self.shares.update(self.sessions.get(id).map(|it| it.vhost), &mut self.state, &self.cx);
+        }
+    }
+
+    /// Call it at a promotion, and when a quota has changed.
+    pub(crate) fn adopt_quotas(&mut self) {
+        self.transactions.set_quotas(self.state.parameters().quotas().clone());
+        self.review_memory();
     }
 
     pub(crate) fn review_memory(&mut self) {
@@ -38,6 +53,7 @@ impl Primary {
     pub(super) fn maintain_memory(&mut self, out: &mut Outputs) {
         if self.shares.poll_interval(self.cx.time.steady) {
             self.drop_expired_keys(out);
+            self.advance_key_horizon(out);
             self.review_memory();
             self.dead_letters.wake_postponed();
         }
@@ -47,7 +63,7 @@ impl Primary {
 
     /// Every set must take what the group has added to a spread virtual host. A client's own set checks before that.
     pub(in crate::primary) fn check_topology_room(&self, vhost: VhostId) -> Result<(), Failure> {
-        if self.state.vhost(vhost).is_spread() { Ok(()) } else { self.shares.check_topology(vhost) }
+        if self.state.vhost(vhost).is_spread() { Ok(()) } else { self.shares.check_topology(vhost, &self.state) }
     }
 
     /// Succeeds without a record if the binding exists.
@@ -63,6 +79,20 @@ impl Primary {
             Err(failure) => return Err(failure),
         }
         Ok(())
+    }
+
+    /// A queue drops its expired keys at its next publish, which a blocked virtual host cannot make.
+    fn advance_key_horizon(&mut self, out: &mut Outputs) {
+        let may_write: bool = self.cx.cluster_version >= KeyHorizon::SINCE
+            && self.cx.is_serving
+            && !(self.cx.in_switchover || self.state.is_sealed() || self.transfers.is_suspended());
+        let wall_ms: u64 = self.cx.time.wall_ms;
+        if may_write
+            && self.shares.is_memory_scarce()
+            && self.state.queues().with_expired_keys(wall_ms).next().is_some()
+        {
+            self.state.write(KeyHorizon(wall_ms).record(), out);
+        }
     }
 
     /// Replicas drop an exchange's expired keys when they add a key to it. So this logs the time and the newest key again, with

@@ -44,7 +44,7 @@ impl Primary {
         Vec::from_iter(streams).into_iter().for_each(|id| self.watch_stream(id, Index(0)));
         self.restart_unused_timers();
         self.warn_of_uncompiled_policies();
-        self.review_memory();
+        self.adopt_quotas();
     }
 
     fn warn_of_uncompiled_policies(&mut self) {

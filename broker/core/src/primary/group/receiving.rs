@@ -87,6 +87,8 @@ impl Primary {
         let mut queues: Vec<_> = self.state.vhost(vhost).queue_ids().collect();
         queues.sort_unstable();
         self.lift_holds(queues, out);
+        // Quotas did not apply to the staged copy.
+        self.review_memory();
     }
 
     fn begin_import(&mut self, vhost: VhostId, generation: u64, from: ShortStr, out: &mut Outputs) {

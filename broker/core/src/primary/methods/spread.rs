@@ -245,7 +245,7 @@ impl Primary {
         };
         let Some((change, connection)) = change.zip(self.sessions.get(origin.connection)) else { return Ok(None) };
         admission::check_command(&connection.info, vhost, resolved.as_ref().unwrap_or(command), &self.state)?;
-        self.shares.check_topology(vhost)?;
+        self.shares.check_topology(vhost, &self.state)?;
         Ok(Some(change))
     }
 

@@ -78,12 +78,20 @@ pub(crate) struct Transaction {
     /// Memory taken by its messages.
     pub(super) bytes: u64,
     /// What its virtual host is charged for them and for their future entries.
-    pub(super) charge: Option<(VhostId, u64)>,
+    pub(super) charge: Option<(VhostId, Charge)>,
     /// Log space taken by the parts of its large messages.
     pub(super) part_bytes: u64,
     /// Its messages, counted once for each target queue.
     pub(super) copies: usize,
     pub(crate) branch: Option<OpenBranch>,
+}
+
+/// The cost of uncommitted publishes, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Charge {
+    pub(super) memory: u64,
+    /// The commit adds this to the virtual host's stored bytes.
+    pub(super) stored: u64,
 }
 
 /// Makes a transaction part of a distributed one.

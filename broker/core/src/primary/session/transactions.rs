@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use understudy_protocol::DeliveryTag;
 use understudy_record::branch::Xid;
-use understudy_record::{Index, VhostId};
+use understudy_record::{Index, Quota, VhostId};
 
 use crate::bounds::{
     MAX_OPEN_TRANSACTIONS_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_COPIES, MAX_TRANSACTION_MESSAGES,
@@ -13,12 +13,14 @@ use crate::bounds::{
 use crate::context::Context;
 use crate::error::{self, Failure, precondition_failed};
 use crate::memory::{ENTRY_BYTES, SHARE_FACTOR, is_within_share};
-use crate::primary::session::connection::{Channel, HeldPublish, OpenBranch, Transaction};
+use crate::primary::session::connection::{Channel, Charge, HeldPublish, OpenBranch, Transaction};
 use crate::primary::session::deliveries::{Settlement, Unacked};
 use crate::primary::session::origin::Origin;
 use crate::primary::session::sessions::Sessions;
 use crate::queue::detach::detached;
+use crate::queue::entry::message_bytes;
 use crate::routing::batch::RoutedMessage;
+use crate::state::parameters::QuotaTable;
 use crate::state::parts::part_bytes;
 
 /// Approximate memory of a held message beside its body and properties, in bytes.
@@ -33,7 +35,8 @@ pub(crate) struct Transactions {
     channels: usize,
     /// Memory charged for their messages, in total and by virtual host. No entry is 0.
     bytes: u64,
-    by_vhost: BTreeMap<VhostId, u64>,
+    by_vhost: BTreeMap<VhostId, Charge>,
+    quotas: QuotaTable,
     /// The first record and the decision of each uncommitted transaction. The caller bounds the records in flight.
     uncommitted: VecDeque<(Index, Index)>,
     /// The deadlines of the branches that are not prepared.
@@ -51,7 +54,11 @@ impl Transactions {
     }
 
     pub(crate) fn bytes_of(&self, vhost: VhostId) -> u64 {
-        self.by_vhost.get(&vhost).copied().unwrap_or(0)
+        self.by_vhost.get(&vhost).map_or(0, |charge| charge.memory)
+    }
+
+    pub(crate) fn set_quotas(&mut self, quotas: QuotaTable) {
+        self.quotas = quotas;
     }
 
     pub(crate) fn select(&mut self, channel: &mut Channel) -> Result<(), Failure> {
@@ -88,14 +95,39 @@ impl Transactions {
         if !is_within_share(self.bytes_of(vhost) + charge, self.bytes + charge, alone) {
             return Err(error::too_many_transactions(self.bytes_of(vhost)));
         }
+        let stored: u64 = u64::from(message_bytes(message)) * targets.len() as u64;
+        if !self.quotas.is_empty() {
+            self.check_quotas(vhost, Charge { memory: charge, stored })?;
+        }
         self.bytes += charge;
-        *self.by_vhost.entry(vhost).or_default() += charge;
-        transaction.charge.get_or_insert((vhost, 0)).1 += charge;
+        let (_, own) = transaction.charge.get_or_insert((vhost, Charge::default()));
+        for total in [own, self.by_vhost.entry(vhost).or_default()] {
+            total.memory += charge;
+            total.stored += stored;
+        }
         transaction.bytes += bytes;
         transaction.copies += targets.len();
         transaction.part_bytes += part_bytes(parts);
         held.routed.message = detached(message);
         transaction.published.push(held);
+        Ok(())
+    }
+
+    /// A commit never waits, so the open transactions must fit each quota by themselves. The backlog does not count here, or a
+    /// worker could not commit the acknowledgements that shrink it.
+    fn check_quotas(&self, vhost: VhostId, added: Charge) -> Result<(), Failure> {
+        let held: Charge = self.by_vhost.get(&vhost).copied().unwrap_or_default();
+        for (quota, bytes) in
+            [(Quota::Memory, held.memory + added.memory), (Quota::StoredBytes, held.stored + added.stored)]
+        {
+            if let Some(limit) = self.quotas.get(&(vhost, quota)).filter(|limit| bytes > **limit) {
+                return Err(precondition_failed(format!(
+                    "the open transactions of this vhost would exceed its {} quota of {limit} bytes; commit more often, \
+                     or raise the quota",
+                    quota.name()
+                )));
+            }
+        }
         Ok(())
     }
 
@@ -120,13 +152,15 @@ impl Transactions {
         transaction.branch.iter().for_each(|branch| _ = self.timeouts.remove(&branch.timer));
     }
 
-    fn refund(&mut self, charge: Option<(VhostId, u64)>) {
-        let Some((vhost, bytes)) = charge else { return };
-        self.bytes -= bytes;
-        match self.bytes_of(vhost) - bytes {
-            0 => self.by_vhost.remove(&vhost),
-            left => self.by_vhost.insert(vhost, left),
-        };
+    fn refund(&mut self, charge: Option<(VhostId, Charge)>) {
+        let Some((vhost, Charge { memory, stored })) = charge else { return };
+        self.bytes -= memory;
+        let total: &mut Charge = self.by_vhost.entry(vhost).or_default();
+        total.memory -= memory;
+        total.stored -= stored;
+        if total.memory == 0 {
+            self.by_vhost.remove(&vhost);
+        }
     }
 
     pub(crate) fn start_branch(
@@ -175,8 +209,12 @@ impl Transactions {
     pub(crate) fn assert_consistent(&self, sessions: &Sessions) {
         let open = || sessions.channels().filter_map(Channel::transaction);
         assert_eq!(self.channels, open().count(), "channels in transactional mode");
-        let charged: u64 = open().filter_map(|transaction| transaction.charge).map(|(_, bytes)| bytes).sum();
-        assert_eq!([self.bytes, self.by_vhost.values().sum()], [charged; 2], "bytes of transactions");
+        let charged: u64 = open().filter_map(|transaction| transaction.charge).map(|(_, it)| it.memory).sum();
+        assert_eq!(
+            [self.bytes, self.by_vhost.values().map(|it| it.memory).sum()],
+            [charged; 2],
+            "bytes of transactions"
+        );
     }
 }
 
