@@ -156,9 +156,10 @@ browserTest("pages: a virtual host is created, limited, shared, protected and de
   await addUser("tenant", "management");
   await ui.logIn("#/vhosts");
   await ui.perform("Create virtual host", "Save", { Name: "a/b", Tags: "eu, test", "Default queue type": "quorum" });
-  await ui.perform("Edit limits", "Save", { Connections: "5", Queues: "0" });
+  await ui.perform("Edit limits", "Save", { Connections: "5", Queues: "0", "Memory (MiB)": "1.5" });
+  await ui.page.getByText("of 1.5 MiB").waitFor();
   await ui.page.getByText("0 of 5").waitFor();
-  await ui.perform("Edit limits", "Save", { Connections: "" });
+  await ui.perform("Edit limits", "Save", { Connections: "", "Memory (MiB)": "" });
   assert.deepEqual((await cluster.api("GET", "vhost-limits/a%2Fb"))[0].value, { "max-queues": 0 });
   await ui.perform("Set permissions", "Save", { User: "tenant", Read: "^own" });
   assert.equal((await cluster.api("GET", "permissions/a%2Fb/tenant")).read, "^own");

@@ -11,6 +11,7 @@ mod outline;
 mod passwords;
 mod plan;
 mod preview;
+mod quotas;
 mod rabbitmq;
 mod report;
 mod sections;
@@ -25,6 +26,7 @@ pub use outline::{members, parse_part};
 pub use passwords::{HashedPassword, PlainPassword, PlainPasswords};
 pub use plan::{Plan, Reading, plan, plan_sections, plan_unhashed};
 pub use preview::Preview;
+pub use quotas::set_quota;
 pub use rabbitmq::export_for_rabbitmq;
 pub use report::Report;
 

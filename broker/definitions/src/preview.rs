@@ -101,6 +101,7 @@ impl Settings {
         match change {
             Change::DeleteUser(_) => return (Outcome::Deleted, String::new()),
             Change::SetGlobalParameter(it) if it.value.is_empty() => return (Outcome::Deleted, String::new()),
+            Change::SetParameter(it) if it.value.is_empty() => return (Outcome::Deleted, String::new()),
             Change::SetLimit(it) if it.value.is_none() => return (Outcome::Deleted, String::new()),
             Change::SetLimit(it) => return (self.setting_of(it.of), String::new()),
             Change::SetDefaultQueueType(it) => return (self.setting_of(Some(Of::Vhost(it.vhost))), String::new()),

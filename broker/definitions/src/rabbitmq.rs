@@ -23,7 +23,8 @@ const STANDARD_EXCHANGES: [&str; 6] =
 
 /// Returns the file, and one sentence for each thing that the administrator must set again in RabbitMQ.
 ///
-/// Links are left out: their passwords are redacted, and they would start there while they still run here.
+/// Links are left out: their passwords are redacted, and they would start there while they still run here. So are
+/// quotas, which RabbitMQ does not have.
 pub fn export_for_rabbitmq(mut definitions: Definitions) -> (Value, Vec<String>) {
     let links = std::mem::take(&mut definitions.parameters).into_iter();
     let mut notes: Vec<_> =

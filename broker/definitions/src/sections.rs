@@ -14,13 +14,13 @@ use understudy_proto::{
     VhostDefinition,
 };
 
-use understudy_record::{ShortStr, UNLIMITED};
+use understudy_record::{Quota, ShortStr, UNLIMITED};
 
 use crate::entry::{Entry, integer};
 use crate::json::to_arguments;
 use crate::outline::{for_each_element, parse_part};
 use crate::plan::shorten;
-use crate::{PROTECTED, PROTECTION_TAG, Plan, Reading, links, passwords};
+use crate::{PROTECTED, PROTECTION_TAG, Plan, Reading, links, passwords, set_quota};
 
 /// Top-level keys that describe the file or the broker that exported it.
 const FILE_METADATA: [&str; 9] = [
@@ -273,6 +273,13 @@ impl Reader<'_> {
             Of::User(name) => format!("user '{name}'"),
         });
         for (name, value) in limits {
+            if let (Of::Vhost(vhost), Some(_)) = (of, Quota::from_name(&name)) {
+                match quota(vhost.clone(), &name, &value) {
+                    Ok(change) => self.plan.push(format!("{name} of {owner}"), change),
+                    Err(why) => self.plan.refuse(format!("{owner}: {why}")),
+                }
+                continue;
+            }
             let limit = match name.as_str() {
                 "max-connections" => Limit::MaxConnections,
                 "max-queues" => Limit::MaxQueues,
@@ -322,6 +329,10 @@ impl Reader<'_> {
         self.subject = format!("parameter '{name}' of component '{component}' in vhost '{vhost}'");
         match component.as_str() {
             "vhost-limits" => self.limits(&Of::Vhost(vhost), entry.table("value")?),
+            Quota::COMPONENT => {
+                let value = entry.optional_value("value").ok_or("field 'value' is missing")?;
+                self.push(quota(vhost, &name, &value)?);
+            }
             _ if links::COMPONENTS.contains(&component.as_str()) => {
                 let value = entry.optional_value("value").ok_or("field 'value' is missing")?;
                 links::check(&component, &value)?;
@@ -434,6 +445,16 @@ impl Reader<'_> {
         }
         Ok(())
     }
+}
+
+/// A negative number or `null` removes the quota.
+fn quota(vhost: String, name: &str, value: &Value) -> Result<Change, String> {
+    let text: String = match integer(value) {
+        Some(bytes @ 0..) => bytes.to_string(),
+        None if !value.is_null() => value.to_string(),
+        _ => String::new(),
+    };
+    Quota::parse(name, &text).map(|(quota, bytes)| set_quota(vhost, quota, bytes))
 }
 
 fn arguments(entry: &mut Entry) -> Result<Bytes, String> {

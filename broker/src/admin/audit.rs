@@ -75,6 +75,9 @@ fn describe(command: &AdminCommand) -> Option<String> {
         SetParameter { vhost, parameter } if command.resolves_branch() => {
             format!("XA branch of '{}' in '{vhost}': {}", parameter.name, parameter.value)
         }
+        SetParameter { vhost, parameter } if parameter.is_quota() && !parameter.value.is_empty() => {
+            format!("set {} of vhost '{vhost}' to {}", parameter.name, parameter.value)
+        }
         SetParameter { vhost, parameter } => {
             let verb = if parameter.value.is_empty() { "clear" } else { "set" };
             format!("{verb} {} '{}' in '{vhost}'", parameter.component, parameter.name)

@@ -185,9 +185,10 @@ impl LocalNode {
         if !changes.iter().any(|change| matches!(change, Ok(AdminCommand::SetParameter { .. }))) {
             return Ok(());
         }
-        let (stored, log) = (self.inspect(Core::parameters).await?, self.log_id()?);
+        let read = |core: &Core| (core.parameters(), core.group().map(|_| core.cluster_version()));
+        let ((stored, version), log) = (self.inspect(read).await?, self.log_id()?);
         for change in changes {
-            if let Ok(Err(why)) = change.as_mut().map(|command| parameters::complete(command, &stored, log)) {
+            if let Ok(Err(why)) = change.as_mut().map(|command| parameters::complete(command, &stored, log, version)) {
                 *change = Err(why);
             }
         }

@@ -1,20 +1,22 @@
-//! Prepares changes to runtime parameters for the core, which does not interpret them, and redacts stored values.
+//! Prepares changes to runtime parameters for the core, and redacts stored values.
 
 use serde_json::Value;
 use understudy_core::{AdminCommand, is_internal_component};
 use understudy_definitions::links;
 use understudy_link_plan::value_of;
 use understudy_proto as wire;
-use understudy_record::{LogId, ParameterSpec, ShortStr};
+use understudy_record::{LogId, ParameterSpec, Quota, ShortStr};
 
 /// A placeholder owner, which marks a change that resumes a parameter's links. [`complete`] replaces it.
 pub(super) const RESUME: LogId = LogId(1);
 
 /// Validates the value, restores redacted passwords from `stored`, and sets the owner. `log` is this cluster's log ID.
+/// `group_version` is its cluster version if it is in a group, where the core accepts a quota at any version.
 pub(super) fn complete(
     command: &mut AdminCommand,
     stored: &[(ShortStr, ParameterSpec)],
     log: LogId,
+    group_version: Option<u32>,
 ) -> Result<(), String> {
     let AdminCommand::SetParameter { vhost, parameter } = command else { return Ok(()) };
     if is_internal_component(&parameter.component) {
@@ -22,6 +24,11 @@ pub(super) fn complete(
     }
     if parameter.value.is_empty() {
         return Ok(());
+    }
+    if parameter.is_quota() {
+        // The core validates it.
+        (parameter.owner, parameter.origin) = (log, log);
+        return group_version.map_or(Ok(()), Quota::check_version);
     }
     let mut value: Value = serde_json::from_str(&parameter.value).map_err(|_| "the value is not JSON")?;
     let is_same = |of: &ShortStr, it: &ParameterSpec| {

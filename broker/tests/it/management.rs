@@ -14,6 +14,7 @@ mod objects;
 mod own_permissions;
 mod preview;
 mod problems;
+mod quotas;
 mod revocation;
 mod search;
 mod streams;

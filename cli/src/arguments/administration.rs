@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use understudy_crds::Quantity;
 
 use super::group::MoveVhostOptions;
 use super::kubernetes::KubeOptions;
@@ -222,11 +223,12 @@ pub(crate) struct LimitOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LimitCommand {
-    /// Set a limit; existing connections, queues and channels above it are kept
+    /// Set a limit; existing connections, queues, channels and messages above it are kept
     Set {
         /// Limit to set
         name: LimitName,
-        /// Maximum number allowed
+        /// Maximum number allowed, or a size in bytes such as 512Mi or 10G
+        #[arg(value_parser = limit_value)]
         value: u64,
         #[command(flatten)]
         scope: LimitScope,
@@ -263,6 +265,19 @@ pub(crate) enum LimitName {
     /// Maximum channels of a user
     #[value(name = "max-channels")]
     Channels,
+    /// Memory for a virtual host's replicated state; its publishers are blocked at this size
+    #[value(name = "max-memory")]
+    Memory,
+    /// Bytes in a virtual host's queues and streams; its publishers are blocked at this size
+    #[value(name = "max-stored-bytes")]
+    StoredBytes,
+}
+
+/// Refuses the suffix `m`, which means thousandths in a Kubernetes quantity.
+fn limit_value(text: &str) -> Result<u64, &'static str> {
+    let has_unit: bool = text.ends_with(|last: char| last.is_ascii_alphabetic() && last != 'm');
+    let value: Option<u64> = if has_unit { text.parse().ok().map(Quantity::whole) } else { text.parse().ok() };
+    value.ok_or("expected a whole number, or a size such as 512Mi or 10G")
 }
 
 impl std::fmt::Display for LimitName {
@@ -271,6 +286,8 @@ impl std::fmt::Display for LimitName {
             Self::Connections => "max-connections",
             Self::Queues => "max-queues",
             Self::Channels => "max-channels",
+            Self::Memory => "max-memory",
+            Self::StoredBytes => "max-stored-bytes",
         })
     }
 }

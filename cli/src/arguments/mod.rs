@@ -189,6 +189,9 @@ mod tests {
         assert!(parse("understudy permission set anna --dir x").is_err());
         assert!(parse("understudy limit set max-queues 3 --vhost shop --dir x").is_ok());
         assert!(parse("understudy limit set max-queues 3 --vhost shop --user anna --dir x").is_err());
+        assert!(parse("understudy limit set max-memory 1.5Gi --vhost shop --dir x").is_ok());
+        assert!(parse("understudy limit set max-memory 512m --vhost shop --dir x").is_err());
+        assert!(parse("understudy limit set max-queues 1.5 --vhost shop --dir x").is_err());
         assert!(parse("understudy limit set max-queues 3 --dir x").is_err());
         assert!(parse("understudy definitions import file --dir x").is_ok());
         assert!(parse("understudy policy set p ^a {} --dir x").is_ok());

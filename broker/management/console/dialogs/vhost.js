@@ -12,7 +12,7 @@ import { html } from "../lib/vendor.js";
 /**
  * @typedef {{name: string, description: string, tags: string[], default_queue_type: string, set?: string,
  *   protected_from_deletion: boolean, messages: number, messages_ready: number, messages_unacknowledged: number,
- *   memory_bytes?: number, memory_by_use?: Record<string, number>,
+ *   memory_bytes?: number, memory_by_use?: Record<string, number>, stored_bytes?: number,
  *   message_stats?: Record<string, {rate: number} | undefined>}} Vhost
  */
 
@@ -21,6 +21,13 @@ export const LIMITS = [
   ["max-connections", "Connections"],
   ["max-queues", "Queues"],
 ];
+
+/** Each quota's key and label. The API takes bytes. */
+const QUOTAS = [
+  ["max-memory", "Memory (MiB)"],
+  ["max-stored-bytes", "Stored messages (MiB)"],
+];
+const MIB = 2 ** 20;
 
 /**
  * Without `vhost`, it creates one.
@@ -55,8 +62,14 @@ export function VhostDialog({ vhost }) {
 
 /** @param {{name: string, limits: Record<string, number>}} props */
 export function LimitsDialog({ name, limits }) {
+  /** @param {string} key */
+  const shownQuota = (key) => (key in limits ? `${limits[key] / MIB}` : "");
   /** @param {Values} values */
   async function onSubmit(values) {
+    for (const [key] of QUOTAS.filter(([key]) => values[key] !== shownQuota(key))) {
+      const value = values[key] === "" ? -1 : Math.round(Number(values[key]) * MIB);
+      await request("PUT", path`vhost-limits/${name}/${key}`, { body: { value } });
+    }
     const value = Object.fromEntries(LIMITS.map(([key]) => [key, values[key] === "" ? null : Number(values[key])]));
     await request("PUT", path`parameters/vhost-limits/${name}/limits`, { body: { value } });
     return `Saved the limits of ${name}.`;
@@ -64,8 +77,13 @@ export function LimitsDialog({ name, limits }) {
   /** @param {string[]} limit */
   const field = ([key, label]) =>
     html`<${Field} label=${label} name=${key} type="number" min="0" initial=${limits[key] >= 0 ? `${limits[key]}` : ""} />`;
+  /** @param {string[]} quota */
+  const quotaField = ([key, label]) =>
+    html`<${Field} label=${label} name=${key} type="number" min="0" step="any" initial=${shownQuota(key)} />`;
   return html`<${FormDialog} title="Limits of ${name}" action="Save" onSubmit=${onSubmit}>
     <p>An empty field means no limit, and 0 allows no new ones. Existing connections and queues stay.</p>
     ${LIMITS.map(field)}
+    <p>Publishers are blocked at either of these quotas. No message is deleted.</p>
+    ${QUOTAS.map(quotaField)}
   <//>`;
 }

@@ -10,7 +10,7 @@ import { PermissionDialog } from "../dialogs/permission.js";
 import { LIMITS, LimitsDialog, VhostDialog } from "../dialogs/vhost.js";
 import { isAdministrator, isMonitor } from "../lib/account.js";
 import { hasStatus, path, request } from "../lib/api.js";
-import { count, plural, rate } from "../lib/format.js";
+import { bytes, count, plural, rate } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { navigate } from "../lib/route.js";
 import { html } from "../lib/vendor.js";
@@ -47,18 +47,30 @@ function Usage({ list, limit }) {
   return html`<span>${count(used)} of ${count(limit)}</span>${Number(used) >= limit && badge("reached", "warn")}`;
 }
 
-/** @param {{name: string}} props */
-function Limits({ name }) {
+/**
+ * @param {number} used
+ * @param {number} [quota]
+ */
+function quotaUsage(used, quota) {
+  if (quota === undefined) return `${bytes(used)}, no quota`;
+  return html`<span>${bytes(used)} of ${bytes(quota)}</span>${used >= quota && badge("reached", "warn")}`;
+}
+
+/** @param {{vhost: Vhost}} props */
+function Limits({ vhost: { name, memory_bytes = 0, memory_by_use, stored_bytes = 0 } }) {
   /** @type {Polled<{value: Record<string, number>}[]>} */
   const { data, error, cause } = usePoll(path`vhost-limits/${name}`, SETTINGS_INTERVAL_MS);
   // A monitor also sees virtual hosts in which it has no permissions.
   if (hasStatus(cause, 401)) return null;
   const limits = data?.[0]?.value ?? {};
   const [connections, queues] = LIMITS.map(([key]) => limits[key]);
+  const state = memory_bytes - (memory_by_use?.clients ?? 0) - (memory_by_use?.transactions ?? 0);
   const usage = facts({
     [isMonitor() ? "Connections" : "Your connections"]: html`<${Usage} list=${path`vhosts/${name}/connections`}
       limit=${connections} />`,
     Queues: html`<${Usage} list=${path`queues/${name}`} limit=${queues} />`,
+    Memory: quotaUsage(state, limits["max-memory"]),
+    "Stored messages": quotaUsage(stored_bytes, limits["max-stored-bytes"]),
   });
   const edit = html`<${Button} kind="small" onClick=${() => openDialog(LimitsDialog, { name, limits })}>Edit limits<//>`;
   return html`<${Card} title="Limits" actions=${data && isAdministrator() && edit}>
@@ -95,7 +107,7 @@ function details(vhost) {
     ...(vhost.set && { Set: nameText(vhost.set) }),
   });
   return html`<${Figures} items=${figures} />
-    <div class="columns"><${Card} title="Settings">${settings}<//><${Limits} name=${vhost.name} /></div>
+    <div class="columns"><${Card} title="Settings">${settings}<//><${Limits} vhost=${vhost} /></div>
     ${isAdministrator() && html`<${Permissions} name=${vhost.name} />`}`;
 }
 

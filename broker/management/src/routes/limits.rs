@@ -1,8 +1,11 @@
-//! Limits of virtual hosts and users.
+//! Limits of virtual hosts and users, and the quotas of virtual hosts.
 
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
 use understudy_core::{AdminCommand, Limit, LimitOf};
-use understudy_record::UNLIMITED;
+use understudy_definitions::set_quota;
+use understudy_record::{Quota, UNLIMITED};
 
 use super::stored::{self, Section};
 use crate::call::Call;
@@ -15,8 +18,18 @@ pub(super) const VHOST_LIMITS: &str = "vhost-limits";
 
 pub(super) async fn of_vhosts(call: Call) -> Result<Response> {
     let parameters = stored::matching(&call, Section::VhostLimits).await?;
-    let limits = parameters.iter().filter(|parameter| parameter["component"] == VHOST_LIMITS);
-    list::respond(&call, limits.map(|limit| json!({"vhost": limit["vhost"], "value": limit["value"]})).collect()).await
+    let mut by_vhost: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
+    for parameter in &parameters {
+        let [vhost, component, name] =
+            ["vhost", "component", "name"].map(|it| parameter[it].as_str().unwrap_or_default());
+        match (component, &parameter["value"]) {
+            (VHOST_LIMITS, Value::Object(limits)) => by_vhost.entry(vhost).or_default().extend(limits.clone()),
+            (Quota::COMPONENT, bytes) => _ = by_vhost.entry(vhost).or_default().insert(name.to_owned(), bytes.clone()),
+            _ => {}
+        }
+    }
+    let rows: Vec<Value> = by_vhost.into_iter().map(|(vhost, value)| json!({"vhost": vhost, "value": value})).collect();
+    list::respond(&call, rows).await
 }
 
 pub(super) async fn of_users(call: Call) -> Result<Response> {
@@ -51,11 +64,21 @@ pub(super) async fn delete(call: Call) -> Result<Response> {
 }
 
 async fn set(call: &Call, value: Option<u64>) -> Result<Response> {
+    if let Some(quota) = Quota::from_name(&call.text("limit")?) {
+        let vhost = call.optional_text("vhost")?;
+        let vhost = vhost.ok_or_else(|| format!("{} applies to virtual hosts, not to users", quota.name()))?;
+        call.administer(vec![set_quota(vhost, quota, value.filter(|bytes| *bytes != UNLIMITED))]).await?;
+        return Ok(response::no_content());
+    }
     let limit = match call.text("limit")?.as_str() {
         "max-connections" => Limit::MaxConnections,
         "max-queues" => Limit::MaxQueues,
         "max-channels" => Limit::MaxChannels,
-        _ => return Err(ApiError::bad_request("the limit must be max-connections, max-queues or max-channels")),
+        _ => {
+            return Err(ApiError::bad_request(
+                "the limit must be max-connections, max-queues, max-channels, max-memory or max-stored-bytes",
+            ));
+        }
     };
     let of = match call.optional("vhost") {
         Some(vhost) => LimitOf::Vhost(vhost),

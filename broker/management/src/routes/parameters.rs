@@ -1,10 +1,11 @@
-//! Parameters of virtual hosts, which are limits, operator policies, shovels and upstreams, and global parameters, which include the cluster's name.
+//! Parameters of virtual hosts, which are limits, quotas, operator policies, shovels and upstreams, and global
+//! parameters, which include the cluster's name.
 
 use serde_json::{Value, json};
 use understudy_core::{AdminCommand, Limit, LimitOf};
 use understudy_definitions::Entry;
 use understudy_definitions::links::COMPONENTS;
-use understudy_record::{LogId, ParameterSpec, ShortStr};
+use understudy_record::{LogId, ParameterSpec, Quota, ShortStr};
 
 use super::definitions;
 use super::limits::VHOST_LIMITS;
@@ -49,15 +50,16 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let mut entry = definitions::entry(&call, &["component", "vhost", "name"], &["value"])?;
     if component == VHOST_LIMITS {
         let mut limits = Entry::new(entry.clone()).table("value")?;
-        if !limits.keys().all(|name| LIMITS.contains(&name.as_str())) {
+        if !limits.keys().all(|name| LIMITS.contains(&name.as_str()) || Quota::from_name(name).is_some()) {
             return Err(ApiError::bad_request(
-                "Validation failed: the limits of a virtual host are max-connections and max-queues",
+                "Validation failed: the limits of a virtual host are max-connections and max-queues, and its quotas \
+                 max-memory and max-stored-bytes",
             ));
         }
         if call.text("name")? != "limits" {
             call.warn("the limits of a virtual host are stored under the name 'limits'");
         }
-        // The value replaces the stored one.
+        // The value replaces the stored one. Omitted quotas stay, because tools for RabbitMQ do not know them.
         LIMITS.into_iter().for_each(|name| _ = limits.entry(name).or_insert(Value::Null));
         entry.insert("value".to_owned(), limits.into());
     }
@@ -69,7 +71,9 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 pub(super) async fn delete(call: Call) -> Result<Response> {
     let (parameter, vhost) =
         (find(&call, Section::Parameters).await?.ok_or_else(ApiError::not_found)?, call.name("vhost")?);
-    if let Some(component) = COMPONENTS.into_iter().find(|known| parameter["component"] == *known) {
+    if let Some(component) =
+        COMPONENTS.into_iter().chain([Quota::COMPONENT]).find(|known| parameter["component"] == *known)
+    {
         return remove(&call, component).await;
     }
     if parameter["component"] != VHOST_LIMITS {
@@ -81,10 +85,10 @@ pub(super) async fn delete(call: Call) -> Result<Response> {
 }
 
 fn is_supported(component: &str) -> bool {
-    [VHOST_LIMITS, OPERATOR_POLICY].iter().chain(&COMPONENTS).any(|known| *known == component)
+    [VHOST_LIMITS, OPERATOR_POLICY, Quota::COMPONENT].iter().chain(&COMPONENTS).any(|known| *known == component)
 }
 
-/// Removes the shovel, upstream or upstream set that the path names.
+/// Removes the quota, shovel, upstream or upstream set that the path names.
 pub(super) async fn remove(call: &Call, component: &'static str) -> Result<Response> {
     let (component, owner) = (ShortStr::from_static(component), LogId(0));
     let parameter = ParameterSpec { component, name: call.name("name")?, value: String::new(), owner, origin: owner };

@@ -41,7 +41,8 @@ impl Section {
     fn kinds(self, component: Option<&str>) -> &'static [DefinitionKind] {
         use DefinitionKind as Kind;
         match (self, component) {
-            (Self::Vhosts | Self::VhostLimits, _) | (Self::Parameters, Some(VHOST_LIMITS)) => &[Kind::Vhosts],
+            (Self::VhostLimits, _) => &[Kind::Vhosts, Kind::Parameters],
+            (Self::Vhosts, _) | (Self::Parameters, Some(VHOST_LIMITS)) => &[Kind::Vhosts],
             (Self::Policies | Self::OperatorPolicies, _) | (Self::Parameters, Some(OPERATOR_POLICY)) => {
                 &[Kind::Policies]
             }

@@ -27,6 +27,7 @@ struct Vhost {
     queues: Vec<QueueSample>,
     /// Bytes by use.
     memory: BTreeMap<&'static str, u64>,
+    stored_bytes: u64,
     primary: String,
 }
 
@@ -144,11 +145,14 @@ async fn describe(call: &Call, stored: Vec<Value>) -> Result<Vec<Vhost>> {
         by_vhost.entry(queue.figures.vhost.clone()).or_default().push(queue);
     }
     let (primary, mut memory) = (call.primary().name(), call.primary().shared().memory.by_vhost());
+    let report = call.primary().shared().memory.report();
     let describe = |mut vhost: Value| {
         let name = name_of(&vhost).to_owned();
-        let queues = ShortStr::try_from(name.as_str()).ok().and_then(|name| by_vhost.remove(&name)).unwrap_or_default();
+        let key: Option<ShortStr> = ShortStr::try_from(name.as_str()).ok();
+        let stored_bytes: u64 = key.as_ref().and_then(|name| report.vhosts.get(name)).map_or(0, |used| used.stored);
+        let queues = key.and_then(|name| by_vhost.remove(&name)).unwrap_or_default();
         let memory = memory.remove(&name).unwrap_or_default();
-        Vhost { name, metadata: vhost["metadata"].take(), queues, memory, primary: primary.clone() }
+        Vhost { name, metadata: vhost["metadata"].take(), queues, memory, stored_bytes, primary: primary.clone() }
     };
     let mut vhosts: Vec<_> = stored.into_iter().map(describe).collect();
     vhosts.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -178,6 +182,7 @@ impl Row for Vhost {
         (object["name"], object["metadata"], object["tracing"]) = (self.name.as_str().into(), metadata, false.into());
         (object["memory_bytes"], object["memory_by_use"]) =
             (self.memory.values().sum::<u64>().into(), json!(self.memory));
+        object["stored_bytes"] = self.stored_bytes.into();
         object["cluster_state"] = json!({self.primary.as_str(): "running"});
         object
     }

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use super::scope::Kind;
 
 /// The fields of queues, exchanges and virtual hosts that are sums over the sets.
-const SUMMED: [&str; 16] = [
+const SUMMED: [&str; 17] = [
     "messages",
     "messages_ready",
     "messages_unacknowledged",
@@ -16,6 +16,7 @@ const SUMMED: [&str; 16] = [
     "message_bytes",
     "memory_bytes",
     "memory_by_use",
+    "stored_bytes",
     "message_stats",
     "dead_letters_waiting",
     "consumers",

@@ -2,12 +2,13 @@
 
 use anyhow::{Context, anyhow, ensure};
 use serde_json::{Map, Value};
-use understudy_definitions::{hash, to_arguments};
+use understudy_definitions::{hash, set_quota, to_arguments};
 use understudy_proto::admin_change::Change;
 use understudy_proto::{
     HashAlgorithm, Limit, LimitChange, PermissionDefinition, PolicyDefinition, TopicPermissionDefinition,
     UserDefinition, VhostDefinition, limit_change::Of,
 };
+use understudy_record::Quota;
 
 use crate::arguments::{LimitName, LimitScope, PolicyScope};
 
@@ -68,7 +69,8 @@ pub(super) fn clear_permission(user: String, vhost: String, topic: Option<String
     }
 }
 
-pub(super) fn set_limit(scope: &LimitScope, name: LimitName, value: Option<u64>) -> Change {
+pub(super) fn set_limit(scope: &LimitScope, name: LimitName, value: Option<u64>) -> anyhow::Result<Change> {
+    let vhost = || scope.vhost.clone().with_context(|| format!("{name} applies to virtual hosts; use --vhost"));
     let scope = match (&scope.vhost, &scope.user) {
         (Some(vhost), _) => Some(Of::Vhost(vhost.clone())),
         (None, user) => user.clone().map(Of::User),
@@ -77,8 +79,10 @@ pub(super) fn set_limit(scope: &LimitScope, name: LimitName, value: Option<u64>)
         LimitName::Connections => Limit::MaxConnections,
         LimitName::Queues => Limit::MaxQueues,
         LimitName::Channels => Limit::MaxChannels,
+        LimitName::Memory => return Ok(set_quota(vhost()?, Quota::Memory, value)),
+        LimitName::StoredBytes => return Ok(set_quota(vhost()?, Quota::StoredBytes, value)),
     };
-    Change::SetLimit(LimitChange { limit: limit.into(), value, of: scope })
+    Ok(Change::SetLimit(LimitChange { limit: limit.into(), value, of: scope }))
 }
 
 pub(super) fn set_policy(

@@ -8,6 +8,7 @@ use serde_json::Value;
 use understudy_proto::admin_change::Change;
 use understudy_proto::admin_outcome::Kind;
 use understudy_proto::{AdminChange, Parameter};
+use understudy_record::Quota;
 
 use super::client::Target;
 use super::{apply, lists, management};
@@ -56,6 +57,7 @@ async fn resume(vhost: Option<String>, target: TargetOptions) -> anyhow::Result<
     parameters.retain(|parameter| vhost.as_ref().is_none_or(|vhost| *vhost == parameter.vhost));
     let changes: Vec<_> = parameters
         .into_iter()
+        .filter(|it| it.component != Quota::COMPONENT)
         .map(|it| AdminChange { change: Some(Change::SetParameter(Parameter { resume: true, ..it })) })
         .collect();
     let result = target.administer(&changes).await;

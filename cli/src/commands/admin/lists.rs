@@ -6,7 +6,7 @@ use anyhow::bail;
 use serde_json::{Value, json};
 use understudy_definitions::from_arguments;
 use understudy_proto::{Definitions, HashAlgorithm, PolicyDefinition};
-use understudy_record::UNLIMITED;
+use understudy_record::{Quota, UNLIMITED};
 
 use crate::output::{self, columns};
 
@@ -59,7 +59,8 @@ fn limit(value: Option<u64>) -> String {
 }
 
 pub(super) fn parameters(definitions: &Definitions, vhost: Option<&str>) -> List {
-    let chosen = || definitions.parameters.iter().filter(|it| vhost.is_none_or(|vhost| vhost == it.vhost));
+    let of_links = || definitions.parameters.iter().filter(|it| it.component != Quota::COMPONENT);
+    let chosen = || of_links().filter(|it| vhost.is_none_or(|vhost| vhost == it.vhost));
     let value = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
     List {
         titles: &["VHOST", "COMPONENT", "NAME", "VALUE"],
@@ -163,7 +164,9 @@ pub(super) fn limits(definitions: &Definitions) -> List {
         let of = |name, value: Option<u64>| value.map(|value| ("user", user.name.clone(), name, value));
         [of("max-connections", effective(user.max_connections)), of("max-channels", effective(user.max_channels))]
     });
-    let all: Vec<_> = vhosts.chain(users).flatten().collect();
+    let quotas = definitions.parameters.iter().filter(|it| it.component == Quota::COMPONENT);
+    let quotas = quotas.map(|it| Some(("vhost", it.vhost.clone(), it.name.as_str(), it.value.parse::<u64>().ok()?)));
+    let all: Vec<_> = vhosts.chain(quotas).chain(users).flatten().collect();
     let rows = all
         .iter()
         .map(|(kind, of, name, value)| vec![(*kind).to_owned(), of.clone(), (*name).to_owned(), value.to_string()]);

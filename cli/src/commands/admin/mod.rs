@@ -134,11 +134,11 @@ pub(crate) async fn limit(options: LimitOptions) -> anyhow::Result<ExitCode> {
     match options.command {
         LimitCommand::Set { name, value, scope, target } => {
             let done = format!("set {name} of {} to {value}", scope.describe());
-            apply(target, changes::set_limit(&scope, name, Some(value)), &done, &done).await
+            apply(target, changes::set_limit(&scope, name, Some(value))?, &done, &done).await
         }
         LimitCommand::Clear { name, scope, target } => {
             let done = format!("cleared {name} of {}", scope.describe());
-            apply(target, changes::set_limit(&scope, name, None), &done, "there is no such limit to clear").await
+            apply(target, changes::set_limit(&scope, name, None)?, &done, "there is no such limit to clear").await
         }
         LimitCommand::List { json, target } => {
             let definitions = Target::try_from(target)?.definitions(false).await?;
