@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterReference, DeletionPolicy, Reference, Table, TopologyStatus, default_vhost, delete};
+use crate::Amount;
 
 /// Desired state of the topic permission.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -111,11 +112,16 @@ pub struct UsageLimitSpec {
     /// The User resource in this namespace whose user to limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_reference: Option<Reference>,
-    /// What to limit. `max-queues` applies only to a virtual host, and `max-channels` only to a user.
+    /// What to limit. `max-queues`, `max-memory` and `max-stored-bytes` apply only to a virtual host, and
+    /// `max-channels` only to a user.
     pub name: LimitName,
-    /// The highest number allowed. `0` allows none.
+    /// The highest number allowed. `0` allows none. Required, except for `max-memory` and `max-stored-bytes`.
+    #[serde(default = "no_value", skip_serializing_if = "is_no_value")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub value: i32,
+    /// The size for `max-memory` or `max-stored-bytes`, in bytes or as a quantity such as `512Mi`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quantity: Option<Amount>,
     /// Whether deleting this resource removes the limit from the broker. Default: `delete`.
     #[serde(default = "delete")]
     pub deletion_policy: DeletionPolicy,
@@ -129,6 +135,8 @@ pub enum LimitName {
     MaxConnections,
     MaxQueues,
     MaxChannels,
+    MaxMemory,
+    MaxStoredBytes,
 }
 
 impl LimitName {
@@ -137,6 +145,17 @@ impl LimitName {
             Self::MaxConnections => "max-connections",
             Self::MaxQueues => "max-queues",
             Self::MaxChannels => "max-channels",
+            Self::MaxMemory => "max-memory",
+            Self::MaxStoredBytes => "max-stored-bytes",
         }
     }
+}
+
+/// Stands for an omitted [`UsageLimitSpec::value`], whose released type is not optional. The schema allows no negative value.
+fn no_value() -> i32 {
+    -1
+}
+
+fn is_no_value(value: &i32) -> bool {
+    *value == no_value()
 }

@@ -37,7 +37,7 @@ const TOPIC_RULES: [Rule; 2] = [
         "permissions.exchange cannot be changed: delete this TopicPermission and create a new one",
     ),
 ];
-const LIMIT_RULES: [Rule; 2] = [
+const LIMIT_RULES: [Rule; 4] = [
     (
         "[has(self.vhost), has(self.user), has(self.userReference)].exists_one(given, given)",
         "set exactly one of vhost, user and userReference",
@@ -46,6 +46,11 @@ const LIMIT_RULES: [Rule; 2] = [
         "self.name != (has(self.vhost) ? 'max-channels' : 'max-queues')",
         "a virtual host has the limits max-connections and max-queues, and a user max-connections and max-channels",
     ),
+    (
+        "has(self.quantity) == (self.name in ['max-memory', 'max-stored-bytes']) && has(self.value) != has(self.quantity)",
+        "set quantity for max-memory and max-stored-bytes, and value for the other limits",
+    ),
+    ("!has(self.quantity) || has(self.vhost)", "max-memory and max-stored-bytes apply to a virtual host: set vhost"),
 ];
 /// Refuses a `:` and a later `@` within one URI of a list, that is, without `//` between them.
 macro_rules! without_password {

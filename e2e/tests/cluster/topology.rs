@@ -173,6 +173,8 @@ async fn refuses_invalid_specs(cluster: &Cluster) -> Result<()> {
     let uris = |dest: &str| json!({ "name": "s", "srcUri": "amqp://", "destUri": dest, "srcQueue": "q" });
     for (kind, spec, expected) in [
         ("UsageLimit", json!({ "vhost": "/", "user": "u", "name": "max-connections", "value": 1 }), "exactly one"),
+        ("UsageLimit", json!({ "vhost": "/", "name": "max-memory", "value": 1 }), "set quantity for"),
+        ("UsageLimit", json!({ "user": "u", "name": "max-memory", "quantity": "1Gi" }), "set vhost"),
         ("UsageLimit", json!({ "user": "u", "name": "max-queues", "value": 1 }), "a virtual host has the limits"),
         ("Shovel", uris("amqp://,amqp://u:p@localhost"), "destUri contains a password"),
         ("Shovel", json!({ "name": "s", "srcUri": "amqp://", "srcQueue": "q" }), "set uriSecret"),

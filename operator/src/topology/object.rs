@@ -5,6 +5,7 @@ use std::fmt;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
+use understudy_crds::Amount;
 use understudy_crds::topology::{
     BindingSpec, DestinationType, ExchangeSpec, OperatorPolicySpec, PermissionSpec, PolicySpec, QueueSpec,
     TopicPermissionSpec, UsageLimitSpec, UserSpec, VhostSpec,
@@ -228,7 +229,8 @@ impl BrokerObject {
         let name = spec.name.as_str();
         let mut location = Location::new(collection, &[owner], format!("limit {name} of the {need}"))?;
         location.path = format!("{}/{name}", location.path);
-        Ok(Self { username, ..Self::new(Kind::UsageLimit, location, json!({"value": spec.value}), vec![need]) })
+        let value: i64 = spec.quantity.as_ref().map_or(Ok(spec.value.into()), quota_bytes)?;
+        Ok(Self { username, ..Self::new(Kind::UsageLimit, location, json!({"value": value}), vec![need]) })
     }
 
     fn link(kind: Kind, component: &str, vhost: &str, name: &str, value: &Value) -> Result<Self, Problem> {
@@ -372,6 +374,14 @@ impl BrokerObject {
 
 fn chosen_user<'a>(named: Option<&'a str>, referenced: Option<&'a str>) -> Result<&'a str, Problem> {
     named.or(referenced).ok_or_else(|| Reason::InvalidSpec.with("set exactly one of user and userReference"))
+}
+
+/// Refuses the suffix `m`, which means thousandths of a byte.
+fn quota_bytes(amount: &Amount) -> Result<i64, Problem> {
+    let bytes = amount.quantity().ok().filter(|_| !amount.0.ends_with('m')).and_then(|it| it.whole().try_into().ok());
+    bytes.ok_or_else(|| {
+        Reason::InvalidSpec.with(format!("quantity {amount} is not a size: use one such as 512Mi or 10G"))
+    })
 }
 
 fn encode(name: &str) -> String {

@@ -77,6 +77,17 @@ async fn limits_are_set_repaired_and_removed_one_by_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_quota_is_set_in_bytes() {
+    let scene = Scene::new();
+    let [stored, memory] = ["shop/s", "shop/m"].map(|name| (Kind::UsageLimit, name));
+    scene.create(stored, json!({"vhost": "/", "name": "max-stored-bytes", "quantity": "8Gi"}));
+    scene.create(memory, json!({"vhost": "/", "name": "max-memory", "quantity": "512m"}));
+    settle().await;
+    assert_eq!(scene.object("vhost-limits/%2F/max-stored-bytes"), Some(json!({"value": 8_u64 << 30})));
+    assert_eq!(scene.message(memory), "quantity 512m is not a size: use one such as 512Mi or 10G");
+}
+
+#[tokio::test(start_paused = true)]
 async fn another_namespace_can_neither_change_limits_nor_run_links() {
     let scene = Scene::new();
     let specs = [
