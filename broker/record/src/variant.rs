@@ -293,6 +293,10 @@ pub enum ExtraVariant {
     PrepareLostDeliveries,
     /// A move does not wait for prepared branches.
     MoveWithoutBranches,
+    /// A publish to a virtual host that has no memory left is not parked.
+    PublishWithoutMemory,
+    /// The parked publish of a lost connection is dropped, but the commands after it run.
+    RunAfterAbandonedPublish,
 }
 
 impl ExtraVariant {
@@ -325,6 +329,8 @@ impl ExtraVariant {
         Self::SplitDecision,
         Self::PrepareLostDeliveries,
         Self::MoveWithoutBranches,
+        Self::PublishWithoutMemory,
+        Self::RunAfterAbandonedPublish,
     ];
 
     /// Enables this variant on this thread.

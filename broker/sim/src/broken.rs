@@ -47,7 +47,7 @@ impl Bug {
         }
     }
 
-    /// The run that must catch a bug of streams or XA.
+    /// The run that must catch a bug of streams, XA or the memory limit.
     fn extra_run(self) -> Option<(Scenario, Extra)> {
         match self {
             Self::Extra(ExtraVariant::MoveWithoutNextOffset) => Some((Scenario::Group, Extra::Streams)),
@@ -69,6 +69,9 @@ impl Bug {
                 | ExtraVariant::SplitDecision
                 | ExtraVariant::PrepareLostDeliveries,
             ) => Some((Scenario::Elections, Extra::Xa)),
+            Self::Extra(ExtraVariant::PublishWithoutMemory | ExtraVariant::RunAfterAbandonedPublish) => {
+                Some((Scenario::Standard, Extra::Memory))
+            }
             _ => None,
         }
     }

@@ -184,6 +184,17 @@ impl World {
         }
     }
 
+    /// Breaks the client's connection if it has a publish that is not confirmed or committed. Returns whether it did.
+    pub(crate) fn disconnect_if_publishing(&mut self, client: usize) -> bool {
+        let Client { channels, connection, .. } = &self.clients[client];
+        let is_publishing = channels.iter().flat_map(|channel| &channel.session).any(|session| {
+            !session.unconfirmed.is_empty() || session.transaction.as_ref().is_some_and(|it| !it.published.is_empty())
+        });
+        let Some(id) = connection.as_ref().filter(|_| is_publishing).map(|it| it.id) else { return false };
+        self.client_lost(client, id);
+        true
+    }
+
     /// Every publisher has had a confirm since the calm began.
     pub(crate) fn publishers_are_served(&self) -> bool {
         let mut channels = self.clients.iter().flat_map(|client| &client.channels);

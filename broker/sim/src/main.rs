@@ -30,6 +30,9 @@ struct Arguments {
     /// The same for XA branches.
     #[arg(long, conflicts_with = "streams")]
     xa: bool,
+    /// Runs only with a memory limit. By default two seeds in 25 have such a run.
+    #[arg(long, conflicts_with_all = ["streams", "xa"])]
+    memory: bool,
     /// Prints what happened, line by line, of a seed that fails.
     #[arg(long)]
     story: bool,
@@ -57,14 +60,14 @@ struct Arguments {
 
 impl Arguments {
     fn extra(&self) -> Option<Extra> {
-        self.streams.then_some(Extra::Streams).or(self.xa.then_some(Extra::Xa))
+        self.streams.then_some(Extra::Streams).or(self.xa.then_some(Extra::Xa)).or(self.memory.then_some(Extra::Memory))
     }
 
     /// The scenarios that `seed` runs, each with its extra workload.
     fn runs(&self, seed: u64) -> Vec<(Scenario, Option<Extra>)> {
         match (self.scenario, self.extra()) {
             (Some(scenario), extra) => vec![(scenario, extra)],
-            (None, extra @ Some(_)) => Scenario::WITH_EXTRAS.iter().map(|it| (*it, extra)).collect(),
+            (None, Some(extra)) => extra.scenarios().iter().map(|it| (*it, Some(extra))).collect(),
             (None, None) => {
                 let plain = Scenario::of(seed).iter().map(|it| (*it, None));
                 plain.chain(Scenario::with_extra(seed).map(|(it, extra)| (it, Some(extra)))).collect()
@@ -96,7 +99,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     if let Some((scenario, extra)) = arguments.scenario.zip(arguments.extra())
-        && !Scenario::WITH_EXTRAS.contains(&scenario)
+        && !extra.scenarios().contains(&scenario)
     {
         eprintln!("the {scenario} scenario does not support {}", extra.flag());
         return ExitCode::from(2);

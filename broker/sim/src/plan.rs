@@ -151,7 +151,7 @@ impl Plan {
 
     /// Adds a workload. The standard clients only keep their own checks going.
     pub(crate) fn with(self, extra: Extra) -> Self {
-        Self {
+        let plan = Self {
             extra: Some(extra),
             pause: self.pause.max(Duration::from_millis(300)),
             stormy: Duration::from_secs(7),
@@ -164,7 +164,17 @@ impl Plan {
             // The workload needs the cluster version to increase.
             upgrade: self.upgrade.map(|it| Upgrade { from: WITHOUT_STREAMS, is_partial: false, ..it }),
             ..self
-        }
+        };
+        if extra == Extra::Memory { plan.with_memory_limit() } else { plan }
+    }
+
+    /// The standard clients fill the memory.
+    fn with_memory_limit(mut self) -> Self {
+        // A full virtual host refuses new queues, which these clients do not expect.
+        (self.workload.changes_topology, self.workload.retains_letters) = (false, false);
+        // Clients are disconnected, so the run must not count as fair.
+        self.faults.push(Fault::BreakLink);
+        Self { publishers: 2, consumers: 2, publish_every: Duration::from_millis(15), ..self }
     }
 
     fn elections(rng: &mut StdRng) -> Self {

@@ -61,6 +61,7 @@ impl Counts {
         let all: &[_] = match extra {
             Extra::Streams => &STREAM_SITUATIONS,
             Extra::Xa => &XA_SITUATIONS,
+            Extra::Memory => &MEMORY_SITUATIONS,
         };
         let required = all.iter().filter(|(_, scenario, _)| scenarios.contains(scenario));
         required.filter(|(it, ..)| self.situations.0[*it as usize] == 0).map(|(.., name)| *name).collect()
@@ -167,6 +168,8 @@ pub(crate) enum Situation {
     PurgeBesideBranch,
     BranchMoved,
     PrepareRefusedInMove,
+    AllowanceRaised,
+    PublishAbandoned,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
@@ -279,13 +282,21 @@ const XA_SITUATIONS: [(Situation, Scenario, &str); 13] = [
     (Situation::PrepareRefusedInMove, Scenario::Group, "prepares refused during a move"),
 ];
 
+/// The same for runs with a memory limit.
+const MEMORY_SITUATIONS: [(Situation, Scenario, &str); 2] = [
+    (Situation::AllowanceRaised, Scenario::Standard, "full memory allowances raised"),
+    (Situation::PublishAbandoned, Scenario::Standard, "publishers disconnected while memory was full"),
+];
+
 /// How often the situations of the additional scenarios occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Situations([u64; SITUATIONS.len() + STREAM_SITUATIONS.len() + XA_SITUATIONS.len()]);
+pub struct Situations(
+    [u64; SITUATIONS.len() + STREAM_SITUATIONS.len() + XA_SITUATIONS.len() + MEMORY_SITUATIONS.len()],
+);
 
 impl Default for Situations {
     fn default() -> Self {
-        Self([0; SITUATIONS.len() + STREAM_SITUATIONS.len() + XA_SITUATIONS.len()])
+        Self([0; SITUATIONS.len() + STREAM_SITUATIONS.len() + XA_SITUATIONS.len() + MEMORY_SITUATIONS.len()])
     }
 }
 
@@ -416,7 +427,7 @@ impl fmt::Display for Counts {
              and {leases_recreated} made anew; {published} messages published, {confirmed} confirmed, {delivered} \
              delivered ({redelivered} again), {settled} settled for good, {died} rejected and {expired} expired and dead-lettered, {sent_again} sent again by key; {given_up} left to a person"
         )?;
-        let situations = SITUATIONS.into_iter().chain(STREAM_SITUATIONS).chain(XA_SITUATIONS);
+        let situations = SITUATIONS.into_iter().chain(STREAM_SITUATIONS).chain(XA_SITUATIONS).chain(MEMORY_SITUATIONS);
         let situations: Vec<_> =
             situations.map(|(it, _, name)| format!("{} {name}", self.situations.0[it as usize])).collect();
         write!(f, "; {}; {}", self.clients, situations.join(", "))

@@ -49,7 +49,7 @@ pub fn run_scenario(scenario: Scenario, seed: u64, tells: bool) -> Outcome {
     run_with(scenario, None, seed, tells)
 }
 
-/// The same with an optional workload, which needs one of [`Scenario::WITH_EXTRAS`].
+/// The same with an optional workload, which needs one of [`Extra::scenarios`].
 pub fn run_with(scenario: Scenario, extra: Option<Extra>, seed: u64, tells: bool) -> Outcome {
     let is_group = scenario == Scenario::Group;
     let mut worlds =
@@ -311,7 +311,8 @@ mod tests {
     #[test]
     fn a_seed_replays_with_each_extra_workload() {
         for &extra in Extra::ALL {
-            let [first, second] = [(); 2].map(|()| run_with(Scenario::Standby, Some(extra), 7, false));
+            let scenario = if extra == Extra::Memory { Scenario::Elections } else { Scenario::Standby };
+            let [first, second] = [(); 2].map(|()| run_with(scenario, Some(extra), 7, false));
             assert!(first.failure.is_none(), "{extra:?}: {:?}", first.failure);
             assert_eq!(first.trace, second.trace, "{extra:?}");
         }

@@ -45,7 +45,7 @@ impl Scenario {
 
     /// The run with an extra workload that `seed` has by default.
     pub fn with_extra(seed: u64) -> Option<(Self, Extra)> {
-        let mut all = Extra::ALL.iter().flat_map(|extra| Self::WITH_EXTRAS.iter().map(move |it| (*it, *extra)));
+        let mut all = Extra::ALL.iter().flat_map(|extra| extra.scenarios().iter().map(move |it| (*it, *extra)));
         all.nth((seed % EXTRAS_EVERY) as usize)
     }
 

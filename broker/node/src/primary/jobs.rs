@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use understudy_core::{ChannelId, Command, ConnectionId, Core, LONG_WAIT, Outputs};
 use understudy_record::Index;
-use understudy_record::variant::{Variant, is_broken};
+use understudy_record::variant::{ExtraVariant, Variant, is_broken};
 
 use super::administration::{AdminJob, AdminReplies};
 use super::clients::Clients;
@@ -57,7 +57,8 @@ impl Job {
     fn must_wait(&self, core: &Core) -> bool {
         let Self::Commands(id, commands) = self else { return false };
         let Some((channel, command)) = commands.front() else { return false };
-        core.must_wait(*id, *channel, command) || core.waits_for_memory(*id, command)
+        core.must_wait(*id, *channel, command)
+            || core.waits_for_memory(*id, command) && !ExtraVariant::PublishWithoutMemory.is_enabled()
     }
 
     fn waits_for_memory(&self, core: &Core) -> bool {
@@ -153,6 +154,12 @@ impl Jobs {
                 && matches!(jobs.back(), Some(Job::End { answer: false, .. }))
                 && jobs.front().is_some_and(|job| job.waits_for_memory(core))
             {
+                if ExtraVariant::RunAfterAbandonedPublish.is_enabled()
+                    && let Some(Job::Commands(_, commands)) = jobs.front_mut()
+                {
+                    commands.pop_front();
+                    continue;
+                }
                 let dropped: usize = jobs.drain(..jobs.len() - 1).count();
                 self.count -= dropped;
                 self.parked_count -= dropped;

@@ -1,4 +1,4 @@
-//! What the workloads in `stream_queues` and `branches` share. A run adds at most one of them to its scenario.
+//! What the workloads in `stream_queues`, `branches` and `memory_limit` share. A run adds at most one of them to its scenario.
 //!
 //! `client` connects their applications, and `reference` shows them the state after every committed record.
 
@@ -15,31 +15,41 @@ use understudy_session::Request;
 pub(crate) use self::client::{Application, Client, Source};
 pub(crate) use self::reference::{Origin, Reference, has_committed_state, served_queue};
 use crate::branches::BranchWorkload;
+use crate::memory_limit::MemoryLimit;
 use crate::report::Situation;
+use crate::scenario::Scenario;
 use crate::stream_queues::StreamWorkload;
 use crate::world::{Happening, World};
 
-/// A workload for one of [`Scenario::WITH_EXTRAS`](crate::Scenario::WITH_EXTRAS).
+/// A workload for one of its [scenarios](Self::scenarios).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Extra {
     Streams,
     /// The branches of distributed transactions.
     Xa,
+    /// A small memory allowance, for the standard clients.
+    Memory,
 }
 
 impl Extra {
-    pub const ALL: &[Self] = &[Self::Streams, Self::Xa];
+    pub const ALL: &[Self] = &[Self::Streams, Self::Xa, Self::Memory];
+
+    /// The scenarios that support it.
+    pub fn scenarios(self) -> &'static [Scenario] {
+        if self == Self::Memory { &[Scenario::Standard, Scenario::Elections] } else { Scenario::WITH_EXTRAS }
+    }
 
     /// The command-line flag that selects it.
     pub fn flag(self) -> &'static str {
-        ["--streams", "--xa"][self as usize]
+        ["--streams", "--xa", "--memory"][self as usize]
     }
 
     pub(crate) fn start(self, vhost: &'static str, rng: StdRng) -> Box<dyn ExtraWorkload> {
         match self {
             Self::Streams => Box::new(StreamWorkload::new(vhost, rng)),
             Self::Xa => Box::new(BranchWorkload::new(vhost, rng)),
+            Self::Memory => Box::new(MemoryLimit::new(rng)),
         }
     }
 }
