@@ -274,6 +274,11 @@ impl Lane {
         index.0 > self.cursor || self.returned.contains(&index.0)
     }
 
+    /// Oldest first. It does not visit the messages that are handed out.
+    pub(super) fn ready_indexes(&self) -> impl Iterator<Item = Index> {
+        self.returned.iter().copied().chain(self.entries.iter_after(self.cursor).map(|(key, _)| key)).map(Index)
+    }
+
     // ---- expiry
 
     pub(crate) fn expires(&self, index: Index) -> Option<NonZeroU64> {

@@ -393,9 +393,11 @@ impl Queue {
         handed_out
     }
 
-    /// In index order.
-    pub(crate) fn ready_indexes(&self) -> Vec<Index> {
-        self.entries().map(|(index, _)| index).filter(|index| self.is_ready(*index)).collect()
+    /// Up to `limit` ready messages in index order, chosen by lowest priority and then by age.
+    pub(crate) fn ready_indexes(&self, limit: usize) -> Vec<Index> {
+        let mut ready: Vec<Index> = self.lanes().rev().flat_map(Lane::ready_indexes).take(limit).collect();
+        ready.sort_unstable();
+        ready
     }
 
     // ---- expiry

@@ -23,7 +23,7 @@ impl Primary {
         let applied = || vec![OutcomeKind::Applied { count: amqp_count(purged) }];
         if queue.unacked() > MAX_MESSAGES_PER_RECORD {
             // The exceptions would not fit one record, so the purged messages are listed instead.
-            let ready = queue.ready_indexes();
+            let ready = queue.ready_indexes(usize::MAX);
             let mut chunks = ready.chunks(MAX_MESSAGES_PER_RECORD).peekable();
             while let Some(messages) = chunks.next() {
                 if chunks.peek().is_none() {
@@ -44,15 +44,7 @@ impl Primary {
     pub(in crate::primary) fn purge_fragment(&mut self, queue: &SpreadObject, out: &mut Outputs) {
         let Some(id) = self.fragment_of(queue).map(|queue| queue.id) else { return };
         self.write_settled_of(id, out);
-        let Some(queue) = self.state.queue(id).filter(|queue| queue.ready() > 0) else { return };
-        if let Some((up_to, except)) = first_slice(queue) {
-            self.state.write_purge(id, up_to, except, out);
-        } else {
-            for messages in queue.ready_indexes().chunks(MAX_MESSAGES_PER_RECORD) {
-                self.state.write_dequeue(id, messages.to_vec(), out);
-            }
-        }
-        self.last_purges.insert(id, self.state.last_index());
+        self.write_purge_slice(id, out);
     }
 
     /// Purges the oldest ready messages of a long queue. Returns `false` if the rest is for [`Self::purge`].
@@ -61,15 +53,30 @@ impl Primary {
             return false;
         }
         self.write_settled_of(id, out);
-        let Some((up_to, except)) = self.state.queue(id).and_then(first_slice) else { return false };
-        self.last_purges.insert(id, self.state.write_purge(id, up_to, except, out));
+        self.write_purge_slice(id, out);
         self.sessions.channel(origin).purged_ahead += MESSAGES_PER_SLICE;
         true
     }
+
+    /// Removes [`MESSAGES_PER_SLICE`] ready messages, or all if there are fewer.
+    fn write_purge_slice(&mut self, id: QueueId, out: &mut Outputs) {
+        let Some(queue) = self.state.queue(id).filter(|queue| queue.ready() > 0) else { return };
+        if let Some((up_to, except)) = first_slice(queue) {
+            self.state.write_purge(id, up_to, except, out);
+        } else {
+            let messages: Vec<Index> = queue.ready_indexes(MESSAGES_PER_SLICE);
+            self.state.work().add(messages.len());
+            self.state.write_dequeue(id, messages, out);
+        }
+        self.last_purges.insert(id, self.state.last_index());
+    }
 }
 
-/// The last of the oldest [`MESSAGES_PER_SLICE`] ready messages, and the unacknowledged ones before it if they fit a record.
+/// The last of the oldest [`MESSAGES_PER_SLICE`] ready messages, and the unacknowledged ones before it if all fit a record.
 fn first_slice(queue: &Queue) -> Option<(Index, Vec<Index>)> {
+    if queue.unacked() > MAX_MESSAGES_PER_RECORD {
+        return None;
+    }
     let mut except = Vec::new();
     let in_lanes = queue.entries().map(|(index, _)| index).filter(|index| queue.retained.entry(*index).is_none());
     let mut ready = in_lanes.filter(|index| {
@@ -79,5 +86,5 @@ fn first_slice(queue: &Queue) -> Option<(Index, Vec<Index>)> {
     });
     let last = ready.nth(MESSAGES_PER_SLICE - 1)?;
     drop(ready);
-    (except.len() <= MAX_MESSAGES_PER_RECORD).then_some((last, except))
+    Some((last, except))
 }
