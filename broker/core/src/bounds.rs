@@ -200,6 +200,20 @@ pub const MAX_TRANSACTION_COPIES: usize = 1 << 20;
 /// Messages purged, or freed after their queue's deletion, in one slice: a few milliseconds.
 pub const MESSAGES_PER_SLICE: usize = 1 << 15;
 
+/// The units of work after which the release of ended connections and sessions continues in a later step.
+pub(crate) const RELEASE_SLICE_WORK: usize = 1 << 15;
+
+/// Trie nodes, look-ups and comparisons for routing one message, which cannot be sliced. The messages that a transaction's commit
+/// routes again have the same limit together.
+pub(crate) const MAX_ROUTING_STEPS: usize = 1 << 21;
+
+/// The units of work for the dead letters that one commit, refused publish or refused letter causes in its own step. A commit's
+/// other letters follow later, and those of refusals are dropped.
+pub(crate) const MAX_LETTER_WORK: usize = 1 << 17;
+
+/// The queues that one message reaches. Adding it to this many takes about half a second, and their IDs fit a frame.
+pub(crate) const MAX_TARGETS: usize = 1 << 18;
+
 /// Bindings of a deleted queue or exchange that are freed in one slice: a few milliseconds.
 pub const BINDINGS_PER_SLICE: usize = 512;
 

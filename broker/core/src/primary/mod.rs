@@ -41,6 +41,7 @@ use crate::primary::features::transfers::Transfers;
 use crate::primary::features::unused::Unused;
 use crate::primary::features::warnings::Warnings;
 use crate::primary::flows::announcement::Membership;
+use crate::primary::flows::releases::Releases;
 use crate::primary::session::admission::Admission;
 use crate::primary::session::closes::Closes;
 use crate::primary::session::direct_replies::DirectReplies;
@@ -61,6 +62,7 @@ pub(crate) struct Primary {
     passports: Passports,
     admission: Admission,
     closes: Closes,
+    releases: Releases,
     direct_replies: DirectReplies,
     uploads: Uploads,
     transactions: Transactions,
@@ -105,6 +107,7 @@ impl Primary {
             passports: Passports::default(),
             admission: Admission::new(state.last_index()),
             closes: Closes::default(),
+            releases: Releases::default(),
             direct_replies: DirectReplies::default(),
             uploads: Uploads::default(),
             transactions: Transactions::default(),

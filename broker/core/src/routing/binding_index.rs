@@ -86,6 +86,17 @@ impl BindingIndex {
         }
     }
 
+    /// Frees any one binding. Returns `false` if there is none.
+    pub(super) fn free_one(&mut self, exchanges: &mut Exchanges) -> bool {
+        if self.has_deleted() {
+            self.free_deleted(exchanges, 1);
+            return true;
+        }
+        let Some(bound) = self.list.newest().cloned() else { return false };
+        self.remove(exchanges, &bound);
+        true
+    }
+
     /// Including those that are not freed yet.
     pub(crate) fn len(&self) -> usize {
         self.list.len()

@@ -111,6 +111,11 @@ impl BindingList {
         }
     }
 
+    /// It may be hidden.
+    pub(super) fn newest(&self) -> Option<&Arc<Bound>> {
+        self.chunks.values().next_back()?.last().map(|(_, bound)| bound)
+    }
+
     /// Including hidden ones.
     pub(crate) fn len(&self) -> usize {
         self.chunks.values().map(|chunk| chunk.len()).sum()

@@ -1,7 +1,7 @@
 //! Exchanges, and how each kind finds the bindings that match a message. [`crate::state::vhost`] follows
 //! exchange-to-exchange bindings.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use understudy_record::{Binding, ExchangeKind, ExchangeSpec, Index, QueueId, Rep
 use understudy_selector::Candidate;
 
 use crate::arguments::{self, ALTERNATE_EXCHANGE};
+use crate::bounds::MAX_ROUTING_STEPS;
 use crate::collections::arc_set::{ArcSet, remove_from};
 use crate::policy::keys;
 use crate::policy::selection::Applied;
@@ -77,6 +78,9 @@ pub(crate) struct Routed<'a> {
     pub(crate) headers: OnceCell<FieldTable>,
     candidate: OnceCell<Box<Candidate>>,
     batch: &'a RoutingBatch,
+    /// The search steps so far, without those of selectors.
+    steps: Cell<usize>,
+    max_steps: usize,
 }
 
 impl<'a> Routed<'a> {
@@ -90,7 +94,42 @@ impl<'a> Routed<'a> {
         let mut more_keys: Vec<_> = more_keys.iter().filter(|key| *key != routing_key).collect();
         more_keys.sort_unstable();
         more_keys.dedup();
-        Self { routing_key, more_keys, properties, headers: OnceCell::new(), candidate: OnceCell::new(), batch }
+        Self {
+            routing_key,
+            more_keys,
+            properties,
+            headers: OnceCell::new(),
+            candidate: OnceCell::new(),
+            batch,
+            steps: Cell::new(0),
+            max_steps: MAX_ROUTING_STEPS,
+        }
+    }
+
+    /// For a message that has passed the limit before, and can no longer be refused.
+    pub(crate) fn without_limit(self) -> Self {
+        Self { max_steps: usize::MAX, ..self }
+    }
+
+    pub(crate) fn steps(&self) -> usize {
+        self.steps.get()
+    }
+
+    pub(crate) fn add_steps(&self, steps: usize) {
+        self.steps.set(self.steps() + steps);
+    }
+
+    pub(crate) fn note_too_many_targets(&self) {
+        self.add_steps(MAX_ROUTING_STEPS + 1);
+    }
+
+    /// Whether routing has exceeded its steps or its targets. The queues that it found must not be used then.
+    pub(crate) fn is_too_costly(&self) -> bool {
+        self.steps() > self.max_steps
+    }
+
+    fn steps_left(&self) -> usize {
+        self.max_steps.saturating_sub(self.steps())
     }
 
     pub(crate) fn has_one_key(&self) -> bool {
@@ -267,11 +306,15 @@ impl Exchange {
                 self.bindings.iter().for_each(found);
                 0
             }
-            Routes::Topic(trie) if message.has_one_key() => trie.for_each_match(message.routing_key.as_bytes(), found),
-            Routes::Topic(trie) => trie.for_each_match_of_any(message.keys().map(ShortStr::as_bytes), found),
+            Routes::Topic(trie) if message.has_one_key() => {
+                trie.for_each_match(message.routing_key.as_bytes(), message.steps_left(), found)
+            }
+            Routes::Topic(trie) => {
+                trie.for_each_match_of_any(message.keys().map(ShortStr::as_bytes), message.steps_left(), found)
+            }
             Routes::Closed => 0,
             Routes::Headers(index) if index.is_empty() => 0,
-            Routes::Headers(index) => index.for_each_match(message.headers(), found),
+            Routes::Headers(index) => message.headers().len() + index.for_each_match(message.headers(), found),
             Routes::Hash(routes) => {
                 routes.choose(message, is_live).into_iter().for_each(found);
                 routes.len()

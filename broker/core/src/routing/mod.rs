@@ -8,6 +8,7 @@ pub(crate) mod cc_bcc;
 pub(crate) mod consistent_hash;
 pub(crate) mod dedup_keys;
 pub(crate) mod delay;
+pub(crate) mod deleted_routes;
 pub(crate) mod exchange;
 pub(crate) mod header_index;
 pub(crate) mod headers;

@@ -72,9 +72,10 @@ impl TopicTrie {
     }
 
     /// Calls `found` once for each binding whose pattern matches `key`. Returns the number of nodes visited.
-    pub(crate) fn for_each_match<'a>(&'a self, key: &[u8], found: impl FnMut(&'a Arc<Bound>)) -> usize {
+    /// The search is abandoned once that exceeds `limit`.
+    pub(crate) fn for_each_match<'a>(&'a self, key: &[u8], limit: usize, found: impl FnMut(&'a Arc<Bound>)) -> usize {
         let mut visited = 0;
-        self.matching(key, &mut visited).iter().flat_map(|at| self.node(*at).bindings.iter()).for_each(found);
+        self.matching(key, limit, &mut visited).iter().flat_map(|at| self.node(*at).bindings.iter()).for_each(found);
         visited
     }
 
@@ -82,18 +83,22 @@ impl TopicTrie {
     pub(crate) fn for_each_match_of_any<'a, 'k>(
         &'a self,
         keys: impl Iterator<Item = &'k [u8]>,
+        limit: usize,
         mut found: impl FnMut(&'a Arc<Bound>),
     ) -> usize {
         let (mut known, mut visited) = (HashSet::new(), 0);
         for key in keys {
-            let matching = self.matching(key, &mut visited).into_iter().filter(|at| known.insert(*at));
+            let matching = self.matching(key, limit, &mut visited).into_iter().filter(|at| known.insert(*at));
             matching.flat_map(|at| self.node(at).bindings.iter()).for_each(&mut found);
+            if visited > limit {
+                break;
+            }
         }
         visited
     }
 
     /// The nodes at which the key ends, without duplicates.
-    fn matching(&self, key: &[u8], visited: &mut usize) -> Vec<NodeId> {
+    fn matching(&self, key: &[u8], limit: usize, visited: &mut usize) -> Vec<NodeId> {
         let (mut here, mut next) = (Vec::with_capacity(8), Vec::with_capacity(8));
         self.reach(ROOT, &mut here);
         for word in words(key) {
@@ -106,6 +111,14 @@ impl TopicTrie {
                 }
                 let followed = [node.words.get(word).copied(), node.star];
                 followed.into_iter().flatten().for_each(|child| self.reach(child, &mut next));
+                if next.len() > limit {
+                    break;
+                }
+            }
+            // A run of `#` reaches many nodes from one.
+            *visited += next.len().saturating_sub(here.len());
+            if *visited > limit {
+                return Vec::new();
             }
             // Continue only once from a node that was reached by two paths.
             next.sort_unstable();
@@ -206,7 +219,7 @@ mod tests {
 
     fn matches(trie: &TopicTrie, key: &str) -> Vec<String> {
         let mut found = Vec::new();
-        trie.for_each_match(key.as_bytes(), |binding| found.push(binding.routing_key.to_string()));
+        trie.for_each_match(key.as_bytes(), usize::MAX, |binding| found.push(binding.routing_key.to_string()));
         found.sort();
         found
     }
@@ -250,7 +263,7 @@ mod tests {
         ["a.*", "#", "*.b", "c"].map(binding).into_iter().for_each(|binding| trie.insert(binding));
         let mut found = Vec::new();
         let keys = ["a.b", "a.c", "x.b"].map(str::as_bytes);
-        trie.for_each_match_of_any(keys.into_iter(), |binding| found.push(binding.routing_key.to_string()));
+        trie.for_each_match_of_any(keys.into_iter(), usize::MAX, |binding| found.push(binding.routing_key.to_string()));
         found.sort();
         assert_eq!(found, ["#", "*.b", "a.*"]);
     }

@@ -4,6 +4,7 @@ use understudy_record::{
     Admin, Binding, Destination, ExchangeSpec, Index, QueueId, QueueSpec, Record, ShortStr, VhostId,
 };
 
+use crate::bounds::BINDINGS_PER_SLICE;
 use crate::memory::{binding_bytes, exchange_bytes};
 use crate::queue::Queue;
 use crate::queue::footprint::Footprint;
@@ -116,8 +117,9 @@ impl State {
         }
     }
 
-    /// Frees up to `count` bindings of deleted queues and exchanges.
+    /// Frees up to `count` bindings of deleted queues and exchanges, and as many of deleted virtual hosts.
     pub(crate) fn free_deleted_bindings(&mut self, count: usize) {
+        self.deleted_routes.pop_if(|routes| routes.free(count));
         let Some(id) = self.unbinding.pop_first() else { return };
         self.vhosts.get_mut(id).into_iter().for_each(|vhost| vhost.free_deleted_bindings(count));
         self.note_unbinding(id);
@@ -156,6 +158,8 @@ impl State {
                         self.deleted.extend(queue.into_entries());
                     }
                 }
+                self.deleted_routes.push(vhost.into_routes());
+                self.free_deleted_bindings(BINDINGS_PER_SLICE);
                 self.accounts.forget_vhost(*id);
                 self.parameters.forget_vhost(*id);
                 self.delete_branches_of(*id);

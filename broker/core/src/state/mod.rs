@@ -46,6 +46,7 @@ use crate::queue::entry::Entry;
 use crate::queue::evict::Evictable;
 use crate::queue::table::Queues;
 use crate::queue::tally::Tally;
+use crate::routing::deleted_routes::DeletedRoutes;
 use crate::routing::exchange::Routed;
 use crate::state::accounts::Accounts;
 use crate::state::divergence::Difference;
@@ -63,6 +64,7 @@ pub(crate) struct State {
     deleted: VecDeque<Slots<Entry>>,
     /// Virtual hosts that may have bindings of deleted queues and exchanges left to free.
     unbinding: BTreeSet<VhostId>,
+    deleted_routes: Vec<DeletedRoutes>,
     /// The queues whose rules the last policy change affected, each with whether `expires` changed.
     changed_rules: Vec<(QueueId, bool)>,
     work: Work,
@@ -264,9 +266,9 @@ impl State {
         self.writers[0] != self.writers[1]
     }
 
-    /// Whether deleted queues and exchanges still have messages or bindings to free.
+    /// Whether deleted queues, exchanges and virtual hosts still have messages or bindings to free.
     pub(crate) fn has_deleted(&self) -> bool {
-        !self.deleted.is_empty() || !self.unbinding.is_empty()
+        !self.deleted.is_empty() || !self.unbinding.is_empty() || !self.deleted_routes.is_empty()
     }
 
     pub(crate) fn is_durable(&self, id: QueueId) -> bool {

@@ -14,7 +14,7 @@ use understudy_record::{
     VhostId, VhostLimits, VhostPlacement, VhostRole, VhostSpec,
 };
 
-use crate::bounds::{BINDINGS_PER_SLICE, KEY_BYTES};
+use crate::bounds::{BINDINGS_PER_SLICE, KEY_BYTES, MAX_TARGETS};
 use crate::command::DEFAULT_VHOST;
 use crate::memory::{MemoryUse, exchange_bytes};
 use crate::policy::name_prefix::SortedNames;
@@ -22,6 +22,7 @@ use crate::policy::selection::{Policies, Target};
 use crate::routing::binding_index::{BindingIndex, Exchanges};
 use crate::routing::binding_list::Bound;
 use crate::routing::dedup_keys::Keys;
+use crate::routing::deleted_routes::DeletedRoutes;
 use crate::routing::exchange::{Exchange, Routed};
 use crate::state::error::ApplyError;
 use crate::work::Work;
@@ -156,6 +157,10 @@ impl Vhost {
         self.bindings.free_deleted(&mut self.exchanges, count);
     }
 
+    pub(super) fn into_routes(self) -> DeletedRoutes {
+        DeletedRoutes::new(self.bindings, self.exchanges)
+    }
+
     // ---- reading
 
     pub(crate) fn role(&self) -> Option<&VhostRole> {
@@ -268,7 +273,7 @@ impl Vhost {
 
     /// The queues that a message published to `exchange` reaches, sorted and without duplicates. Routing follows
     /// exchange-to-exchange bindings, and the alternate exchange if no binding matches. Each exchange is visited once,
-    /// so cycles terminate.
+    /// so cycles terminate. The result is incomplete if [`Routed::is_too_costly`] afterwards.
     pub(crate) fn route(&self, exchange: &ShortStr, message: &Routed<'_>, work: &Work) -> Vec<QueueId> {
         if exchange.is_empty() && message.has_one_key() {
             return self.names.get(message.routing_key).copied().into_iter().collect();
@@ -287,18 +292,21 @@ impl Vhost {
         // Each binding adds at most one target, however many routing keys match.
         let mut targets = Vec::new();
         let mut onward = NextExchanges::default();
-        let mut steps = self.collect_matches(exchange, message, &mut targets, &mut onward, &mut observe);
+        message.add_steps(self.collect_matches(exchange, message, &mut targets, &mut onward, &mut observe));
         let mut visited = 0;
-        while let Some(next) = onward.order.get(visited).copied() {
+        while let Some(next) = onward.order.get(visited).copied().filter(|_| !message.is_too_costly()) {
             visited += 1;
             if next != exchange {
-                steps += self.collect_matches(next, message, &mut targets, &mut onward, &mut observe);
+                message.add_steps(self.collect_matches(next, message, &mut targets, &mut onward, &mut observe));
             }
         }
-        work.add(visited + (steps + message.selector_steps() + targets.len()) / ROUTING_STEPS_PER_UNIT);
+        work.add(visited + (message.steps() + message.selector_steps() + targets.len()) / ROUTING_STEPS_PER_UNIT);
         if targets.len() > 1 {
             targets.sort_unstable();
             targets.dedup();
+            if targets.len() > MAX_TARGETS {
+                message.note_too_many_targets();
+            }
         }
         targets
     }

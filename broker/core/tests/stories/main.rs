@@ -28,6 +28,7 @@ mod harness;
 mod immediate;
 mod large;
 mod limits;
+mod long_steps;
 mod long_waits;
 mod memory;
 mod memory_confirms;

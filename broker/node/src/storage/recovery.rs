@@ -88,6 +88,10 @@ impl Rebuild {
         {
             let index = frame.position.index;
             let applied = self.core.apply(index, &frame.decode_record()?);
+            // Later records may need this memory, and no client is waiting.
+            while self.core.has_deleted() {
+                self.core.free_deleted();
+            }
             self.applied = index;
             self.check(index, applied);
         }

@@ -156,8 +156,10 @@ impl Primary {
         let closed = self.end_connections(|_, connection| connection.vhost == vhost, out);
         let queues: BTreeSet<QueueId> = self.state.vhost(vhost).queue_ids().collect();
         let gate = self.state.write(Record::Admin(Admin::VhostDelete { vhost }), out);
-        // No consumer is left to cancel.
+        // The remaining consumers belong to closed connections, and need no cancel.
         queues.into_iter().for_each(|id| _ = self.forget_queue(id, gate, out));
+        // Only now, so that nothing has to be requeued.
+        self.complete_releases(vhost, out);
         self.closes.force_after(gate, closed, failure);
     }
 

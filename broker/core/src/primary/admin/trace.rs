@@ -69,6 +69,9 @@ impl Primary {
         if routed.has_exhausted_selectors() {
             return Err("a publish would be refused: the subscribers' selectors take too long for it".to_owned());
         }
+        if routed.is_too_costly() {
+            return Err("a publish would be refused: routing it takes too long".to_owned());
+        }
         let mut accepting: Vec<QueueId> = targets.clone();
         self.router().remove_duplicates(&mut accepting, properties, &batch);
         let full: Vec<QueueId> = self.router().remove_full(&mut accepting, 1);

@@ -3,6 +3,7 @@
 //! | Dead letter | At most once (the default) | At least once |
 //! | --- | --- | --- |
 //! | No exchange, no route, or only routes that form a cycle | dropped | retained |
+//! | Routing exceeds its limit | dropped | retained |
 //! | A target is full and rejects publishes | that target does not get it | retained until every target has room |
 //! | A target or exchange knows its deduplication key | dropped there | dropped there |
 //!
@@ -19,7 +20,7 @@ use understudy_protocol::discovery::PULLED_AGAIN_HEADER;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
 
-use crate::bounds::RETAINED_LETTERS_SINCE;
+use crate::bounds::{MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
 use crate::context::Context;
 use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::features::dead_letters::DeadLetters;
@@ -36,10 +37,15 @@ use crate::state::State;
 /// Consumers whose free prefetch counts as room in a full queue. The bound keeps the cost per letter constant.
 const MAX_COUNTED_CONSUMERS: usize = 64;
 
+/// Rewriting this many bytes of a letter's properties is one unit of work.
+const LETTER_BYTES_PER_UNIT: usize = 64;
+
 /// Why a dead letter stays in its source queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
     NoRoute,
+    /// Routing it exceeds the limit.
+    TooCostly,
     /// The first of its targets that has no room.
     TargetFull(QueueId),
 }
@@ -152,12 +158,14 @@ impl<'a> Router<'a> {
             return Ok(self.route_at_most_once(source, letter, batch));
         }
         let targets = self.letter_targets(source, &letter, batch);
+        let (is_too_costly, targets) = (targets.is_none(), targets.unwrap_or_default());
         // Until every replica can retain letters, exceeding a target's limit is better than losing one.
         if self.retains_letters(source) {
             // A retained letter that returns to its own queue takes the room that it frees.
             let moves_within = |id: QueueId| id == source.id && source.retained.reason(index).is_some();
             let is_full = |id: &QueueId| !moves_within(*id) && self.is_full_for(*id, &letter.message, batch);
             let obstacle = match targets.is_empty() {
+                true if is_too_costly => Some(Obstacle::TooCostly),
                 true => (!batch.is_duplicate() && !source.is_internal()).then_some(Obstacle::NoRoute),
                 false => targets.iter().copied().find(is_full).map(Obstacle::TargetFull),
             };
@@ -186,7 +194,13 @@ impl<'a> Router<'a> {
     /// Routes the letter of a publish that the full queue has rejected. Returns none unless the queue asks for that.
     pub(crate) fn route_refused(&self, id: QueueId, message: &Message, batch: &RoutingBatch) -> Vec<RoutedMessage> {
         let Some(queue) = self.state.queue(id).filter(|queue| dead_letters_refused(queue)) else { return Vec::new() };
-        self.route_at_most_once(queue, self.letter(queue, message, Reason::MaxLength), batch)
+        self.route_at_most_once(queue, self.refused_letter(queue, message), batch)
+    }
+
+    fn refused_letter(&self, queue: &Queue, message: &Message) -> Letter {
+        let letter = self.letter(queue, message, Reason::MaxLength);
+        self.state.work().add(letter.message.properties.len() / LETTER_BYTES_PER_UNIT);
+        letter
     }
 
     fn retains_letters(&self, queue: &Queue) -> bool {
@@ -198,14 +212,15 @@ impl<'a> Router<'a> {
         let is_large = letter.message.parts.is_some();
         let (mut routed, mut onward, mut visited) = (Vec::new(), VecDeque::new(), BTreeSet::new());
         let mut next = Some(letter);
-        while let Some(letter) = next {
-            let mut targets = self.letter_targets(source, &letter, batch);
+        let end: usize = self.state.work().units().saturating_add(MAX_LETTER_WORK);
+        while let Some(letter) = next.filter(|_| self.state.work().units() <= end) {
+            let mut targets = self.letter_targets(source, &letter, batch).unwrap_or_default();
             let full = targets.extract_if(.., |id| self.is_full_for(*id, &letter.message, batch));
             for queue in full.filter_map(|id| self.state.queue(id)) {
-                if !dead_letters_refused(queue) {
+                if !dead_letters_refused(queue) || self.state.work().units() > end {
                     batch.note_dropped_by(queue.id);
                 } else if visited.insert(queue.id) {
-                    onward.push_back(self.letter(queue, &letter.message, Reason::MaxLength));
+                    onward.push_back(self.refused_letter(queue, &letter.message));
                 }
             }
             routed.extend(self.address(letter.message, targets, batch));
@@ -215,12 +230,13 @@ impl<'a> Router<'a> {
         routed
     }
 
-    fn letter_targets(&self, source: &Queue, letter: &Letter, batch: &RoutingBatch) -> Vec<QueueId> {
+    /// `None` if routing exceeds its limit.
+    fn letter_targets(&self, source: &Queue, letter: &Letter, batch: &RoutingBatch) -> Option<Vec<QueueId>> {
         let Message { routing_key, properties, exchange, .. } = &letter.message;
         let routed = Routed::new(routing_key, &letter.more_keys, properties, batch);
         let mut targets = self.state.route(source.vhost, source.delaying_exchange().unwrap_or(exchange), &routed);
         targets.retain(|id| self.state.queue(*id).is_some_and(|queue| !letter.forms_cycle(&queue.spec.name)));
-        targets
+        (!routed.is_too_costly()).then_some(targets)
     }
 
     /// Letters are written in batches, before consumers can take any. So that a batch does not overflow a queue whose

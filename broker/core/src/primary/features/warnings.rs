@@ -65,6 +65,9 @@ impl Warnings {
 
     pub(crate) fn report_retained(&mut self, id: QueueId, obstacle: Obstacle, state: &State, cx: &Context) {
         let warning = match obstacle {
+            Obstacle::TooCostly => {
+                "messages stay here because routing them takes too long; use fewer wildcard patterns or bound queues"
+            }
             _ if state.queue(id).is_some_and(Queue::is_internal) => {
                 "delayed messages that are due stay in this exchange until their target queues have room"
             }

@@ -44,14 +44,17 @@ impl Primary {
         let Some(connection) = self.sessions.get_mut(id) else { return false };
         connection.writable = false;
         match connection.channels().keys().next().copied() {
-            Some(channel) => self.close_channel(Origin { connection: id, channel }, self.reason_at_end(id), out),
+            Some(channel) => {
+                let reason = self.releases.reason_of(id).unwrap_or_else(|| self.reason_at_end(id));
+                self.close_channel(Origin { connection: id, channel }, reason, out);
+            }
             None => return self.sessions.pop_exclusive_queue(id).map(|queue| self.delete_queue(queue, out)).is_some(),
         }
         true
     }
 
     pub(crate) fn handle_writable(&mut self, id: ConnectionId, writable: bool) {
-        let Some(connection) = self.sessions.get_mut(id) else { return };
+        let Some(connection) = self.sessions.get_mut(id).filter(|it| !it.failed) else { return };
         if !std::mem::replace(&mut connection.writable, writable) && writable {
             // All at once, because consumers without acknowledgements are not subject to the channel's limit.
             self.origins(id)
@@ -70,9 +73,9 @@ impl Primary {
             _ => RequeueReason::ConsumerFailed,
         };
         if error.code.is_hard() || origin.channel == ChannelId::CONNECTION {
-            self.end_session_of(origin.connection, out);
-            self.sessions.get_mut(origin.connection).into_iter().for_each(|connection| connection.failed = true);
-            self.close_channels(origin.connection, reason, out);
+            if !self.defer_release(origin.connection, reason, out) {
+                self.close_channels(origin.connection, reason, out);
+            }
             return origin.emit(EffectKind::CloseConnection { error }, out);
         }
         let failed = self.sessions.fail_channel(origin);
@@ -120,7 +123,8 @@ impl Primary {
         out: &mut Outputs,
     ) {
         self.end_session_of(id, out);
-        self.close_channels(id, reason, out);
+        self.close_channels(id, self.releases.reason_of(id).unwrap_or(reason), out);
+        self.releases.forget(id);
         while let Some(queue) = self.sessions.pop_exclusive_queue(id) {
             self.delete_queue(queue, out);
         }
@@ -177,7 +181,7 @@ impl Primary {
         self.direct_replies.remove(origin);
         self.activity.channels_closed += u64::from(!origin.connection.is_internal());
         let left = channel.consumers.values().filter_map(|id| self.remove_consumer(*id)).collect();
-        self.state.work().add(channel.consumers.len() + channel.deliveries.len());
+        self.state.work().add(channel.release_work());
         let transaction = self.transactions.close(&mut channel).unwrap_or_default();
         let unacked = channel.deliveries.iter().chain(transaction.settled.iter().map(|(_, unacked, _)| *unacked));
         let mut handed_out = Vec::new();

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use understudy_protocol::{DeliveryId, MethodId};
 use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
 
-use crate::bounds::{MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN};
+use crate::bounds::{
+    MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN, MAX_UNACKED_PER_CHANNEL,
+};
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error;
 use crate::inspection::Handout;
@@ -43,6 +45,7 @@ impl Primary {
         self.begin_marks(out);
         let more_to_revoke = self.admission.has_rechecks() && self.continue_revocation(out);
         let have_expired = self.expire_sessions(out);
+        let more_to_release = self.continue_releases(out);
         self.end_overdue_pause();
         self.time_out_branches(out);
         self.write_settled(out);
@@ -72,9 +75,7 @@ impl Primary {
         self.maintain_memory(out);
         let more_letters = self.write_dead_letters(out);
         let more_unused = self.delete_unused(out);
-        for (origin, timeout) in self.ack_timeouts.overdue(&mut self.sessions, &self.state, &self.cx) {
-            self.fail(origin, error::acknowledgement_timed_out(origin.channel, timeout).of(MethodId::NONE), out);
-        }
+        self.close_overdue_channels(out);
         if let Some(wait) = self.long_waits.check(&self.sessions, &self.loads, &self.state, &self.cx) {
             self.warnings.warn("slow request", &wait, &self.cx);
         }
@@ -82,6 +83,7 @@ impl Primary {
         self.renew_marks(out);
         self.report_progress(out);
         have_expired
+            || more_to_release
             || more_to_revoke
             || more_to_drop
             || more_to_remove
@@ -110,6 +112,17 @@ impl Primary {
         }
         self.state.hand_out(id, index);
         true
+    }
+
+    /// Stops after the work of one full channel. The next check finds the others again.
+    fn close_overdue_channels(&mut self, out: &mut Outputs) {
+        let end: usize = self.state.work().units().saturating_add(MAX_UNACKED_PER_CHANNEL);
+        for (origin, timeout) in self.ack_timeouts.overdue(&mut self.sessions, &self.state, &self.cx) {
+            self.fail(origin, error::acknowledgement_timed_out(origin.channel, timeout).of(MethodId::NONE), out);
+            if self.state.work().units() >= end {
+                break;
+            }
+        }
     }
 
     fn run_queues(&mut self, out: &mut Outputs) {

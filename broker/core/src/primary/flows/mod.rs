@@ -12,6 +12,7 @@ pub(crate) mod delivery;
 mod memory;
 pub(crate) mod paging;
 pub(crate) mod promotion;
+pub(crate) mod releases;
 mod searching;
 pub(crate) mod serving;
 pub(crate) mod stamps;

@@ -108,6 +108,7 @@ impl Primary {
     pub(in crate::primary) fn close_unadmitted(&mut self, vhost: VhostId, failure: Failure, out: &mut Outputs) {
         let closes_all = self.check_served(vhost).is_err();
         self.close_connections(|id, it| it.vhost == vhost && (closes_all || is_client(id, &it.info)), failure, out);
+        self.complete_releases(vhost, out);
     }
 
     /// Closes these connections once everything that is in the log then is committed.
@@ -122,7 +123,7 @@ impl Primary {
         self.closes.emit_forced(self.cx.committed, out);
     }
 
-    /// Releases what the connections hold and ignores their further commands. Returns them in order.
+    /// Releases what the connections hold, in slices if it is much, and ignores their further commands. Returns them in order.
     pub(in crate::primary) fn end_connections(
         &mut self,
         ends: impl Fn(ConnectionId, &Connection) -> bool,
@@ -132,7 +133,9 @@ impl Primary {
             self.sessions.iter().filter(|(id, it)| !it.failed && ends(*id, it)).map(|(id, _)| id).collect();
         ended.sort_unstable();
         for id in &ended {
-            self.sessions.get_mut(*id).into_iter().for_each(|connection| connection.failed = true);
+            if self.defer_release(*id, RequeueReason::Interrupted, out) {
+                continue;
+            }
             self.release_connection(*id, RequeueReason::Interrupted, out);
             if self.sessions.get(*id).is_some_and(|connection| connection.is_detached) {
                 self.sessions.remove(*id);

@@ -9,6 +9,7 @@ use understudy_record::variant::{ExtraVariant, Variant, is_broken};
 use understudy_record::{Index, Message, OutcomeKind, QueueId, ShortStr};
 
 use crate::arguments;
+use crate::bounds::MAX_LETTER_WORK;
 use crate::command::{Account, ConnectionInfo, LINK_USER, Publish};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
@@ -60,6 +61,13 @@ impl Primary {
                 "the subscribers' selectors take too long for this message; shorten its properties or simplify them",
             ));
         }
+        if routed.is_too_costly() {
+            self.state.write_discard(parts.as_ref(), out);
+            return Err(precondition_failed(
+                "routing this message takes too long; use fewer CC and BCC keys, wildcard patterns or bound queues",
+            ));
+        }
+        let steps: usize = routed.steps() + routed.selector_steps();
         if targets.is_empty() && publish.exchange.is_empty() {
             let here = self.state.vhost(vhost);
             // Dropping it as unroutable would confirm a message for a queue that does exist.
@@ -77,6 +85,8 @@ impl Primary {
         if self.transactions.are_in_use() && self.sessions.channel(origin).transaction().is_some() {
             let (parts, reroute_with) =
                 (message.parts.clone(), (is_duplicate || !seen.is_empty()).then_some(more_keys));
+            let added = self.sessions.channel(origin).add_rerouting(if reroute_with.is_some() { steps } else { 0 });
+            added.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
             let held = HeldPublish {
                 routed: RoutedMessage { message, targets, seen: Vec::new() },
                 mandatory,
@@ -222,14 +232,19 @@ impl Primary {
     }
 
     /// The `full` queues reject the message and may dead-letter it; the others still take it. The parts of a large message go
-    /// to the first message written, and the other copies are dropped: the publisher gets a nack and still has it.
+    /// to the first message written, and the other copies are dropped: the publisher gets a nack and still has it. So are
+    /// the letters beyond [`MAX_LETTER_WORK`].
     fn publish_refused(&mut self, message: Message, targets: Vec<QueueId>, full: &[QueueId], out: &mut Outputs) {
         let mut parts = message.parts.clone();
         if !targets.is_empty() {
             parts = None;
             self.write_publish(RoutedMessage { message: message.clone(), targets, seen: Vec::new() }, out);
         }
+        let end: usize = self.state.work().units().saturating_add(MAX_LETTER_WORK);
         for id in full {
+            if self.state.work().units() > end {
+                break;
+            }
             let batch = RoutingBatch::at(self.cx.time.wall_ms);
             let letters = self.router().route_refused(*id, &message, &batch);
             self.state.write_seen(batch.orphans(), true, out);

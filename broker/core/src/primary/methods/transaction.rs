@@ -16,7 +16,7 @@ use understudy_record::{
     DeathReason as Reason, Index, Message, OutcomeKind, QueueId, Record, Rejection, Settled, VhostId,
 };
 
-use crate::bounds::TRANSACTIONS_SINCE;
+use crate::bounds::{MAX_LETTER_WORK, TRANSACTIONS_SINCE};
 use crate::command::is_reply_queue;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
@@ -173,7 +173,7 @@ impl Primary {
         let RoutedMessage { message, targets, seen } = &mut held.routed;
         let mut is_duplicate = false;
         if let Some(more_keys) = &held.reroute_with {
-            let routed = Routed::new(&message.routing_key, more_keys, &message.properties, batch);
+            let routed = Routed::new(&message.routing_key, more_keys, &message.properties, batch).without_limit();
             *targets = self.state.route(vhost, &message.exchange, &routed);
             (*seen, is_duplicate) = batch.passed();
         }
@@ -215,6 +215,7 @@ impl Primary {
         batch: &RoutingBatch,
     ) -> Outcome {
         let (mut outcome, mut settled, mut copies) = (Outcome::default(), Settlements::default(), 0);
+        let end: usize = self.state.work().units().saturating_add(MAX_LETTER_WORK);
         for (id, index, settlement) in deliveries {
             self.count_acknowledgement(id, settlement);
             let Some(queue) = self.state.queue(id).filter(|queue| !queue.is_stream()) else { continue };
@@ -223,7 +224,9 @@ impl Primary {
                 batch.leave(id, index);
             }
             if let Fate::DeadLettered(reason) = fate {
-                let has_room = copies < MAX_LETTER_COPIES && !self.shares.is_full(queue.vhost, &self.cx);
+                let has_room = copies < MAX_LETTER_COPIES
+                    && self.state.work().units() <= end
+                    && !self.shares.is_full(queue.vhost, &self.cx);
                 let route = || self.router().route_rejected(queue, index, reason, batch);
                 let Some(letters) = has_room.then(route).flatten() else {
                     batch.stay(id, index);

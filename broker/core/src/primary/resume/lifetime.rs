@@ -7,6 +7,7 @@ use understudy_protocol::{ChannelId, MethodId};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId, Record, SessionChange, SessionId};
 
+use crate::bounds::RELEASE_SLICE_WORK;
 use crate::command::ConnectionId;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
@@ -84,7 +85,11 @@ impl Primary {
 
     /// Does one step's share. Returns whether it ended any session.
     pub(crate) fn expire_sessions(&mut self, out: &mut Outputs) -> bool {
+        let end: usize = self.state.work().units().saturating_add(RELEASE_SLICE_WORK);
         for expired in 0..MAX_EXPIRIES_PER_STEP {
+            if self.state.work().units() > end {
+                break;
+            }
             let is_wanted =
                 |id, own| self.state.queue(id).is_some_and(Queue::is_hold_harmful) || self.consumers.has_other(id, own);
             let Some(session) = self.links.pop_expired(is_wanted, &self.cx) else { return expired > 0 };
@@ -110,7 +115,10 @@ impl Primary {
         }
         match self.links.connection_of(session) {
             Some(id) if self.sessions.get(id).is_some_and(|connection| connection.is_detached) => {
-                self.connection_closed(id, self.reason_at_end(id), out);
+                let reason = self.reason_at_end(id);
+                if !self.defer_release(id, reason, out) {
+                    self.connection_closed(id, reason, out);
+                }
             }
             Some(connection) => {
                 self.fail(Origin { connection, channel: ChannelId::CONNECTION }, failure.of(MethodId::NONE), out);

@@ -8,7 +8,7 @@ use understudy_protocol::{ChannelId, DeliveryTag};
 use understudy_record::branch::Xid;
 use understudy_record::{Index, QueueId, ShortStr, VhostId};
 
-use crate::bounds::MAX_UNACKED_PER_CHANNEL;
+use crate::bounds::{MAX_ROUTING_STEPS, MAX_UNACKED_PER_CHANNEL};
 use crate::command::{Command, ConnectionId, ConnectionInfo};
 use crate::effect::EffectKind;
 use crate::error::{self, Failure, precondition_failed};
@@ -24,6 +24,7 @@ use crate::primary::session::reply::{Answer, Get, Reply};
 use crate::primary::session::spread_request::SpreadRequests;
 use crate::routing::batch::RoutedMessage;
 use crate::state::State;
+use crate::state::apply_topology::TOPOLOGY_WORK;
 
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -83,6 +84,8 @@ pub(crate) struct Transaction {
     pub(super) part_bytes: u64,
     /// Its messages, counted once for each target queue.
     pub(super) copies: usize,
+    /// The routing steps of the messages that the commit routes again.
+    pub(super) rerouting_steps: usize,
     pub(crate) branch: Option<OpenBranch>,
 }
 
@@ -139,6 +142,12 @@ impl Connection {
         self.channels.get(&channel).map(Box::as_ref).filter(|channel| !channel.closing)
     }
 
+    /// The units of work for closing its channels and deleting its exclusive queues.
+    pub(crate) fn release_work(&self) -> usize {
+        let channels: usize = self.channels.values().map(|channel| channel.release_work()).sum();
+        channels + self.exclusive_queues.len() * TOPOLOGY_WORK
+    }
+
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }
@@ -191,6 +200,24 @@ impl Connection {
 impl Channel {
     pub(crate) fn transaction(&self) -> Option<&Transaction> {
         self.transaction.as_deref()
+    }
+
+    /// The units of work for closing it.
+    pub(crate) fn release_work(&self) -> usize {
+        self.consumers.len() + self.deliveries.len() + self.transaction().map_or(0, |it| it.settled.len())
+    }
+
+    /// Adds to the routing that its transaction's commit has to repeat. Call it before holding any publish.
+    pub(crate) fn add_rerouting(&mut self, steps: usize) -> Result<(), Failure> {
+        let Some(transaction) = &mut self.transaction else { return Ok(()) };
+        transaction.rerouting_steps =
+            steps + if transaction.published.is_empty() { 0 } else { transaction.rerouting_steps };
+        if transaction.rerouting_steps > MAX_ROUTING_STEPS {
+            return Err(precondition_failed(
+                "routing this transaction takes too long; commit fewer messages at a time",
+            ));
+        }
+        Ok(())
     }
 
     fn describe(&self, number: ChannelId) -> ChannelDescription {
