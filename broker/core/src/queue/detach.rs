@@ -2,6 +2,9 @@
 //!
 //! A message keeps its whole buffer alive, but the cache is charged only for the message. Most messages are consumed at once, so
 //! only those are copied that are still resident after a whole *generation* of later input.
+//!
+//! A message's record also keeps the buffer, until every backup has it. The limits on records cover that only if the rest of the
+//! buffer is in records too. After input that is not, as many bytes of later messages are therefore copied at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +29,8 @@ pub(crate) struct Attached {
     current: Vec<(QueueId, Index)>,
     previous: Vec<(QueueId, Index)>,
     input_bytes: usize,
+    /// The bytes of messages that are still to be copied at once.
+    unlogged_bytes: usize,
     ends_at: Duration,
 }
 
@@ -37,6 +42,20 @@ impl Attached {
     /// Call it for every publish, even if it reaches no queue.
     pub(crate) fn note_input(&mut self, bytes: usize) {
         self.input_bytes += PUBLISH_BYTES + bytes;
+    }
+
+    /// Call it before logging a publish.
+    #[inline]
+    pub(crate) fn detach_if_sparse(&mut self, message: &mut Message) {
+        if self.unlogged_bytes > 0 {
+            self.unlogged_bytes = self.unlogged_bytes.saturating_sub(message.properties.len() + message.body.len());
+            *message = detached(message);
+        }
+    }
+
+    /// Call it for a publish that no record will refer to.
+    pub(crate) fn note_unlogged(&mut self, message: &Message) {
+        self.unlogged_bytes = GENERATION_BYTES.min(self.unlogged_bytes + message.properties.len() + message.body.len());
     }
 
     /// Copies the previous generation if the current one is complete.

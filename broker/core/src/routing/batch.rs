@@ -33,6 +33,8 @@ struct BatchChanges {
     incoming: RefCell<BTreeMap<QueueId, (u64, u64)>>,
     /// Full queues that have rejected a dead letter.
     dropped_by: RefCell<BTreeSet<QueueId>>,
+    /// Queues whose dead letters were dropped, because routing them exceeded its limit.
+    too_costly: RefCell<BTreeSet<QueueId>>,
 }
 
 impl RoutingBatch {
@@ -106,6 +108,14 @@ impl RoutingBatch {
 
     pub(crate) fn note_dropped_by(&self, queue: QueueId) {
         self.changes().dropped_by.borrow_mut().insert(queue);
+    }
+
+    pub(crate) fn note_too_costly(&self, source: QueueId) {
+        self.changes().too_costly.borrow_mut().insert(source);
+    }
+
+    pub(crate) fn too_costly(&self) -> BTreeSet<QueueId> {
+        self.changes.get().map_or_else(BTreeSet::new, |changes| changes.too_costly.take())
     }
 
     pub(crate) fn dropped_by(&self) -> BTreeSet<QueueId> {

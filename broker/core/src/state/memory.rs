@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::memory::{MemoryUse, SHARED_MESSAGE_BYTES};
+use crate::queue::detach::Attached;
 use crate::state::State;
 use crate::state::vhost::Vhost;
 
@@ -28,9 +29,8 @@ impl State {
         self.grown_bytes
     }
 
-    /// Call it for every publish, with the size of its content.
-    pub(crate) fn note_input(&mut self, bytes: usize) {
-        self.attached.note_input(bytes);
+    pub(crate) fn attached_mut(&mut self) -> &mut Attached {
+        &mut self.attached
     }
 
     pub(crate) fn detach_messages(&mut self, now: Duration) {

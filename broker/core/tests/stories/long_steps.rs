@@ -209,3 +209,13 @@ fn full_queues_that_dead_letter_to_each_other_take_bounded_work() {
     say(&mut desk, 1, [publish_to("amq.fanout", "", "m")]);
     assert!(desk.core.take_work() < 1 << 18);
 }
+
+#[test]
+fn a_dead_letter_that_takes_too_long_to_route_is_reported() {
+    let mut desk = shop();
+    bind_costly_pattern(&mut desk, "amq.topic");
+    let source = declare_with("source", "", arguments(&[("x-dead-letter-exchange", text_value("amq.topic"))]));
+    say(&mut desk, 1, [source, consume("source", "c", ""), with_keys("", "source", 300, FieldTable::new())]);
+    say(&mut desk, 1, [nack(0, true, false)]);
+    assert!(desk.core.take_warnings().concat().contains("dead letters are lost because routing them takes too long"));
+}

@@ -189,3 +189,15 @@ fn a_waiting_message_does_not_keep_its_read_buffer() {
         assert!(core.resident_bytes() + core.transaction_bytes() >= 100 && buffer.is_unique());
     }
 }
+
+#[test]
+fn a_record_does_not_keep_a_read_buffer_whose_other_messages_were_dropped() {
+    let (mut story, buffer) = (tenants(), Bytes::from(vec![b'x'; 65_536]));
+    let commands = [("missing", 100..60_000), ("a", 0..100)].map(|(queue, range)| {
+        let Command::BasicPublish(mut publish) = publish(queue, "") else { unreachable!() };
+        publish.body = buffer.slice(range).into();
+        Command::BasicPublish(publish)
+    });
+    story.say(1, 1, commands);
+    assert!(story.core.resident_bytes() >= 100 && buffer.is_unique());
+}

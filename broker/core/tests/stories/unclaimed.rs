@@ -75,3 +75,14 @@ fn no_part_of_a_refused_publish_is_stored() {
         log 4 part 'allowed'
     "#]]);
 }
+
+#[test]
+fn a_translator_that_starts_again_leaves_no_part_behind() {
+    let (mut core, id) = (with_two_connections(), ConnectionId::FIRST_TRANSLATOR);
+    core.connection_opened(id, ConnectionInfo::default()).unwrap();
+    let start = || [begin(publish("q", "framing")), part("content")];
+    assert_eq!((send(&mut core, id.0, 1, start()), core.parts()), (None, 2));
+    assert_eq!((send(&mut core, id.0, 1, [begin(publish("q", ""))]), core.parts()), (None, 0));
+    let whole = start().into_iter().chain([declare("q", ""), publish("q", "end")]);
+    assert_eq!((send(&mut core, id.0, 1, whole), core.parts()), (None, 1));
+}

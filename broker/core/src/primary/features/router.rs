@@ -213,8 +213,13 @@ impl<'a> Router<'a> {
         let (mut routed, mut onward, mut visited) = (Vec::new(), VecDeque::new(), BTreeSet::new());
         let mut next = Some(letter);
         let end: usize = self.state.work().units().saturating_add(MAX_LETTER_WORK);
-        while let Some(letter) = next.filter(|_| self.state.work().units() <= end) {
-            let mut targets = self.letter_targets(source, &letter, batch).unwrap_or_default();
+        while let Some(letter) = next {
+            let has_time: bool = self.state.work().units() <= end;
+            let Some(mut targets) = has_time.then(|| self.letter_targets(source, &letter, batch)).flatten() else {
+                batch.note_too_costly(source.id);
+                routed.extend(self.address(letter.message, Vec::new(), batch));
+                break;
+            };
             let full = targets.extract_if(.., |id| self.is_full_for(*id, &letter.message, batch));
             for queue in full.filter_map(|id| self.state.queue(id)) {
                 if !dead_letters_refused(queue) || self.state.work().units() > end {

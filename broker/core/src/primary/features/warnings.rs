@@ -29,6 +29,7 @@ pub(crate) struct Warnings {
 enum OncePerQueue {
     RetainsLetters,
     DropsLetters,
+    HasCostlyLetters,
 }
 
 impl Warnings {
@@ -87,6 +88,12 @@ impl Warnings {
             .dropped_by()
             .into_iter()
             .for_each(|id| self.warn_once(id, OncePerQueue::DropsLetters, warning, state, cx));
+        let warning = "dead letters are lost because routing them takes too long; use fewer wildcard patterns or bound \
+                       queues, or set the dead-letter strategy 'at-least-once'";
+        batch
+            .too_costly()
+            .into_iter()
+            .for_each(|id| self.warn_once(id, OncePerQueue::HasCostlyLetters, warning, state, cx));
     }
 
     pub(crate) fn queue_ids(&self) -> impl Iterator<Item = &QueueId> {
@@ -96,6 +103,7 @@ impl Warnings {
     pub(crate) fn forget_queue(&mut self, id: QueueId) {
         self.reported.remove(&(id, OncePerQueue::RetainsLetters));
         self.reported.remove(&(id, OncePerQueue::DropsLetters));
+        self.reported.remove(&(id, OncePerQueue::HasCostlyLetters));
     }
 
     fn warn_once(&mut self, id: QueueId, kind: OncePerQueue, warning: &str, state: &State, cx: &Context) {

@@ -51,7 +51,7 @@ impl Primary {
         let Checked { more_keys, stored, replicate } =
             checked.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
         self.traffic.note_published();
-        self.state.note_input(publish.properties.len() + publish.body.len());
+        self.state.attached_mut().note_input(publish.properties.len() + publish.body.len());
         let batch = RoutingBatch::at(self.cx.time.wall_ms);
         let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &batch);
         let mut targets = self.state.route(vhost, &publish.exchange, &routed);
@@ -87,6 +87,7 @@ impl Primary {
                 (message.parts.clone(), (is_duplicate || !seen.is_empty()).then_some(more_keys));
             let added = self.sessions.channel(origin).add_rerouting(if reroute_with.is_some() { steps } else { 0 });
             added.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
+            self.state.attached_mut().note_unlogged(&message);
             let held = HeldPublish {
                 routed: RoutedMessage { message, targets, seen: Vec::new() },
                 mandatory,
@@ -109,6 +110,7 @@ impl Primary {
         self.direct_replies.offer(&message, Index(0));
         if self.state.counts().streams > 0 {
             if seen.is_empty() && can_batch(&message, &targets, &self.state) {
+                self.state.attached_mut().note_unlogged(&message);
                 self.add_to_batch(origin, RoutedMessage { message, targets, seen }, out);
                 return Ok(());
             }
@@ -121,6 +123,7 @@ impl Primary {
         let full = self.router().remove_full(&mut targets, message.body_bytes());
         if waits || !full.is_empty() {
             self.arm_stamp(origin, || vec![OutcomeKind::Refused]);
+            self.state.attached_mut().note_unlogged(&message);
             self.publish_refused(message, targets, &full, out);
             self.state.write_armed_stamp(out);
             self.sessions.nack_now(origin, out);
@@ -128,6 +131,7 @@ impl Primary {
             if !is_broken(Variant::NoStamps) {
                 self.arm_stamp(origin, Vec::new);
             }
+            self.state.attached_mut().detach_if_sparse(&mut message);
             let routed = RoutedMessage { message, targets, seen };
             // The original of a duplicate may be persistent, and not on disk yet.
             let from_memory = self.cx.confirms_from_memory && !is_duplicate && is_transient(&routed, &self.state);
@@ -137,6 +141,7 @@ impl Primary {
             };
             self.sessions.confirm_after(origin, ConfirmGate { index, from_memory });
         } else {
+            self.state.attached_mut().note_unlogged(&message);
             let is_from_link = origin.connection.is_link();
             let is_reply = self.direct_replies.recipient(&message).is_some();
             // To an AMQP 1.0 client, a return says that the message may be sent again.
