@@ -22,6 +22,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use understudy_amqp10::Server;
 use understudy_client::upstream::Upstream;
 use understudy_net::memory::{Direction, Objects, Share};
+use understudy_net::pump::TRANSFERS_PER_POLL;
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::{Written, await_hang_up, part, write_some};
 use understudy_net::timer::Timer;
@@ -198,7 +199,7 @@ impl Connection {
 
     /// Ready when the client's side has ended.
     fn poll_run<S: AsyncRead + AsyncWrite + Unpin>(&mut self, context: &mut Context<'_>, stream: &mut S) -> Poll<()> {
-        loop {
+        for _ in 0..TRANSFERS_PER_POLL {
             // Answering the handshake releases what the client has sent ahead, so either side can give the other work.
             self.handle_requests();
             while self.handle_replies() && self.handle_requests() {}
@@ -207,6 +208,8 @@ impl Connection {
             }
             ready!(self.poll_transfer(context, stream));
         }
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Ready if anything has happened.

@@ -8,8 +8,8 @@
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Returns freed memory to the kernel within a second. The `background_threads` feature enables the thread that does so.
-const SETTINGS: &std::ffi::CStr = c"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:4";
+/// Returns freed memory to the kernel within 300 ms. The `background_threads` feature enables the thread that does so.
+const SETTINGS: &std::ffi::CStr = c"dirty_decay_ms:300,muzzy_decay_ms:0,narenas:4";
 
 // SAFETY: jemalloc defines this symbol weakly, as `const char *`, for programs to override. The reference has that layout and
 // points to the start of a static, NUL-terminated string.

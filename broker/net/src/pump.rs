@@ -11,6 +11,10 @@ use understudy_protocol::{ClientConnection, Output, ServerConnection};
 use crate::read_buffer::ReadBuffer;
 use crate::socket::{Written, write_some};
 
+/// A task lets others run after this many transfers in a row. Tokio alone would allow over a hundred, and a few dozen busy
+/// connections then delay a quiet one by hundreds of milliseconds.
+pub const TRANSFERS_PER_POLL: usize = 6;
+
 /// What is read without permission from a client that has gone. Its last acknowledgements fit, but not a socket full of messages.
 const LAST_INPUT_BYTES: usize = 128 << 10;
 

@@ -3,14 +3,14 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::DuplexStream;
 use understudy_amqp10::Translator;
 use understudy_net::memory::{Direction, Held, Share};
-use understudy_net::pump::{Machine, Socket, Stream};
+use understudy_net::pump::{Machine, Socket, Stream, TRANSFERS_PER_POLL};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::{Untaken, await_hang_up, part};
 use understudy_net::timer::Timer;
@@ -60,6 +60,8 @@ struct Driver {
     login: Option<ClientConnection>,
     session: Session,
     is_blocked: bool,
+    /// The translator or the session may have events.
+    has_progressed: bool,
     to_broker: Share,
     to_client: Share,
     relay_window: Option<Share>,
@@ -102,6 +104,7 @@ pub(super) async fn serve(
         login: None,
         session: Session::new(config),
         is_blocked: false,
+        has_progressed: true,
         untaken: Untaken::default(),
         bodies: None,
         has_unsent_part: false,
@@ -109,14 +112,7 @@ pub(super) async fn serve(
         linger: None,
         timer: Timer::default(),
     };
-    loop {
-        driver.handle_requests();
-        while driver.handle_replies() && driver.handle_requests() {}
-        if driver.has_ended() {
-            break;
-        }
-        poll_fn(|context| driver.poll_progress(context)).await;
-    }
+    poll_fn(|context| driver.poll_run(context)).await;
     let is_closed_by_peer = driver.translator.is_closed_by_peer();
     drop((driver.pipe, driver.bodies, driver.translator, driver.session, driver.to_broker, driver.to_client));
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
@@ -127,6 +123,22 @@ pub(super) async fn serve(
 }
 
 impl Driver {
+    fn poll_run(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        for _ in 0..TRANSFERS_PER_POLL {
+            if std::mem::take(&mut self.has_progressed) {
+                self.handle_requests();
+                while self.handle_replies() && self.handle_requests() {}
+                if self.has_ended() {
+                    return Poll::Ready(());
+                }
+            }
+            ready!(self.poll_progress(context));
+            self.has_progressed = true;
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
     fn now(&self) -> Duration {
         self.amqp.started.elapsed()
     }

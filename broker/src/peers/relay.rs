@@ -28,8 +28,8 @@ use understudy_net::socket::part;
 /// Messages in flight in each direction. A full channel applies backpressure to the sender's socket.
 pub(super) const PIECES_IN_FLIGHT: usize = 2;
 
-/// What either broker holds for one direction of a relay whose receiver does not read: the HTTP/2 window, or the messages
-/// that wait for it.
+/// What either broker holds for one direction of a relay whose receiver does not read: the HTTP/2 window with the buffers
+/// that it keeps alive, or the messages that wait for it.
 pub(crate) const RELAY_BUFFER_BYTES: usize = 320 << 10;
 
 /// How long the primary may take to read a disconnected client's remaining data, and then to answer `EndRelay`.

@@ -47,8 +47,11 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The HTTP/2 window of a stream. The default of 64 KiB would delay a batch of records.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
-/// The window of a proxied client's stream, in each direction. A client that is blocked or does not read fills it.
+/// The window for the output of a proxied client, which fills it if it does not read.
 const RELAY_WINDOW_BYTES: u32 = 256 << 10;
+
+/// The window for its input. Any number of clients can fill theirs before the primary has decided whether it has room.
+const RELAY_INPUT_WINDOW_BYTES: u32 = 64 << 10;
 
 /// Proxied clients that may share a connection. The connection's window covers all of their streams' windows, so
 /// blocked publishers cannot stall the others.
@@ -305,7 +308,7 @@ pub(crate) fn server_builder() -> tonic::transport::Server {
 
 /// For the port that receives proxied clients. Its other requests are small or rare, because records travel in responses.
 pub(crate) fn relay_server_builder() -> tonic::transport::Server {
-    server_builder().initial_stream_window_size(RELAY_WINDOW_BYTES)
+    server_builder().initial_stream_window_size(RELAY_INPUT_WINDOW_BYTES)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Barrier;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use understudy_protocol::{ChannelId, ClientConfig, Method, basic, channel, confirm, queue};
 

@@ -83,6 +83,16 @@ impl Framing {
         Some(Self { number, bytes: input.len() - rest.len(), content_bytes })
     }
 
+    /// The position and the framing of the first body section, in the start of a message.
+    pub(crate) fn find_body(message: &[u8]) -> Option<(usize, Self)> {
+        let (mut start, mut next): (usize, Self) = (0, Self::read(message)?);
+        while !next.is_body() {
+            start += next.bytes + next.content_bytes;
+            next = Self::read(message.get(start..).filter(|_| start <= MAX_METADATA_BYTES)?)?;
+        }
+        Some((start, next))
+    }
+
     pub(crate) fn is_body(self) -> bool {
         (DATA..=VALUE).contains(&self.number)
     }

@@ -8,6 +8,8 @@ use fe2o3_amqp_types::performatives::{Flow, Transfer};
 use super::upload::{Rest, Upload};
 use super::window::LinkFlow;
 use crate::error::{Error, error, invalid, unsupported};
+use crate::limits::PART_BYTES;
+use crate::message::sections::Framing;
 
 /// The credit that a sender gets whenever it has used half of it. At a round trip of 2 ms it allows 500,000 messages a second.
 const CREDIT: u32 = 2048;
@@ -96,7 +98,7 @@ impl Inlet {
         content.size += payload.len();
         match &mut content.upload {
             Some(upload) => upload.add(&payload),
-            None => content.whole.extend_from_slice(&payload),
+            None => append(&mut content.whole, &payload, self.max_message_bytes),
         }
         if transfer.more {
             self.partial = Some((incoming, content));
@@ -151,4 +153,17 @@ impl Inlet {
         self.flow.delivery_count = self.flow.delivery_count.wrapping_add(1);
         Ok(Incoming { id: Some(id), ..Incoming::default() })
     }
+}
+
+/// Grows a large message to its announced size in one step. Doubling would need its memory twice for each copy, whereas pages
+/// that are not written yet take none.
+fn append(message: &mut BytesMut, payload: &[u8], max_bytes: u64) {
+    if message.len() >= PART_BYTES
+        && message.capacity() < message.len() + payload.len()
+        && let Some((start, body)) = Framing::find_body(message)
+    {
+        let announced: u64 = max_bytes.min((start + body.bytes + body.content_bytes) as u64);
+        message.reserve((announced as usize).saturating_sub(message.len()));
+    }
+    message.extend_from_slice(payload);
 }

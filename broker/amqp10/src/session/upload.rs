@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use understudy_record::Body;
 
 use crate::codec::code::{DESCRIBED, NULL};
-use crate::limits::{MAX_METADATA_BYTES, PART_BYTES};
+use crate::limits::PART_BYTES;
 use crate::message::body_scan::BodyScan;
 use crate::message::sections::{DATA, Framing, Sections};
 
@@ -33,11 +33,7 @@ pub(super) struct Rest {
 impl Upload {
     /// `None` unless the start of the message shows that its payload exceeds `whole_bytes`.
     pub(super) fn begin(message: &[u8], whole_bytes: usize) -> Option<Self> {
-        let (mut start, mut first): (usize, Framing) = (0, Framing::read(message)?);
-        while !first.is_body() {
-            start += first.bytes + first.content_bytes;
-            first = Framing::read(message.get(start..).filter(|_| start <= MAX_METADATA_BYTES)?)?;
-        }
+        let (start, first) = Framing::find_body(message)?;
         let ((metadata, body), mut trial) = (message.split_at(start), BodyScan::default());
         trial.feed(body, |_| ());
         if trial.announced_bytes() <= first.bytes.saturating_add(whole_bytes) {
