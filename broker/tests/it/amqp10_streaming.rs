@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use understudy_protocol::{BasicProperties, Delivery};
+use understudy_protocol::{BasicProperties, Delivery, FieldTable, queue};
 
 use crate::gateway::Gateway;
 use crate::harness::raw10::{Raw10, addressed_to, data_section, text_section};
-use crate::harness::{Client, Cluster, PATIENCE, Single, await_true};
+use crate::harness::{Client, Cluster, PATIENCE, Single, await_true, short};
 
 const FOOTER: &[u8] = b"\0\x53\x78\xc1\x05\x02\xa3\x01f\x41";
 
@@ -80,6 +80,7 @@ fn a_delivery_waits_for_the_session_window_and_returns_to_its_queue_at_a_detach(
     let message = data_section(&pattern(3 << 20));
     assert!(Raw10::sender(broker.amqp(), "work").publish(&[b"\0\x53\x70\xc0\x02\x01\x41", &message[..]].concat()));
     broker.restart();
+    broker.await_ready();
     let mut client = broker.client();
     let mut leaving = Raw10::receiver_with_window(broker.amqp(), "work", 3);
     (0..3).for_each(|_| assert!(leaving.receive_frame().1));
@@ -96,6 +97,21 @@ fn a_delivery_waits_for_the_session_window_and_returns_to_its_queue_at_a_detach(
         }
     }
     assert!(received.ends_with(&message));
+}
+
+#[test]
+fn a_receiver_that_dies_amid_a_message_uses_up_its_delivery_limit() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client().publishing_to("dead");
+    let arguments = FieldTable::new().with("x-queue-type", "quorum");
+    client.call(queue::Declare { queue: short("work"), durable: true, arguments, ..Default::default() }).unwrap();
+    let rules = r#"{"delivery-limit": 1, "dead-letter-exchange": "", "dead-letter-routing-key": "dead"}"#;
+    cluster.understudy(&["policy", "set", "poison", "^work$", rules]).unwrap();
+    client.publish_confirmed("work", vec![0; 16 << 20]).unwrap();
+    for _ in 0..2 {
+        assert!(Raw10::receiver(cluster.brokers[cluster.primary()].amqp(), "work").receive_frame().1);
+    }
+    await_true("the message is dead-lettered", || client.declare("dead").unwrap().message_count == 1);
 }
 
 #[test]

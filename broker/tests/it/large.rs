@@ -189,7 +189,7 @@ fn a_client_that_does_not_read_costs_little_and_nobody_else_anything() {
     client.declare("large").unwrap();
     client.declare("small").unwrap();
     client.select_confirms();
-    let bodies: Vec<Bytes> = (0..3).map(|number| large(40, number)).collect();
+    let bodies: Vec<Bytes> = (0..2).map(|number| large(60, number)).collect();
     for body in &bodies {
         client.publish_confirmed("large", body.clone()).unwrap();
     }
@@ -201,8 +201,8 @@ fn a_client_that_does_not_read_costs_little_and_nobody_else_anything() {
         client.publish_confirmed("small", number.to_string()).unwrap();
         assert_eq!(client.get("small", true).expect("it is there").body.to_contiguous(), number.to_string());
     }
-    memory.assert_bounded(&cluster.brokers, "three messages for a client that does not read");
+    memory.assert_bounded(&cluster.brokers, "two messages for a client that does not read");
     // They are in no queue any more, and all there.
     bodies.iter().for_each(|body| _ = next_whole(&mut lazy, body, false));
-    memory.assert_bounded(&cluster.brokers, "three messages that nobody waits for");
+    memory.assert_bounded(&cluster.brokers, "two messages that nobody waits for");
 }

@@ -342,7 +342,9 @@ impl Session {
         self.start_job([Step::barrier(channel)], Then::Nothing, cx);
     }
 
+    /// Call it before closing the shared channel.
     pub(crate) fn release_unsent(&mut self, cx: &mut Context) {
+        self.window.interrupt_download();
         for link in self.links.values_mut() {
             if let Link::Out(outlet) = link {
                 outlet.release_unsent(&mut self.window, &mut self.settlements);

@@ -153,6 +153,12 @@ impl Window {
         }
     }
 
+    /// Drops a stored delivery that the client was receiving, without releasing it. Its size may be what has ended the client,
+    /// so it must count against a delivery limit like any that was sent.
+    pub(super) fn interrupt_download(&mut self) {
+        self.sending.take_if(|(_, message)| message.download.is_some() && self.remote_room > 0);
+    }
+
     /// Drops the link's partly written delivery.
     pub(super) fn abandon(&mut self, handle: u32) -> Option<Outgoing> {
         self.sending.take_if(|(head, _)| head.handle == handle).map(|(_, message)| message)
