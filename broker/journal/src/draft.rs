@@ -428,7 +428,7 @@ impl Draft {
         let shared = &mut *lock(&self.maker.shared);
         let log = shared.segments.iter().map(|segment| segment.first.max(shared.first));
         let mut starts: Vec<Index> = log.chain(shared.older.kept.iter().map(|kept| kept.first)).collect();
-        starts.extend(shared.older.base().first().map(|first| first.index));
+        starts.extend(shared.older.base().range().map(|(first, _)| first));
         starts
     }
 
@@ -450,10 +450,10 @@ impl Draft {
             Source { weight: kept.weight, ..source }
         };
         let mut sources: Vec<Source> = shared.older.kept.iter().map(stays).collect();
-        let base = if snapshot.must_move() { shared.older.base().as_slice() } else { &[] };
-        let with_base: BTreeSet<SegmentId> = base.iter().map(|location| location.id).collect();
-        if let (Some(first), Some(last)) = (base.first(), base.last()) {
-            sources.push(self.source(None, first.index, last.index, 0, true));
+        let base = snapshot.must_move().then(|| shared.older.base());
+        let with_base: BTreeSet<SegmentId> = base.map(|it| it.segments().clone()).unwrap_or_default();
+        if let Some((first, last)) = base.and_then(|it| it.range()) {
+            sources.push(self.source(None, first, last, 0, true));
         }
         // Segments that end at or before the snapshot position leave the log. The newest of them are retained.
         let ends = shared.segments.iter().skip(1).map(|next| next.first.previous());

@@ -56,6 +56,7 @@ mod mark;
 mod order;
 mod quarantine;
 mod reader;
+mod received;
 mod recovery;
 mod scan;
 mod segment;

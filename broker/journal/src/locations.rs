@@ -128,14 +128,7 @@ fn invalid(offset: u64) -> FindError {
 pub(crate) fn encode(locations: &[Location]) -> Vec<u8> {
     let mut bytes: Vec<u8> = Vec::new();
     for page in locations.chunks(PAGE_LOCATIONS) {
-        let (mut rows, mut before): (Vec<u8>, u64) = (Vec::new(), 0);
-        for &Location { index, id, offset, len } in page {
-            let segment: u64 = u64::from(id.sequence) * 2 + u64::from(id.kind == SegmentKind::Kept);
-            for number in [index.0 - before, segment, offset, len.into()] {
-                put_number(&mut rows, number);
-            }
-            before = index.0;
-        }
+        let rows: Vec<u8> = encode_rows(page);
         bytes.put_u32_le(crc32c::crc32c(&rows));
         bytes.put_u16_le(u16::try_from(rows.len()).expect("a location has at most 30 bytes"));
         bytes.put_slice(&rows);
@@ -143,7 +136,19 @@ pub(crate) fn encode(locations: &[Location]) -> Vec<u8> {
     bytes
 }
 
-fn decode(mut rows: &[u8], generation: u32) -> Option<Vec<Location>> {
+pub(crate) fn encode_rows(page: &[Location]) -> Vec<u8> {
+    let (mut rows, mut before): (Vec<u8>, u64) = (Vec::new(), 0);
+    for &Location { index, id, offset, len } in page {
+        let segment: u64 = u64::from(id.sequence) * 2 + u64::from(id.kind == SegmentKind::Kept);
+        for number in [index.0 - before, segment, offset, len.into()] {
+            put_number(&mut rows, number);
+        }
+        before = index.0;
+    }
+    rows
+}
+
+pub(crate) fn decode(mut rows: &[u8], generation: u32) -> Option<Vec<Location>> {
     let (mut page, mut index): (Vec<Location>, u64) = (Vec::with_capacity(PAGE_LOCATIONS), 0);
     while !rows.is_empty() {
         index = index.checked_add(take_number(&mut rows).filter(|step| *step > 0)?)?;

@@ -8,6 +8,7 @@ use understudy_record::Index;
 use crate::checkpoint::Entry;
 use crate::locations::{Location, LocationTable};
 use crate::reader::Segment;
+use crate::received::Received;
 use crate::segment::SegmentId;
 
 /// A segment that holds the messages of a range before the log's start: a compacted segment or a former log segment.
@@ -43,9 +44,8 @@ pub(crate) struct StoreMap {
     /// The segments that `table` refers to, except those in `kept` or in the log.
     pub(crate) snapshot: Vec<Entry>,
     pub(crate) table: Option<Arc<LocationTable>>,
-    /// The location of each message in the log's snapshot, at 32 bytes each, until the first checkpoint.
-    base: Arc<Vec<Location>>,
-    base_sorted: bool,
+    /// The location of each message in the log's snapshot, until the first checkpoint.
+    base: Arc<Received>,
 }
 
 impl StoreMap {
@@ -73,21 +73,17 @@ impl StoreMap {
 
     /// Records the location of a snapshot piece that holds a message.
     pub(crate) fn note_base_message(&mut self, location: Location) {
-        Arc::make_mut(&mut self.base).push(location);
-        self.base_sorted = false;
+        Arc::make_mut(&mut self.base).add(location);
     }
 
     pub(crate) fn base_message(&mut self, index: Index) -> Option<(SegmentId, u64)> {
-        let base = self.base();
-        let at = base.partition_point(|other| other.index < index);
-        base.get(at).filter(|found| found.index == index).map(|found| (found.id, found.offset))
+        self.base().find(index).map(|found| (found.id, found.offset))
     }
 
-    /// The snapshot's messages, sorted by index. A message appears once for each queue that holds it.
-    pub(crate) fn base(&mut self) -> &Arc<Vec<Location>> {
-        if !self.base_sorted {
-            Arc::make_mut(&mut self.base).sort_unstable();
-            self.base_sorted = true;
+    /// The snapshot's messages, sorted by index.
+    pub(crate) fn base(&mut self) -> &Arc<Received> {
+        if !self.base.is_sorted() {
+            Arc::make_mut(&mut self.base).sort();
         }
         &self.base
     }

@@ -14,6 +14,7 @@ use crate::compaction::choose_snapshot_segments;
 use crate::error::Failure;
 use crate::locations::{self, Location, LocationTable, PAGE_LOCATIONS};
 use crate::reader::{LogReader, Shared, lock};
+use crate::received::Received;
 use crate::segment::SegmentId;
 use crate::store_map::KeptSegment;
 
@@ -23,7 +24,7 @@ const BATCH_LOCATIONS: usize = 32 * PAGE_LOCATIONS;
 /// The snapshot's messages before this checkpoint.
 pub(super) struct Snapshot {
     /// The locations until the first checkpoint. `None` if the cluster version does not allow a table.
-    received: Option<Arc<Vec<Location>>>,
+    received: Option<Arc<Received>>,
     /// The locations after the first checkpoint.
     table: Option<Arc<LocationTable>>,
     usage: BTreeMap<SegmentId, Usage>,
@@ -51,7 +52,7 @@ impl Draft {
     pub(super) fn measure_snapshot(&self) -> Result<Snapshot, CheckpointError> {
         let snapshot: Snapshot = {
             let mut shared: MutexGuard<'_, Shared> = self.lock_current()?;
-            let received: Option<Arc<Vec<Location>>> =
+            let received: Option<Arc<Received>> =
                 (shared.cluster_version >= locations::SINCE).then(|| shared.older.base().clone());
             Snapshot { received, table: shared.older.table.clone(), usage: BTreeMap::new() }
         };
@@ -130,13 +131,12 @@ impl Draft {
         snapshot: &Snapshot,
         visit: &mut dyn FnMut(&mut [Location]) -> Result<(), CheckpointError>,
     ) -> Result<(), CheckpointError> {
-        let received = snapshot.received.iter().flat_map(|all| all.chunks(PAGE_LOCATIONS));
+        let received = snapshot.received.iter().flat_map(|all| all.pages());
         let stored = snapshot.table.iter().flat_map(|table| table.pages());
-        let (mut batch, mut previous): (Vec<Location>, Option<Index>) = (Vec::new(), None);
-        for page in received.map(|page| Ok(page.to_vec())).chain(stored) {
+        let mut batch: Vec<Location> = Vec::new();
+        for page in received.map(Ok).chain(stored) {
             for location in page.map_err(|error| error.into_read_error(&*self.maker.storage))? {
-                // A snapshot repeats a message for each queue that holds it. The first copy serves them all.
-                if previous.replace(location.index) != Some(location.index) && self.live.contains(location.index) {
+                if self.live.contains(location.index) {
                     batch.push(location);
                 }
                 if batch.len() == BATCH_LOCATIONS {
