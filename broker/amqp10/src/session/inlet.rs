@@ -8,7 +8,7 @@ use fe2o3_amqp_types::performatives::{Flow, Transfer};
 use super::upload::{Rest, Upload};
 use super::window::LinkFlow;
 use crate::error::{Error, error, invalid, unsupported};
-use crate::limits::PART_BYTES;
+use crate::limits::{MAX_FRAME_BYTES, MAX_METADATA_BYTES};
 use crate::message::sections::Framing;
 
 /// The credit that a sender gets whenever it has used half of it. At a round trip of 2 ms it allows 500,000 messages a second.
@@ -29,6 +29,8 @@ struct Content {
     whole: BytesMut,
     upload: Option<Box<Upload>>,
     considered_bytes: usize,
+    /// The size up to the end of the first body section, once that has been looked for.
+    announced_bytes: Option<usize>,
 }
 
 #[derive(Clone, Default)]
@@ -57,8 +59,7 @@ impl Inlet {
 
     pub(super) fn held_bytes(&self) -> usize {
         let Some((incoming, content)) = &self.partial else { return 0 };
-        content.upload.as_ref().map_or(content.whole.len(), |upload| upload.held_bytes())
-            + incoming.transaction.as_ref().map_or(0, Vec::len)
+        content.held_bytes() + incoming.transaction.as_ref().map_or(0, Vec::len)
     }
 
     /// The transaction of the message that is arriving.
@@ -98,7 +99,7 @@ impl Inlet {
         content.size += payload.len();
         match &mut content.upload {
             Some(upload) => upload.add(&payload),
-            None => append(&mut content.whole, &payload, self.max_message_bytes),
+            None => content.append(&payload, self.max_message_bytes),
         }
         if transfer.more {
             self.partial = Some((incoming, content));
@@ -155,15 +156,22 @@ impl Inlet {
     }
 }
 
-/// Grows a large message to its announced size in one step. Doubling would need its memory twice for each copy, whereas pages
-/// that are not written yet take none.
-fn append(message: &mut BytesMut, payload: &[u8], max_bytes: u64) {
-    if message.len() >= PART_BYTES
-        && message.capacity() < message.len() + payload.len()
-        && let Some((start, body)) = Framing::find_body(message)
-    {
-        let announced: u64 = max_bytes.min((start + body.bytes + body.content_bytes) as u64);
-        message.reserve((announced as usize).saturating_sub(message.len()));
+impl Content {
+    /// Grows a large message to its announced size in one step, because doubling would need its memory twice for each copy. It
+    /// counts for that size at least one frame earlier, so that the caller can stop reading if there is no room.
+    fn append(&mut self, payload: &[u8], max_bytes: u64) {
+        if self.whole.len() >= 2 * MAX_FRAME_BYTES as usize {
+            self.whole.reserve(self.announced_bytes.unwrap_or(0).saturating_sub(self.whole.len()));
+        }
+        self.whole.extend_from_slice(payload);
+        if self.announced_bytes.is_none() && self.whole.len() > MAX_METADATA_BYTES {
+            let end: usize =
+                Framing::find_body(&self.whole).map_or(0, |(at, body)| at + body.bytes + body.content_bytes);
+            self.announced_bytes = Some(if end as u64 <= max_bytes { end } else { 0 });
+        }
     }
-    message.extend_from_slice(payload);
+
+    fn held_bytes(&self) -> usize {
+        self.upload.as_ref().map_or(self.whole.len().max(self.announced_bytes.unwrap_or(0)), |it| it.held_bytes())
+    }
 }
