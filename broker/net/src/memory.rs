@@ -30,6 +30,9 @@ const FAIR_FACTOR: usize = 4;
 /// It is short of memory once it uses this many times what is free.
 const SHORT_FACTOR: usize = 2;
 
+/// The windows of one virtual host's links take this fraction of the limit.
+const LINKS_FRACTION: usize = 4;
+
 /// All sizes are in bytes.
 pub struct MemoryAccount {
     limit: Counter,
@@ -45,8 +48,10 @@ pub struct Tenant {
     account: Arc<MemoryAccount>,
     name: String,
     usage: Usage,
-    /// The sum of its [`Backlog`]s.
-    backlog: Counter,
+    /// The sums of its [`Backlog`]s, for clients and for links.
+    backlogs: [Counter; 2],
+    /// What its links hold themselves.
+    in_links: Counter,
     /// By [`Direction`], the turn to read without a reservation.
     turns: [Queue; 3],
 }
@@ -97,9 +102,15 @@ impl MemoryAccount {
     pub fn tenant(self: &Arc<Self>, virtual_host: &str) -> Arc<Tenant> {
         let mut tenants = self.tenants();
         tenants.get(virtual_host).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (usage, backlog, turns) = Default::default();
-            let tenant =
-                Arc::new(Tenant { account: self.clone(), name: virtual_host.to_owned(), usage, backlog, turns });
+            let (usage, backlogs, in_links, turns) = Default::default();
+            let tenant = Arc::new(Tenant {
+                account: self.clone(),
+                name: virtual_host.to_owned(),
+                usage,
+                backlogs,
+                in_links,
+                turns,
+            });
             tenants.insert(virtual_host.to_owned(), Arc::downgrade(&tenant));
             tenant
         })
@@ -131,6 +142,11 @@ impl Tenant {
     #[inline]
     pub fn is_short(&self) -> bool {
         !self.has_room(0, SHORT_FACTOR, |usage| &usage.used)
+    }
+
+    /// Whether its links must stop filling their windows. They may never empty them, so most of the share is kept from them.
+    pub fn are_links_full(&self) -> bool {
+        self.in_links.get() > self.account.limit() / LINKS_FRACTION || self.is_short()
     }
 
     /// Threads that ask at the same time may each get the same room.

@@ -91,6 +91,10 @@ pub trait OutputMeter: Send + Sync {
     fn charge(&self, bytes: usize) -> bool;
     /// Whether the virtual host's deliveries may resume.
     fn has_room(&self) -> bool;
+    /// The deliveries to the broker's own links pause apart from those to clients.
+    fn is_link(&self) -> bool;
+    /// See [`Core::mark_forwarder`](understudy_core::Core::mark_forwarder).
+    fn is_forwarder(&self) -> bool;
 }
 
 impl std::fmt::Debug for dyn OutputMeter {

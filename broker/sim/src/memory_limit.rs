@@ -62,8 +62,8 @@ impl ExtraWorkload for MemoryLimit {
             && world.ledger.confirmed > 0
             && processes(world).any(|process| process.node.core().state_bytes() > 0)
         {
-            // A single virtual host is full at six sevenths of the allowance.
-            self.allowance = processes(world).map(state_bytes).max().map(|bytes| (bytes + RAISE_BYTES.end) * 7 / 6);
+            // A single virtual host is blocked at four fifths of the allowance.
+            self.allowance = processes(world).map(state_bytes).max().map(|bytes| (bytes + RAISE_BYTES.end) * 5 / 4);
         }
         let mut plan = MemoryPlan::new(u64::MAX, u64::MAX, world.plan.memory_budget);
         plan.state = self.allowance.unwrap_or(plan.state);
@@ -98,5 +98,5 @@ fn state_bytes(process: &Process) -> u64 {
 
 /// Whether it parks publishes.
 fn is_full(process: &Process) -> bool {
-    process.node.core().blocked_vhosts().any(|(_, block)| !block.admits_workers)
+    process.node.core().blocked_vhosts().next().is_some()
 }

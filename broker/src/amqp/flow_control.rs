@@ -7,7 +7,7 @@
 //! A *worker* publishes in response to deliveries. It earns credit with each delivery, and may spend the credit during
 //! a disk alarm or a block of its virtual host if the primary allows it, because its acknowledgements make room.
 
-use understudy_core::{ChannelId, Command, EffectKind};
+use understudy_core::{ChannelId, Command, EffectKind, Restore, SessionCommand};
 use understudy_node::Flow;
 
 use super::gets::Gets;
@@ -121,6 +121,11 @@ impl FlowControl {
         }
     }
 
+    /// For a connection whose every publish is the result of a delivery on another.
+    pub(super) fn grant_endless_credit(&mut self) {
+        self.credit = usize::MAX / 2;
+    }
+
     /// Narrows an admission for a connection whose virtual host is blocked.
     pub(super) fn admission_in_block(&self, admission: Admission, admits_workers: bool) -> Admission {
         match admission {
@@ -204,6 +209,9 @@ impl FlowControl {
         if is_publish(&command) {
             self.is_publisher = true;
             self.first_publish.get_or_insert(self.commands.len());
+        } else if let Command::Session(SessionCommand::Restore(Restore::Claims { claims, .. })) = &command {
+            // A worker that resumes with a full prefetch gets no delivery before it has published.
+            self.credit = MAX_CREDIT.min(self.credit + CREDIT_PER_DELIVERY * claims.len());
         }
         self.gets.note_read(&command);
         if self.commands.is_empty() {

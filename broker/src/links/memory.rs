@@ -1,7 +1,7 @@
 //! Charges the messages that a link holds to its virtual host.
 //!
-//! A link whose destination is down keeps its messages indefinitely. It therefore stops filling its window as soon as the
-//! virtual host is short of memory, which leaves room for clients, and for other links to move one message at a time.
+//! A link whose destination is down keeps its messages indefinitely. It therefore stops filling its window early, which
+//! leaves room for clients, and for other links to move one message at a time.
 
 use std::sync::Arc;
 use std::task::Context;
@@ -35,7 +35,7 @@ impl Memory {
             self.share.note_complete();
         }
         let has_window: bool = whole >= MIN_WINDOW_BYTES;
-        let is_stopped: bool = has_window && self.share.tenant().is_short();
+        let is_stopped: bool = has_window && self.share.tenant().are_links_full();
         let held = Held::new(whole, partial).awaiting(if is_stopped { 0 } else { awaited }).stalled(has_window);
         let has_memory: bool = self.share.admits(context, held) && !is_stopped;
         link.set_memory(has_memory);

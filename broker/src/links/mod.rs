@@ -38,6 +38,10 @@ pub(crate) use self::unbinds::Unbinds;
 use crate::group::Group;
 use crate::handle::CoreHandle;
 
+/// The client property of a link whose source and destination are in the same virtual host of this broker. It counts as a
+/// worker, because it acknowledges a message for each that it publishes.
+pub(crate) const FORWARDER_PROPERTY: &str = "understudy.forwarder";
+
 /// Opens AMQP connections to this broker over an in-memory pipe. They need no login, and have full access.
 pub(crate) trait LocalBroker: Send + Sync {
     fn connect_link(self: Arc<Self>) -> DuplexStream;

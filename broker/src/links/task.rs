@@ -17,7 +17,7 @@ use understudy_protocol::ClientConfig;
 use super::Host;
 use super::amqp10::Amqp10;
 use super::memory::Memory;
-use super::{LinkMetrics, Socket, dial, group_port};
+use super::{FORWARDER_PROPERTY, LinkMetrics, Socket, dial, group_port};
 
 /// The supervisor's instructions for a running link. The task ends at once if the sender is dropped.
 #[derive(Clone, Default, PartialEq)]
@@ -41,6 +41,7 @@ pub(super) struct Task {
     /// For an AMQP 1.0 source: the name of its stored offset, and whether a connection has found a stream.
     offset_name: Option<String>,
     was_stream: bool,
+    is_within_vhost: bool,
     started: Instant,
     timer: Timer,
 }
@@ -69,6 +70,7 @@ impl Task {
         if matches!(&addresses[0], Address::Uris(uris) if uris.iter().all(|uri| uri.remote.is_none())) {
             link.allow_requeues();
         }
+        let is_within_vhost: bool = addresses.iter().all(|address| address.is_in(&id.vhost.to_text()));
         let ends = addresses.map(|address| Endpoint { address, dialling: None, socket: None, amqp10: None });
         let memory = Memory::new(host.memory.tenant(&id.vhost.to_text()));
         Self {
@@ -79,6 +81,7 @@ impl Task {
             ends,
             offset_name,
             was_stream: false,
+            is_within_vhost,
             started: Instant::now(),
             timer: Timer::default(),
         }
@@ -162,6 +165,9 @@ impl Task {
                     amqp10.adapter().resume_stream(name, self.was_stream);
                 }
                 endpoint.socket = Some(socket);
+                if end == End::Destination && self.is_within_vhost {
+                    config.client_properties = config.client_properties.with(FORWARDER_PROPERTY, true);
+                }
                 self.link.handle_connected(now, end, config, endpoint.address.label());
             }
             Err(reason) => self.link.handle_unreachable(now, end, &reason),
@@ -184,6 +190,12 @@ impl Address {
                 async move { group_port::dial(&host, set.as_deref(), vhost).await }.boxed()
             }
         }
+    }
+
+    /// Whether it is the link's own virtual host in this broker.
+    fn is_in(&self, vhost: &str) -> bool {
+        let is_own = |uri: &Uri| uri.remote.is_none() && uri.vhost.as_deref().is_none_or(|named| named == vhost);
+        matches!(self, Self::Uris(uris) if uris.iter().all(is_own))
     }
 
     fn label(&self) -> String {

@@ -134,11 +134,13 @@ fn large_amqp10_deliveries_can_all_be_incomplete_at_once() {
 
 #[test]
 fn shovels_to_a_full_queue_share_the_client_memory_and_lose_nothing() {
-    let cluster = Cluster::start_with(|settings| configure(settings, &[LIMIT, "--memory-budget=4000000"]));
+    let cluster = Cluster::start_with(|settings| {
+        configure(settings, &[LIMIT, "--memory-budget=4000000", "--send-timeout-ms=600000"])
+    });
     let (primary, mut client) = (&cluster.brokers[cluster.primary()], cluster.client().publishing_to("work"));
     let full = r#"{"max-length": 0, "overflow": "reject-publish"}"#;
     cluster.understudy(&["policy", "set", "full", "^work$", full]).unwrap();
-    let queues = fan_out(&mut client, 8, 30, &vec![0; MIB / 2]);
+    let queues = fan_out(&mut client, 16, 15, &vec![0; MIB / 2]);
     let before = peak_bytes(primary);
     for queue in &queues {
         let shovel =
@@ -148,9 +150,13 @@ fn shovels_to_a_full_queue_share_the_client_memory_and_lose_nothing() {
     await_true("the shovels are charged", || primary.metric(r#"memory_used_bytes{part="clients"}"#) > Some(26 << 20));
     primary.add_vhost("other");
     assert_neighbour_works(primary.amqp());
+    client.declare("own").unwrap();
+    client.consume_without_ack("own").unwrap();
+    client.publish_confirmed("own", "not paused").unwrap();
+    assert!(client.next_delivery(Instant::now() + PATIENCE).is_some());
     assert_growth_below(primary, before, 100);
     cluster.understudy(&["policy", "clear", "full"]).unwrap();
-    await_true("every message is moved", || client.declare("work").unwrap().message_count >= 8 * 30);
+    await_true("every message is moved", || client.declare("work").unwrap().message_count == 16 * 15);
 }
 
 #[test]

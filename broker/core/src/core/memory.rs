@@ -27,6 +27,11 @@ impl Core {
         self.primary().is_some_and(|primary| primary.waits_for_memory(id, command))
     }
 
+    /// Lets a connection publish like a consumer in a blocked virtual host, because it forwards that host's own messages.
+    pub fn mark_forwarder(&mut self, id: ConnectionId) {
+        self.on_primary(|primary| primary.mark_forwarder(id));
+    }
+
     /// Grows whenever a primary has counted its memory, which [`Self::deliver`] does about ten times a second.
     pub fn memory_reviews(&self) -> u64 {
         self.primary().map_or(0, |primary| primary.shares().reviews())

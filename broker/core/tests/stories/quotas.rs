@@ -62,6 +62,8 @@ fn stored_bytes_block_publishers_at_the_quota_and_workers_an_eighth_later() {
     assert_eq!(reason(story.say(1, 1, repeat_n(message.clone(), 7))), "");
     story.say(1, 1, [message.clone()]);
     assert!(reason(&story).starts_with("vhost '/' has reached its max-stored-bytes quota of 16000 bytes: consume"));
+    assert!(waits(&story));
+    story.core.mark_forwarder(ConnectionId(1));
     assert!(!waits(&story) && waits(story.say(1, 1, [message])));
     assert_eq!([used(&mut story.core).stored, used(&mut story.replica()).stored], [18_000; 2]);
     let reviews = story.core.memory_reviews();
@@ -69,6 +71,14 @@ fn stored_bytes_block_publishers_at_the_quota_and_workers_an_eighth_later() {
     assert_eq!(story.core.memory_reviews(), reviews);
     assert_eq!(blocked(story.say(1, 1, repeat_n(get("a", "no-ack"), 3)).wait(100)), ["/"]);
     assert_eq!(reason(story.say(1, 1, [get("a", "no-ack")]).wait(100)), "");
+}
+
+#[test]
+fn a_consumer_can_publish_its_results_however_far_others_have_passed_the_quota() {
+    let mut story = limited(STORED, "800");
+    assert!(waits(story.say(1, 1, [kilobyte("", "a")])));
+    assert!(!waits(story.say(1, 1, [get("a", "")]).wait(100)));
+    assert_eq!(reason(story.say(1, 1, [publish("b", "ok"), ack(1)]).wait(100)), "");
 }
 
 #[test]
@@ -120,7 +130,7 @@ fn max_memory_refuses_topology_first_and_then_blocks_publishers() {
     assert!(story.say(1, 1, [delete("0", ""), declare("new", "")]).take_text().contains("declare-ok"));
     assert!((0..1000).any(|_| waits(story.say(1, 1, [publish("a", "m")]))));
     assert!(reason(&story).contains("max-memory quota of 40000 bytes"));
-    assert!((45_000..46_000).contains(&used(&mut story.core).state()));
+    assert!((40_000..41_000).contains(&used(&mut story.core).state()));
     assert_eq!(reason(story.say(1, 1, [purge("a")]).wait(100)), "");
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::Tenant;
+use super::{Counter, Tenant};
 
 /// The output that a virtual host may queue even if nothing is free.
 const MIN_BYTES: usize = 256 << 10;
@@ -12,11 +12,17 @@ const MIN_BYTES: usize = 256 << 10;
 pub struct Backlog {
     tenant: Arc<Tenant>,
     bytes: AtomicUsize,
+    is_of_link: bool,
 }
 
 impl Backlog {
     pub fn new(tenant: Arc<Tenant>) -> Self {
-        Self { tenant, bytes: AtomicUsize::new(0) }
+        Self { tenant, bytes: AtomicUsize::new(0), is_of_link: false }
+    }
+
+    /// A link stops reading while its destination is down, which must not pause the virtual host's clients.
+    pub fn of_link(tenant: Arc<Tenant>) -> Self {
+        Self { tenant, bytes: AtomicUsize::new(0), is_of_link: true }
     }
 
     pub fn tenant(&self) -> &Arc<Tenant> {
@@ -41,14 +47,19 @@ impl Backlog {
     /// publishers or channels fill the virtual host's share.
     #[inline]
     pub fn is_full(&self) -> bool {
-        let backlog = self.tenant.backlog.get();
+        let backlog = self.sum().get();
         backlog > MIN_BYTES && backlog > self.guaranteed() && !self.tenant.may_reserve(0)
     }
 
     /// Whether paused deliveries may resume. The margin keeps them from pausing again after one batch.
     pub fn has_room(&self) -> bool {
         let guaranteed = self.guaranteed();
-        self.tenant.backlog.get() <= guaranteed / 2 || self.tenant.may_reserve(guaranteed / 2)
+        self.sum().get() <= guaranteed / 2 || self.tenant.may_reserve(guaranteed / 2)
+    }
+
+    #[inline]
+    fn sum(&self) -> &Counter {
+        &self.tenant.backlogs[usize::from(self.is_of_link)]
     }
 
     fn guaranteed(&self) -> usize {
@@ -58,7 +69,7 @@ impl Backlog {
 
     #[inline]
     fn charge(&self, before: usize, after: usize) {
-        self.tenant.backlog.change(before, after);
+        self.sum().change(before, after);
         self.tenant.change(before, after, |usage| &usage.used);
         self.tenant.change(before, after, |usage| &usage.reserved);
     }

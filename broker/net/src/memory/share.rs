@@ -270,6 +270,9 @@ impl Share {
 
     #[inline]
     fn set_used(&mut self, bytes: usize) {
+        if self.direction == Direction::ThroughLink {
+            self.tenant.in_links.change(self.used, bytes);
+        }
         self.tenant.change(std::mem::replace(&mut self.used, bytes), bytes, |usage| &usage.used);
     }
 }

@@ -23,7 +23,8 @@ pub(super) struct Clients {
     /// The record, sender and size of each uncommitted part of a large message, in log order.
     uploads: VecDeque<(Index, ConnectionId, usize)>,
     /// The virtual hosts whose unread output fills their share of the memory, with the connections that this has paused.
-    paused: BTreeMap<String, BTreeSet<ConnectionId>>,
+    /// The first map is for clients, and the second for links.
+    paused: [BTreeMap<String, BTreeSet<ConnectionId>>; 2],
 }
 
 impl Clients {
@@ -145,7 +146,7 @@ impl Clients {
     /// Sends each connection its effects in order, and answers the closes that are committed or have timed out.
     pub(super) fn dispatch(&mut self, core: &mut Core, out: &mut Outputs) {
         self.send_effects(core, out);
-        if !self.paused.is_empty() {
+        if !self.paused.iter().all(BTreeMap::is_empty) {
             self.end_pauses(core, out);
         }
         while let Some(outcome) = core.poll_close() {
@@ -215,9 +216,11 @@ impl Clients {
             if congests {
                 core.handle_writable(id, false, out);
             }
-            if let Some(meter) = full.filter(|meter| !self.paused.contains_key(meter.virtual_host())) {
+            if let Some(meter) =
+                full.filter(|meter| !self.paused[usize::from(meter.is_link())].contains_key(meter.virtual_host()))
+            {
                 // Idle consumers pause too. Otherwise each of them could still take a batch.
-                self.paused.insert(meter.virtual_host().to_owned(), BTreeSet::new());
+                self.paused[usize::from(meter.is_link())].insert(meter.virtual_host().to_owned(), BTreeSet::new());
                 self.ids().into_iter().for_each(|id| _ = self.join_pause(id, core, out));
             }
         }
@@ -226,7 +229,11 @@ impl Clients {
     /// Stops the connection's deliveries if its virtual host is paused, and returns whether it is.
     fn join_pause(&mut self, id: ConnectionId, core: &mut Core, out: &mut Outputs) -> bool {
         let meter = self.connections.get(&id).and_then(|client| client.outbox.meter());
-        let Some(members) = meter.and_then(|meter| self.paused.get_mut(meter.virtual_host())) else { return false };
+        let Some(members) =
+            meter.and_then(|meter| self.paused[usize::from(meter.is_link())].get_mut(meter.virtual_host()))
+        else {
+            return false;
+        };
         members.insert(id);
         core.handle_writable(id, false, out);
         true
@@ -237,7 +244,12 @@ impl Clients {
         let has_room = |_: &String, members: &mut BTreeSet<ConnectionId>| {
             members.iter().find_map(|id| self.connections.get(id)?.outbox.meter()).is_none_or(|meter| meter.has_room())
         };
-        let mut ids: Vec<_> = self.paused.extract_if(.., has_room).flat_map(|(_, members)| members).collect();
+        let mut ids: Vec<_> = self
+            .paused
+            .iter_mut()
+            .flat_map(|paused| paused.extract_if(.., has_room))
+            .flat_map(|(_, members)| members)
+            .collect();
         // The room may not last for all, so those that have had least come first.
         ids.sort_by_cached_key(|id| self.connections.get(id).map(|client| client.recent_bytes));
         for id in ids {

@@ -273,6 +273,9 @@ impl PrimaryRole {
             ClientEvent::Opened { id, info, outbox, answer } => {
                 let opened = core.connection_opened(id, info);
                 if opened.is_ok() {
+                    if outbox.meter().is_some_and(|meter| meter.is_forwarder()) {
+                        core.mark_forwarder(id);
+                    }
                     clients.insert(id, outbox);
                 }
                 _ = answer.send(opened); // if the connection has gone, its end arrives as another event

@@ -19,6 +19,7 @@ use understudy_record::ShortStr;
 use super::Connection;
 use super::submitted::Submitted;
 use crate::amqp::flow_control::Admission;
+use crate::links::FORWARDER_PROPERTY;
 use crate::peers::RELAY_BUFFER_BYTES;
 
 /// Measured as the growth of the primary's resident memory.
@@ -78,23 +79,35 @@ impl Allowance {
     }
 }
 
-struct Meter(Backlog);
+struct Meter {
+    backlog: Backlog,
+    is_link: bool,
+    is_forwarder: bool,
+}
 
 impl OutputMeter for Meter {
     fn virtual_host(&self) -> &str {
-        self.0.tenant().name()
+        self.backlog.tenant().name()
     }
 
     fn charge(&self, bytes: usize) -> bool {
         // The connection's task charges small batches once they add up.
         if bytes >= MIN_CHARGE_BYTES {
-            self.0.add(bytes);
+            self.backlog.add(bytes);
         }
-        self.0.is_full()
+        self.backlog.is_full()
     }
 
     fn has_room(&self) -> bool {
-        self.0.has_room()
+        self.backlog.has_room()
+    }
+
+    fn is_link(&self) -> bool {
+        self.is_link
+    }
+
+    fn is_forwarder(&self) -> bool {
+        self.is_forwarder
     }
 }
 
@@ -167,7 +180,7 @@ impl Memory {
     /// Refunds everything, without waiting for the client to hang up or for the core to drop the outbox.
     pub(super) fn release(&mut self) {
         drop((self.input.detach(), self.objects.take(), self.relay_window.take()));
-        self.output.take().into_iter().for_each(|meter| meter.0.set(0));
+        self.output.take().into_iter().for_each(|meter| meter.backlog.set(0));
     }
 }
 
@@ -190,7 +203,13 @@ impl Connection {
         if !(self.is_resuming() || self.protocol.client_capability(SESSIONS_CAPABILITY)) {
             objects.admit_connection()?;
         }
-        let meter = Arc::new(Meter(Backlog::new(tenant.clone())));
+        let is_link: bool = self.is_own_link();
+        let is_forwarder: bool = is_link && self.protocol.client_properties().contains(FORWARDER_PROPERTY);
+        if is_forwarder {
+            self.flow_control.grant_endless_credit();
+        }
+        let backlog: Backlog = if is_link { Backlog::of_link(tenant.clone()) } else { Backlog::new(tenant.clone()) };
+        let meter = Arc::new(Meter { backlog, is_link, is_forwarder });
         self.outbox.set_meter(meter.clone());
         self.memory.input = Share::new(tenant, Direction::ToBroker);
         (self.memory.output, self.memory.objects) = (Some(meter), Some(objects));
@@ -258,19 +277,22 @@ impl Connection {
         let (memory, is_relayed) = (&mut self.memory, self.peer.via.is_some());
         let Some(meter) = &memory.output else { return allowance };
         // Gets pause like deliveries. Their size is unknown in advance, so they run one at a time before that.
-        if self.flow_control.limit_gets(|| meter.0.tenant().is_short().then(|| usize::from(!meter.0.is_full()))) {
+        if self
+            .flow_control
+            .limit_gets(|| meter.backlog.tenant().is_short().then(|| usize::from(!meter.backlog.is_full())))
+        {
             allowance.wake_by(Instant::now() + GET_RECHECK);
         }
         let part: usize = self.streaming.as_ref().map_or(0, |_| self.amqp.server.part_bytes);
         let backlog: usize = unsent_bytes.max(part) + part;
         if backlog < MIN_CHARGE_BYTES {
-            meter.0.set(0);
+            meter.backlog.set(0);
             return allowance;
         }
-        meter.0.set(backlog + usize::from(is_relayed) * backlog.min(RELAY_BUFFER_BYTES));
+        meter.backlog.set(backlog + usize::from(is_relayed) * backlog.min(RELAY_BUFFER_BYTES));
         if let Some(since) = memory.unread.since(!self.protocol.output().is_empty()) {
             allowance.wake_by(since + self.amqp.unread_timeout());
-            allowance.is_overfull = unsent_bytes > OVERFULL_BYTES && meter.0.is_full();
+            allowance.is_overfull = unsent_bytes > OVERFULL_BYTES && meter.backlog.is_full();
         }
         allowance
     }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{cluster, single};
+use crate::gateway::Gateway;
 use crate::harness::await_true;
 
 const LIMITS: &str = "/api/vhost-limits/%2F";
@@ -70,4 +71,21 @@ fn neither_a_policymaker_nor_bad_input_changes_a_quota() {
     api.expect(400, "PUT", "/api/parameters/vhost-quota/%2F/max-disk", json!({"value": 1}));
     api.expect(400, "PUT", "/api/user-limits/tenant/max-memory", json!({"value": 1}));
     assert_eq!(tenant.get(LIMITS)[0]["value"], json!({"max-memory": 1_000_000}));
+}
+
+#[test]
+fn a_shovel_and_a_resumed_worker_drain_a_virtual_host_that_is_at_its_quota() {
+    let (mut broker, api) = single();
+    let gateway = Gateway::start(&[broker.amqp()], &[]);
+    let mut publisher = broker.client().publishing_to("in");
+    (0..20).for_each(|_| publisher.publish_confirmed("in", vec![0; 1000]).unwrap());
+    api.expect(204, "PUT", "/api/vhost-limits/%2F/max-stored-bytes", json!({"value": 16_000}));
+    let mut worker = gateway.client().publishing_to("work");
+    let shovel = json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "work"});
+    api.expect(201, "PUT", "/api/parameters/shovel/%2F/local", json!({"value": shovel}));
+    await_true("every message is moved", || worker.declare("work").unwrap().message_count == 20);
+
+    assert!(worker.get("work", false).is_some());
+    broker.restart();
+    worker.publish_confirmed("work", "result").unwrap();
 }

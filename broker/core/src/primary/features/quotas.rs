@@ -9,7 +9,7 @@ use crate::memory::{MemoryUse, VhostBlock};
 use crate::state::State;
 use crate::state::vhost::Vhost;
 
-/// Workers, and commands that were already read, may exceed a quota by this fraction.
+/// Workers may add this fraction of a quota to what the virtual host held when it was blocked.
 const EXCESS_FRACTION: u64 = 8;
 
 /// A block ends this fraction below the quota, so that it does not begin again with the next message.
@@ -20,15 +20,22 @@ const MESSAGES_FRACTION: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Quotas {
-    /// The quotas that are reached, each with its size at that time.
-    reached: BTreeMap<(VhostId, Quota), (u64, VhostBlock)>,
+    reached: BTreeMap<(VhostId, Quota), Reached>,
     /// The virtual hosts to compare. It is a field to reuse its allocation.
     changed: Vec<VhostId>,
 }
 
+#[derive(Debug)]
+struct Reached {
+    limit: u64,
+    /// Workers wait from here on.
+    ceiling: u64,
+    block: VhostBlock,
+}
+
 impl Quotas {
     pub(super) fn blocks(&self) -> impl Iterator<Item = (VhostId, &VhostBlock)> {
-        self.reached.iter().map(|((vhost, _), (_, block))| (*vhost, block))
+        self.reached.iter().map(|((vhost, _), it)| (*vhost, &it.block))
     }
 
     /// Visits every quota. The queues must have been recounted.
@@ -36,12 +43,16 @@ impl Quotas {
         let mut earlier = std::mem::take(&mut self.reached);
         for (&(id, quota), &limit) in state.parameters().quotas() {
             let Some((vhost, used)) = usage(id, state) else { continue };
-            let earlier = earlier.remove(&(id, quota)).filter(|(size, _)| *size == limit);
+            let earlier = earlier.remove(&(id, quota)).filter(|it| it.limit == limit);
             let margin: u64 = if earlier.is_some() { limit / HYSTERESIS_FRACTION } else { 0 };
             if counted(quota, &used) + margin >= limit {
-                let reason: String = earlier.map_or_else(|| explain(vhost, quota, limit, &used), |(_, it)| it.reason);
-                let admits_workers: bool = counted(quota, &used) < with_excess(limit);
-                self.reached.insert((id, quota), (limit, VhostBlock { reason, admits_workers }));
+                // One large message, or a lowered quota, must not leave them without a margin.
+                let ceiling: u64 = (counted(quota, &used).max(limit) + limit / EXCESS_FRACTION)
+                    .min(earlier.as_ref().map_or(u64::MAX, |it| it.ceiling));
+                let reason: String = earlier.map_or_else(|| explain(vhost, quota, limit, &used), |it| it.block.reason);
+                let admits_workers: bool = counted(quota, &used) < ceiling;
+                self.reached
+                    .insert((id, quota), Reached { limit, ceiling, block: VhostBlock { reason, admits_workers } });
             }
         }
     }
@@ -57,7 +68,7 @@ impl Quotas {
         self.changed.iter().flat_map(of_vhost).any(|(&(id, quota), &limit)| {
             let threshold: u64 = match self.reached.get(&(id, quota)) {
                 None => limit,
-                Some((_, block)) if block.admits_workers => with_excess(limit),
+                Some(it) if it.block.admits_workers => it.ceiling,
                 Some(_) => return false,
             };
             usage(id, state).is_some_and(|(_, used)| counted(quota, &used) >= threshold)
@@ -92,15 +103,12 @@ fn counted(quota: Quota, used: &MemoryUse) -> u64 {
     if quota == Quota::Memory { used.state() } else { used.stored }
 }
 
-fn with_excess(limit: u64) -> u64 {
-    limit + limit / EXCESS_FRACTION
-}
-
 /// The operator recognises the block of a virtual host by the prefix `vhost '`.
 fn explain(vhost: &Vhost, quota: Quota, limit: u64, used: &MemoryUse) -> String {
     let remedy: String = match quota {
         Quota::Memory => format!("it holds {}", used.largest_part()),
-        _ => "consume or purge messages, shorten the retention of streams".to_owned(),
+        _ => "consume or purge messages, shorten the retention of streams, delete exchanges with delayed messages"
+            .to_owned(),
     };
     format!(
         "vhost '{}' has reached its {} quota of {limit} bytes: {remedy}, or raise the quota",

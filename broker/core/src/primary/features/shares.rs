@@ -15,7 +15,7 @@ use crate::memory::{DELIVERY_BYTES, MemoryUse, SHARE_FACTOR, VhostBlock};
 use crate::primary::features::quotas::{self, Quotas};
 use crate::state::State;
 
-/// Between [`SHARE_FACTOR`] and this, commands that were already read still run, and consumers may publish their results.
+/// Between [`SHARE_FACTOR`] and this, consumers may still publish their results.
 const FULL_FACTOR: u64 = 6;
 
 /// Topology stops growing earlier than messages, so that a leak of queues or bindings does not block publishers. Messages do not

@@ -29,7 +29,7 @@ pub(crate) struct Warnings {
 enum OncePerQueue {
     RetainsLetters,
     DropsLetters,
-    HasCostlyLetters,
+    RoutesSlowly,
 }
 
 impl Warnings {
@@ -93,7 +93,7 @@ impl Warnings {
         batch
             .too_costly()
             .into_iter()
-            .for_each(|id| self.warn_once(id, OncePerQueue::HasCostlyLetters, warning, state, cx));
+            .for_each(|id| self.warn_once(id, OncePerQueue::RoutesSlowly, warning, state, cx));
     }
 
     pub(crate) fn queue_ids(&self) -> impl Iterator<Item = &QueueId> {
@@ -103,7 +103,7 @@ impl Warnings {
     pub(crate) fn forget_queue(&mut self, id: QueueId) {
         self.reported.remove(&(id, OncePerQueue::RetainsLetters));
         self.reported.remove(&(id, OncePerQueue::DropsLetters));
-        self.reported.remove(&(id, OncePerQueue::HasCostlyLetters));
+        self.reported.remove(&(id, OncePerQueue::RoutesSlowly));
     }
 
     fn warn_once(&mut self, id: QueueId, kind: OncePerQueue, warning: &str, state: &State, cx: &Context) {

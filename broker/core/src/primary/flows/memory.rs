@@ -18,9 +18,18 @@ const KEYS_PER_SWEEP: usize = 1 << 14;
 impl Primary {
     #[inline]
     pub(crate) fn waits_for_memory(&self, id: ConnectionId, command: &Command) -> bool {
-        !self.shares.have_room(&self.cx)
-            && matches!(command, Command::BasicPublish(_))
-            && self.sessions.get(id).is_some_and(|it| !it.failed && self.shares.is_full(it.vhost, &self.cx))
+        !self.shares.have_room(&self.cx) && matches!(command, Command::BasicPublish(_)) && self.lacks_room(id)
+    }
+
+    /// Other publishers must not use up the margin that workers need to drain a blocked virtual host.
+    fn lacks_room(&self, id: ConnectionId) -> bool {
+        let Some(connection) = self.sessions.get(id).filter(|it| !it.failed) else { return false };
+        self.shares.is_full(connection.vhost, &self.cx)
+            || self.shares.blocks().contains_key(&connection.vhost) && !(id.is_internal() || connection.is_worker())
+    }
+
+    pub(crate) fn mark_forwarder(&mut self, id: ConnectionId) {
+        self.sessions.get_mut(id).into_iter().for_each(|connection| connection.mark_forwarder());
     }
 
     /// Call it after anything that may have added to the state.

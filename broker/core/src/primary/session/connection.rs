@@ -40,6 +40,8 @@ pub(crate) struct Connection {
     pub(crate) is_detached: bool,
     /// The client has sent `connection.close`. A session has reported all no-ack deliveries that it has received before that.
     pub(crate) is_closed_by_client: bool,
+    /// It publishes what another connection consumes in the same virtual host.
+    is_forwarder: bool,
     pub(crate) spread: SpreadRequests,
     pub(super) access: Access,
     /// Boxed, because a map allocates room for eleven values and most connections have one channel.
@@ -134,11 +136,21 @@ impl Connection {
             link: None,
             is_detached: false,
             is_closed_by_client: false,
+            is_forwarder: false,
             spread: SpreadRequests::default(),
             channels: BTreeMap::new(),
             waiting_bytes: 0,
             exclusive_queues: BTreeSet::new(),
         }
+    }
+
+    pub(crate) fn mark_forwarder(&mut self) {
+        self.is_forwarder = true;
+    }
+
+    /// Whether its publishes may be the results of deliveries, and so lead to acknowledgements.
+    pub(crate) fn is_worker(&self) -> bool {
+        self.is_forwarder || self.channels.values().any(|channel| channel.deliveries.have_begun())
     }
 
     pub(crate) fn channels(&self) -> &BTreeMap<ChannelId, Box<Channel>> {

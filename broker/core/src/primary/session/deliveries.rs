@@ -66,6 +66,10 @@ pub(crate) struct Deliveries {
 }
 
 impl Deliveries {
+    pub(crate) fn have_begun(&self) -> bool {
+        self.last_tag > 0
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.unacked.len() + self.unreported.len()
     }
