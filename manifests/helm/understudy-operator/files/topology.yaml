@@ -1778,12 +1778,22 @@ spec:
                 - retain
                 type: string
               name:
-                description: What to limit. `max-queues` applies only to a virtual host, and `max-channels` only to a user.
+                description: |-
+                  What to limit. `max-queues`, `max-memory` and `max-stored-bytes` apply only to a virtual host, and
+                  `max-channels` only to a user.
                 enum:
                 - max-connections
                 - max-queues
                 - max-channels
+                - max-memory
+                - max-stored-bytes
                 type: string
+              quantity:
+                description: The size for `max-memory` or `max-stored-bytes`, in bytes or as a quantity such as `512Mi`.
+                maxLength: 32
+                nullable: false
+                pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                x-kubernetes-int-or-string: true
               user:
                 description: Name of the user to limit, as in the broker.
                 maxLength: 255
@@ -1804,7 +1814,7 @@ spec:
                 - name
                 type: object
               value:
-                description: The highest number allowed. `0` allows none.
+                description: The highest number allowed. `0` allows none. Required, except for `max-memory` and `max-stored-bytes`.
                 format: int32
                 maximum: 2147483647.0
                 minimum: 0.0
@@ -1818,13 +1828,16 @@ spec:
             required:
             - clusterReference
             - name
-            - value
             type: object
             x-kubernetes-validations:
             - message: set exactly one of vhost, user and userReference
               rule: '[has(self.vhost), has(self.user), has(self.userReference)].exists_one(given, given)'
             - message: a virtual host has the limits max-connections and max-queues, and a user max-connections and max-channels
               rule: 'self.name != (has(self.vhost) ? ''max-channels'' : ''max-queues'')'
+            - message: set quantity for max-memory and max-stored-bytes, and value for the other limits
+              rule: has(self.quantity) == (self.name in ['max-memory', 'max-stored-bytes']) && has(self.value) != has(self.quantity)
+            - message: 'max-memory and max-stored-bytes apply to a virtual host: set vhost'
+              rule: '!has(self.quantity) || has(self.vhost)'
             - fieldPath: .clusterReference
               message: 'clusterReference cannot be changed: delete this UsageLimit and create a new one'
               rule: 'has(self.clusterReference) ? has(oldSelf.clusterReference) && self.clusterReference == oldSelf.clusterReference : !has(oldSelf.clusterReference)'
