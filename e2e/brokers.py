@@ -143,9 +143,9 @@ class Understudy:
                 raise BrokerError(f"`understudy dev` reported no primary after epoch {epoch}")
             self.hear(json.loads(line))
 
-    def await_in_sync(self) -> None:
+    def await_in_sync(self, seconds: float = START_SECONDS) -> None:
         """Waits until the latest primary is serving and all brokers are in sync with it."""
-        deadline = time.monotonic() + START_SECONDS
+        deadline = time.monotonic() + seconds
         while True:
             status = json.loads(self.administer("status", "--json"))
             roles = sorted(replica["role"] for replica in status["replicas"] if replica["inSync"])
@@ -153,7 +153,7 @@ class Understudy:
                 self.await_epoch_after(status["epoch"] - 1)
                 return
             if time.monotonic() > deadline:
-                raise BrokerError(f"the brokers are not in sync after {START_SECONDS} s: {status}")
+                raise BrokerError(f"the brokers are not in sync after {seconds:g} s: {status}")
             time.sleep(0.1)
 
     def primary_metrics(self) -> dict[str, float]:
