@@ -143,17 +143,21 @@ class Understudy:
                 raise BrokerError(f"`understudy dev` reported no primary after epoch {epoch}")
             self.hear(json.loads(line))
 
-    def await_in_sync(self, seconds: float = START_SECONDS) -> None:
-        """Waits until the latest primary is serving and all brokers are in sync with it."""
-        deadline = time.monotonic() + seconds
+    def await_in_sync(self) -> None:
+        """Waits until the latest primary is serving and all brokers are in sync with it. A resync may take as long
+        as it makes progress."""
+        deadline, most_copied = time.monotonic() + START_SECONDS, 0
         while True:
             status = json.loads(self.administer("status", "--json"))
             roles = sorted(replica["role"] for replica in status["replicas"] if replica["inSync"])
             if (status["epoch"] or 0) >= self.epoch and roles == ["backup"] * (self.replicas - 1) + ["primary"]:
                 self.await_epoch_after(status["epoch"] - 1)
                 return
+            copied = sum(replica["catchUp"]["messagesDone"] for replica in status["replicas"] if replica["catchUp"])
+            if copied > most_copied:
+                deadline, most_copied = time.monotonic() + START_SECONDS, copied
             if time.monotonic() > deadline:
-                raise BrokerError(f"the brokers are not in sync after {seconds:g} s: {status}")
+                raise BrokerError(f"the brokers are not in sync after {START_SECONDS} s: {status}")
             time.sleep(0.1)
 
     def primary_metrics(self) -> dict[str, float]:

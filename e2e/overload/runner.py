@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from brokers import START_SECONDS, BrokerError
+from brokers import BrokerError
 from misbehaviours import MISBEHAVIOURS
 from quiet import QuietTenant
 from system import BROKERS, ROUTES, System
@@ -32,8 +32,6 @@ FAULTS = ("kill-primary", "kill-backup", "kill-gateway", "kill-all", "restart-pr
 FAILURES = (Failure, BrokerError, subprocess.TimeoutExpired)
 POLL_SECONDS = 0.05
 MIN_LIMIT_MIB = 64
-# A full resync takes time in proportion to the state, which the limit bounds.
-RESYNC_SECONDS_PER_MIB = 0.25
 # Most of a round precedes its fault, so that the load has built up.
 SHARE_BEFORE_FAULT = 0.7
 
@@ -55,7 +53,7 @@ class Run:
             load = ", ".join(f"{kind} via {route}" for kind, route in mix.items()) or "no misbehaviour"
             print(f"{time.monotonic() - began:4.0f} s: {load}; {fault or 'no fault'}", flush=True)
             self._overload(mix, fault)
-            self._system.await_in_sync(max(START_SECONDS, arguments.limit * RESYNC_SECONDS_PER_MIB))
+            self._system.await_in_sync()
             for name in mix:
                 self._system.delete_tenant(name)
             self._await("the end of all memory alarms", self._system.has_no_alarm)
