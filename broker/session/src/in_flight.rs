@@ -2,7 +2,11 @@
 
 use std::collections::VecDeque;
 
-use understudy_protocol::{ChannelId, DeliveryId, DeliveryTag, Method, Publish};
+use bytes::Bytes;
+use understudy_protocol::{ChannelId, DeliveryId, DeliveryTag, Method, Properties, Publish};
+
+/// A longer body fills most of the read buffers that it keeps in memory.
+const MAX_COPIED_BYTES: usize = 256 << 10;
 
 /// A delivery that has to be claimed after a resume.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +36,18 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Copies a publish out of its read buffer, which would otherwise stay in memory for as long as the command.
+    pub(crate) fn detached(mut self) -> Self {
+        if let Self::Publish { publish, .. } = &mut self
+            && publish.body.len() <= MAX_COPIED_BYTES
+        {
+            (publish.exchange, publish.routing_key) = (publish.exchange.detached(), publish.routing_key.detached());
+            publish.properties = Properties::from_raw(Bytes::copy_from_slice(publish.properties.as_bytes()));
+            publish.body = Bytes::copy_from_slice(&publish.body.to_contiguous()).into();
+        }
+        self
+    }
+
     /// The deliveries that it settles.
     pub(crate) fn deliveries_mut(&mut self) -> impl Iterator<Item = &mut Held> {
         let settled = if let Self::Settle { deliveries, .. } = self { Some(deliveries) } else { None };

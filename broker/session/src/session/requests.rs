@@ -118,7 +118,7 @@ impl Session {
         let command = match channel.and_then(|channel| channel.transaction.as_mut()) {
             Some(transaction) => {
                 self.transaction_bytes += if matches!(command, Command::Publish { .. }) { bytes } else { 0 };
-                transaction.push(command);
+                transaction.push(command.detached());
                 Command::Other
             }
             None => command,
