@@ -21,6 +21,8 @@ impl Pattern {
                 _ => texts.last_mut()?.push(character),
             }
         }
+        parts.iter_mut().for_each(|part| part.0.shrink_to_fit());
+        parts.shrink_to_fit();
         Some(Self(parts))
     }
 

@@ -62,6 +62,7 @@ pub(crate) fn compile(text: &str, dialect: Dialect) -> Result<Vec<Operation>, Er
     if parser.token != Token::End || dialect == Dialect::Sql {
         parser.operand(Type::Condition, Parser::disjunction)?;
     }
+    parser.operations.shrink_to_fit();
     if parser.token == Token::End { Ok(parser.operations) } else { Err(parser.expected("an operator")) }
 }
 

@@ -9,9 +9,13 @@ use crate::frame::{FRAME_MIN_SIZE, Frame, FrameKind, PROTOCOL_HEADER};
 use crate::ids::{ChannelId, MethodId};
 use crate::method::{self, Method, connection};
 use crate::reply::ReplyCode;
+use crate::table::{FieldTable, FieldValue};
 use crate::wire::Reader;
 
 const CONNECTION_CLASS: u16 = connection::Start::ID.class;
+
+/// Client properties are kept from before the login, and a value of one byte takes 40 when decoded. Clients send about 20 values.
+const MAX_PROPERTY_VALUES: usize = 256;
 
 impl ServerConnection {
     /// Consumes the protocol header, and returns whether it was complete and valid. At the first wrong byte, the server
@@ -74,7 +78,7 @@ impl ServerConnection {
         match (self.phase, method) {
             (Phase::Start, Method::ConnectionStartOk(start_ok)) => {
                 let connection::StartOk { client_properties, mechanism, response, locale } = start_ok;
-                let client_properties = client_properties.detached();
+                let client_properties = without_excess(&client_properties).detached();
                 self.client_properties = client_properties.clone();
                 self.phase = Phase::Authenticating;
                 self.events.push_back(Event::Authenticate { mechanism, response, client_properties, locale });
@@ -184,5 +188,24 @@ impl ServerConnection {
         self.output.push_open_ok(&crate::discovery::short_host_list(known_hosts));
         self.phase = Phase::Open;
         self.resume(now);
+    }
+}
+
+/// Omits the properties that do not fit [`MAX_PROPERTY_VALUES`]. Those that select behaviour have a separate limit.
+fn without_excess(properties: &FieldTable) -> FieldTable {
+    let mut left: [usize; 2] = [MAX_PROPERTY_VALUES; 2];
+    let kept = properties.iter().filter(|(name, value)| {
+        let selects_behaviour: bool = name.as_bytes() == b"capabilities" || value.as_bool().is_some();
+        let left: &mut usize = &mut left[usize::from(selects_behaviour)];
+        left.checked_sub(count_values(value)).map(|rest| *left = rest).is_some()
+    });
+    kept.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+fn count_values(value: &FieldValue) -> usize {
+    1 + match value {
+        FieldValue::Table(table) => table.iter().map(|(_, value)| count_values(value)).sum(),
+        FieldValue::Array(values) => values.iter().map(count_values).sum(),
+        _ => 0,
     }
 }

@@ -249,6 +249,16 @@ fn a_client_that_asked_for_blocked_is_told_once() {
 }
 
 #[test]
+fn a_client_property_with_too_many_values_is_omitted() {
+    let usual = ClientConfig::default().client_properties;
+    let list = understudy_protocol::FieldValue::Array(vec![true.into(); 1000]);
+    let client = ClientConfig { client_properties: usual.clone().with("list", list), ..Default::default() };
+    let mut pair = Pair::new(ServerConfig::default(), client);
+    pair.connect();
+    assert_eq!(*pair.server.client_properties(), usual);
+}
+
+#[test]
 fn wrong_passwords_are_refused() {
     let client = ClientConfig { password: "wrong".into(), ..Default::default() };
     let mut pair = Pair::new(ServerConfig::default(), client);
