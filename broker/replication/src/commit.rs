@@ -215,8 +215,11 @@ impl Commit {
     /// Advances the commit index, and returns it if it has moved. The first commit must include this epoch's first
     /// record: only then is the inherited log known to be on every member.
     pub fn poll_committed(&mut self) -> Option<Index> {
-        let safe = self.held_by_all();
-        if !self.lease_held || safe < self.epoch_start || safe <= self.committed {
+        // Most calls end at the first member, which has acknowledged nothing new.
+        let mut ahead = self.counted().map(|member| Some(self.durable_on(member)).filter(|it| *it > self.committed));
+        let first: Index = ahead.next()??;
+        let safe: Index = { ahead }.try_fold(first, |safe, durable| Some(safe.min(durable?)))?;
+        if !self.lease_held || safe < self.epoch_start {
             return None;
         }
         self.committed = safe;

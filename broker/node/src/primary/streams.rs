@@ -71,6 +71,9 @@ impl Streams {
 
     /// The alarms of this replica and of the connected members of the in-sync set, as texts and as values.
     pub(super) fn member_alarms(&self, replication: &Primary, cx: &Context) -> (Vec<String>, Vec<Alarms>) {
+        if !cx.alarms.any() && !self.0.values().any(|stream| stream.alarms.any()) {
+            return Default::default();
+        }
         let is_member =
             |it: &Identity| *it == cx.me || replication.in_force().contains(&it.member(cx.config.replicated_only));
         let backups = self.0.values().map(|stream| (&stream.backup, stream.alarms));
