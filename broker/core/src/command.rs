@@ -347,6 +347,12 @@ pub(crate) fn is_reply_queue(name: &ShortStr) -> bool {
 /// The user of the connections that shovels and federation links make to their own broker. It may publish any `user_id`.
 pub const LINK_USER: &str = "(link)";
 
+impl ConnectionInfo {
+    pub(crate) fn is_link(&self) -> bool {
+        self.account == Account::Elsewhere && self.user == LINK_USER
+    }
+}
+
 /// Starts the names of bridges: the local queues and exchanges that implement a binding to or from a proxy.
 const BRIDGE_PREFIX: &str = "amq.proxy.";
 

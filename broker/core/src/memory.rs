@@ -13,6 +13,9 @@ pub(crate) const SHARED_MESSAGE_BYTES: u64 = 80;
 /// An entry in a B-tree, such as a retained dead letter, an unordered deadline or a stream's block.
 pub(crate) const TREE_ENTRY_BYTES: u64 = 80;
 
+/// The smallest allocations of a non-empty sequence or B-tree.
+pub(crate) const COLLECTION_BYTES: u64 = 256;
+
 /// A channel's record of an unacknowledged delivery.
 pub(crate) const DELIVERY_BYTES: u64 = 64;
 
@@ -30,6 +33,9 @@ const TOPIC_WORD_BYTES: u64 = 180;
 
 /// A binding's arguments are also kept parsed, as header terms or as a selector.
 const PARSED_ARGUMENTS_FACTOR: u64 = 16;
+
+/// Arguments count twice beyond this size, because a long selector can compile to one operation per byte.
+const SHORT_ARGUMENTS_BYTES: usize = 256;
 
 /// A virtual host may grow until it holds this many times what is still free. One virtual host then gets 80% of a pool, and
 /// two get 44% each, so a further one always finds room.
@@ -119,6 +125,7 @@ pub(crate) fn exchange_bytes(spec: &ExchangeSpec) -> u64 {
 pub(crate) fn binding_bytes(binding: &Binding, is_topic: bool) -> u64 {
     let key: &[u8] = binding.routing_key.as_bytes();
     let words: usize = if is_topic { key.split(|byte| *byte == b'.').count() } else { 0 };
-    let arguments: u64 = binding.arguments.len() as u64 * PARSED_ARGUMENTS_FACTOR;
+    let long: usize = binding.arguments.len().saturating_sub(SHORT_ARGUMENTS_BYTES);
+    let arguments: u64 = (binding.arguments.len() + long) as u64 * PARSED_ARGUMENTS_FACTOR;
     BINDING_BYTES + key.len() as u64 + words as u64 * TOPIC_WORD_BYTES + arguments
 }

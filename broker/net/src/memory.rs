@@ -178,6 +178,13 @@ impl Drop for Tenant {
     }
 }
 
+impl Usage {
+    /// What is held without a reservation.
+    fn excess(&self) -> usize {
+        self.used.get().saturating_sub(self.reserved.get())
+    }
+}
+
 impl Counter {
     #[inline]
     fn get(&self) -> usize {

@@ -89,10 +89,14 @@ pub trait OutputMeter: Send + Sync {
     fn virtual_host(&self) -> &str;
     /// Returns whether the virtual host's deliveries must now pause.
     fn charge(&self, bytes: usize) -> bool;
+    /// Of a charge without room, these bytes answer the client's requests. Pausing deliveries does not stop such output.
+    fn note_excess_replies(&self, bytes: usize);
     /// Whether the virtual host's deliveries may resume.
     fn has_room(&self) -> bool;
     /// The deliveries to the broker's own links pause apart from those to clients.
     fn is_link(&self) -> bool;
+    /// Whether the virtual host's links have left so much unread that they must get one delivery at a time.
+    fn throttles_links(&self, are_throttled: bool) -> bool;
     /// See [`Core::mark_forwarder`](understudy_core::Core::mark_forwarder).
     fn is_forwarder(&self) -> bool;
 }

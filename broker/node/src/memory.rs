@@ -80,6 +80,7 @@ pub struct MemoryReport {
     /// Omits the virtual hosts that hold nothing.
     pub vhosts: BTreeMap<ShortStr, MemoryUse>,
     pub cache: u64,
+    pub deliveries: u64,
 }
 
 /// The account as other threads see it.
@@ -141,7 +142,7 @@ impl SharedMemory {
         let in_use = core.memory_by_vhost().filter(|(_, used)| *used != MemoryUse::default());
         let vhosts: BTreeMap<ShortStr, MemoryUse> = in_use.map(|(name, used)| (name.clone(), used)).collect();
         let cache: u64 = core.resident_bytes() + core.resident_messages() * MESSAGE_OVERHEAD_BYTES;
-        *lock(&self.report) = Arc::new(MemoryReport { vhosts, cache });
+        *lock(&self.report) = Arc::new(MemoryReport { vhosts, cache, deliveries: core.delivery_bytes() });
     }
 
     /// Returns whether they have changed.

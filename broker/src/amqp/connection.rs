@@ -258,7 +258,7 @@ impl Connection {
                     }
                     if self.handle_memory_timeout(may_read) { return self.end().await }
                     let is_late = send_deadline.is_some_and(|at| at <= Instant::now());
-                    if is_late && self.memory.is_excused() {
+                    if is_late && self.is_excused() {
                         untaken = Untaken::default();
                     } else if is_late {
                         self.amqp.metrics.unread_connections.inc();
@@ -395,6 +395,7 @@ impl Connection {
         }
     }
 
+    #[inline(always)]
     fn push(&mut self, channel: ChannelId, command: Command) {
         self.traffic.note_read(channel, &command);
         self.memory.note_command();

@@ -205,6 +205,7 @@ impl FlowControl {
         self.commands.is_empty()
     }
 
+    #[inline]
     pub(super) fn push(&mut self, channel: ChannelId, command: Command) {
         if is_publish(&command) {
             self.is_publisher = true;

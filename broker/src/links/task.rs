@@ -117,7 +117,8 @@ impl Task {
             if !self.link.is_binding() {
                 superseded.clear();
             }
-            let now = self.link.status();
+            let mut now: Status = self.link.status();
+            now.problem = now.problem.or_else(|| self.memory.problem());
             let before = status.send_replace(now.clone());
             metrics.add_forwarded(now.forwarded - before.forwarded);
             match now.problem {

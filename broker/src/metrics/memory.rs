@@ -41,7 +41,7 @@ impl MemoryMetrics {
             )?,
             used: vector(
                 "memory_used_bytes",
-                "Estimated bytes of memory in use, by part: state, transactions, clients, cache or sockets",
+                "Estimated bytes of memory in use, by part: state, transactions, clients, deliveries, cache or sockets",
                 &["part"],
             )?,
             by_vhost: vector(
@@ -63,6 +63,7 @@ impl MemoryMetrics {
             ("state", report.vhosts.values().map(|used| used.state()).sum()),
             ("transactions", report.vhosts.values().map(|used| used.transactions).sum()),
             ("clients", memory.client_bytes()),
+            ("deliveries", report.deliveries),
             ("cache", report.cache),
             ("sockets", plan.sockets),
         ] {

@@ -142,21 +142,38 @@ fn shovels_to_a_full_queue_share_the_client_memory_and_lose_nothing() {
     cluster.understudy(&["policy", "set", "full", "^work$", full]).unwrap();
     let queues = fan_out(&mut client, 16, 15, &vec![0; MIB / 2]);
     let before = peak_bytes(primary);
-    for queue in &queues {
-        let shovel =
-            format!(r#"{{"src-uri": "amqp://", "src-queue": "{queue}", "dest-uri": "amqp://", "dest-queue": "work"}}"#);
-        cluster.understudy(&["parameter", "set", "shovel", queue, &shovel]).unwrap();
-    }
-    await_true("the shovels are charged", || primary.metric(r#"memory_used_bytes{part="clients"}"#) > Some(26 << 20));
+    queues.iter().for_each(|queue| add_shovel(&cluster, queue, "amqp://", "work"));
+    await_true("the shovels are charged", || primary.metric(r#"memory_used_bytes{part="clients"}"#) > Some(18 << 20));
     primary.add_vhost("other");
     assert_neighbour_works(primary.amqp());
     client.declare("own").unwrap();
     client.consume_without_ack("own").unwrap();
-    client.publish_confirmed("own", "not paused").unwrap();
+    client.declare("healthy").unwrap();
+    add_shovel(&cluster, "healthy", "amqp://", "own");
+    client.publish_confirmed("healthy", "neither its link nor its consumer is paused").unwrap();
     assert!(client.next_delivery(Instant::now() + PATIENCE).is_some());
     assert_growth_below(primary, before, 100);
     cluster.understudy(&["policy", "clear", "full"]).unwrap();
     await_true("every message is moved", || client.declare("work").unwrap().message_count == 16 * 15);
+}
+
+#[test]
+fn stalled_shovels_outlast_the_send_timeout_without_duplicates() {
+    let cluster = Cluster::start_with(|settings| configure(settings, &[LIMIT, "--send-timeout-ms=2000"]));
+    let (primary, mut client) = (&cluster.brokers[cluster.primary()], cluster.client().publishing_to("work"));
+    primary.add_vhost("other");
+    let mut destination = neighbour(primary.amqp());
+    destination.declare("moved").unwrap();
+    cluster.understudy(&["limit", "set", "--vhost", "other", "max-stored-bytes", "0"]).unwrap();
+    let queues = fan_out(&mut client, 5, 30, &vec![0; MIB / 2]);
+    queues[1..].iter().for_each(|queue| add_shovel(&cluster, queue, "amqp:///other", "moved"));
+    await_true("the shovels stall", || primary.metric(r#"memory_used_bytes{part="clients"}"#) > Some(14 << 20));
+    // This consumer's timeout ends after those of the shovels.
+    let _stuck = stuck_consumer(primary.amqp(), &queues[0]);
+    await_true("the consumer is dropped", || client.declare(&queues[0]).unwrap().consumer_count == 0);
+    assert_eq!(primary.metric("unread_connections_total"), Some(1));
+    cluster.understudy(&["limit", "clear", "--vhost", "other", "max-stored-bytes"]).unwrap();
+    await_true("every message is moved", || destination.declare("moved").unwrap().message_count == 4 * 30);
 }
 
 #[test]
@@ -263,6 +280,12 @@ pub(crate) fn leak_channels(route: SocketAddr, remedy: &str) -> Vec<Raw> {
         }
     }
     panic!("20,000 channels were accepted")
+}
+
+fn add_shovel(cluster: &Cluster, source: &str, uri: &str, destination: &str) {
+    let shovel =
+        serde_json::json!({"src-uri": "amqp://", "src-queue": source, "dest-uri": uri, "dest-queue": destination});
+    cluster.understudy(&["parameter", "set", "shovel", source, &shovel.to_string()]).unwrap();
 }
 
 fn configure(settings: &mut Settings, flags: &[&str]) {

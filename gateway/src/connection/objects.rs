@@ -1,7 +1,7 @@
 //! Charges a connection, its channels and its consumers to their virtual host, and refuses those that do not fit.
 
 use understudy_net::memory::{Direction, NoRoom, Objects, Share, Weights};
-use understudy_protocol::{ChannelId, Method, MethodId, ReplyCode, channel, connection};
+use understudy_protocol::{ChannelId, FieldTable, Method, MethodId, ReplyCode, channel, connection};
 use understudy_session::{Fault, SessionEvent};
 
 use super::Connection;
@@ -16,7 +16,14 @@ impl Connection {
         let tenant = self.shared.buffers.tenant(virtual_host);
         self.to_broker = Share::new(tenant.clone(), Direction::ToBroker);
         self.to_client = Share::new(tenant, Direction::ToClient);
-        let weights = if self.protocol.translator().is_some() { TRANSLATED_WEIGHTS } else { WEIGHTS };
+        let weights: Weights = match self.protocol.translator() {
+            Some(_) => TRANSLATED_WEIGHTS,
+            None => {
+                // The session keeps a second copy, to log in again.
+                let properties: &FieldTable = self.protocol.amqp091().client_properties();
+                WEIGHTS.with_properties(properties).with_properties(properties)
+            }
+        };
         let objects = self.objects.insert(Objects::new(self.shared.objects.tenant(virtual_host), weights));
         objects.admit_connection().map_err(|refusal| self.refuse_object(&refusal, connection::Open::ID)).is_ok()
     }

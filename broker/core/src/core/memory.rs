@@ -32,14 +32,24 @@ impl Core {
         self.on_primary(|primary| primary.mark_forwarder(id));
     }
 
+    /// While it is set, each channel of the virtual host's links gets one delivery at a time.
+    pub fn throttle_links(&mut self, vhost: &str, is_throttled: bool) {
+        self.on_primary(|primary| primary.throttle_links(vhost, is_throttled));
+    }
+
     /// Grows whenever a primary has counted its memory, which [`Self::deliver`] does about ten times a second.
     pub fn memory_reviews(&self) -> u64 {
         self.primary().map_or(0, |primary| primary.shares().reviews())
     }
 
-    /// The bytes for a primary's state and unacknowledged deliveries, as it last counted them.
+    /// The bytes for a primary's state and for what it keeps for consumers, as it last counted them.
     pub fn state_bytes(&self) -> u64 {
-        self.primary().map_or(0, |primary| primary.shares().used_bytes())
+        self.primary().map_or(0, |primary| primary.shares().used_bytes() + primary.delivery_bytes())
+    }
+
+    /// The part of [`Self::state_bytes`] that is kept for consumers, and is not replicated.
+    pub fn delivery_bytes(&self) -> u64 {
+        self.primary().map_or(0, |primary| primary.delivery_bytes())
     }
 
     /// The virtual hosts whose publishers must wait. Empty on a replica.

@@ -49,6 +49,7 @@ use crate::primary::session::links::Links;
 use crate::primary::session::passports::Passports;
 use crate::primary::session::sessions::Sessions;
 use crate::primary::session::transactions::Transactions;
+use crate::primary::session::unacked_limits::UnackedLimits;
 use crate::primary::session::uploads::Uploads;
 use crate::queue::Queue;
 use crate::state::State;
@@ -67,6 +68,7 @@ pub(crate) struct Primary {
     uploads: Uploads,
     transactions: Transactions,
     consumers: Consumers,
+    unacked_limits: UnackedLimits,
     marks: Marks,
     settlements: Settlements,
     ack_timeouts: AckTimeouts,
@@ -112,6 +114,7 @@ impl Primary {
             uploads: Uploads::default(),
             transactions: Transactions::default(),
             consumers: Consumers::default(),
+            unacked_limits: UnackedLimits::default(),
             marks: Marks::inherit(&mut state, &cx),
             settlements: Settlements::default(),
             ack_timeouts: AckTimeouts::default(),

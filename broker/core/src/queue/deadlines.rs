@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
 use crate::collections::slots::Slots;
-use crate::memory::TREE_ENTRY_BYTES;
+use crate::memory::{COLLECTION_BYTES, TREE_ENTRY_BYTES};
 
 /// Maps message indexes to deadlines, in Unix milliseconds.
 #[derive(Debug, Default)]
@@ -98,7 +98,10 @@ impl Deadlines {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.chain.estimated_slots() * size_of::<[u64; 2]>() as u64 + self.early.len() as u64 * TREE_ENTRY_BYTES
+        let collections: u64 = if self.early.is_empty() { 1 } else { 3 };
+        collections * COLLECTION_BYTES
+            + self.chain.estimated_slots() * size_of::<[u64; 2]>() as u64
+            + self.early.len() as u64 * TREE_ENTRY_BYTES
     }
 
     pub(crate) fn is_empty(&self) -> bool {

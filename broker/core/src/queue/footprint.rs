@@ -1,7 +1,7 @@
 //! The estimated memory of queues, and the size of their messages.
 
 use crate::bounds::KEY_BYTES;
-use crate::memory::{QUEUE_BYTES, TREE_ENTRY_BYTES};
+use crate::memory::{COLLECTION_BYTES, QUEUE_BYTES, TREE_ENTRY_BYTES};
 use crate::queue::Queue;
 use crate::queue::lane::Lane;
 
@@ -24,6 +24,7 @@ impl Footprint {
         Self {
             fixed: QUEUE_BYTES + (spec + lanes) as u64,
             messages: queue.lanes().map(Lane::memory_bytes).sum::<u64>()
+                + queue.upper_lanes.iter().filter(|lane| lane.len() > 0).count() as u64 * COLLECTION_BYTES
                 + queue.retained.len() as u64 * TREE_ENTRY_BYTES
                 + queue.stream.as_ref().map_or(0, |stream| stream.memory_bytes()),
             keys: queue.remembered() as u64 * KEY_BYTES,

@@ -23,6 +23,9 @@ use crate::queue::lane_mark::LaneMark;
 use crate::queue::property_sizes::PropertySizes;
 use crate::queue::residency::Window;
 
+/// An index in a half-full B-tree.
+const RETURNED_BYTES: u64 = 20;
+
 #[derive(Debug)]
 pub(crate) struct Lane {
     pub(super) entries: Slots<Entry>,
@@ -87,6 +90,17 @@ impl Lane {
         self.entries.estimated_slots() * ENTRY_BYTES
             + self.deadlines.as_ref().map_or(0, |deadlines| deadlines.memory_bytes())
             + self.property_sizes.as_ref().map_or(0, |sizes| sizes.memory_bytes())
+    }
+
+    /// The estimated memory for the ready messages behind the cursor, which only a primary has.
+    pub(super) fn returned_bytes(&self) -> u64 {
+        self.returned.len() as u64 * if self.deadlines.is_some() { 3 * RETURNED_BYTES } else { RETURNED_BYTES }
+    }
+
+    pub(super) fn shrink_if_empty(&mut self) {
+        if self.len() == 0 {
+            (self.entries, self.returned, self.property_sizes) = Default::default();
+        }
     }
 
     pub(crate) fn unacked(&self) -> usize {

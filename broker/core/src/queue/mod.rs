@@ -172,10 +172,16 @@ impl Queue {
             0 => &mut self.lane,
             priority => {
                 let there = self.upper_lanes.len().max(priority);
+                self.upper_lanes.reserve_exact(there - self.upper_lanes.len());
                 self.upper_lanes.resize_with(there, Lane::default);
                 &mut self.upper_lanes[priority - 1]
             }
         }
+    }
+
+    /// The units of work that visiting all lanes adds to a publish.
+    pub(crate) fn lane_work(&self) -> usize {
+        self.upper_lanes.len() / 2
     }
 
     /// The message's effective priority, which is that of its lane.

@@ -12,6 +12,7 @@ use understudy_record::{QueueId, VhostId};
 use crate::queue::Queue;
 use crate::queue::footprint::Footprint;
 use crate::queue::image::{QueueImage, SnapshotScope};
+use crate::queue::lane::Lane;
 use crate::queue::scan::{ScanHandle, Scans};
 
 #[derive(Debug, Default)]
@@ -37,6 +38,8 @@ pub(crate) struct Depth {
     pub(crate) retained: usize,
     /// The messages that the backups have.
     pub(crate) replicated: usize,
+    /// See [`Lane::returned_bytes`].
+    pub(crate) returned_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -51,7 +54,8 @@ impl Depth {
     fn of(queue: &Queue) -> Self {
         let replicated = queue.replicated_len();
         let ready = if queue.is_internal() || queue.is_stream() { 0 } else { queue.ready() };
-        Self { ready, unacked: queue.unacked(), retained: queue.retained.len(), replicated }
+        let returned_bytes: u64 = queue.lanes().map(Lane::returned_bytes).sum();
+        Self { ready, unacked: queue.unacked(), retained: queue.retained.len(), replicated, returned_bytes }
     }
 
     fn replacing(self, old: Self, new: Self) -> Self {
@@ -60,6 +64,7 @@ impl Depth {
             unacked: self.unacked - old.unacked + new.unacked,
             retained: self.retained - old.retained + new.retained,
             replicated: self.replicated - old.replicated + new.replicated,
+            returned_bytes: self.returned_bytes - old.returned_bytes + new.returned_bytes,
         }
     }
 }
@@ -177,6 +182,8 @@ impl Queues {
     pub(crate) fn recount_with(&mut self, mut note: impl FnMut(VhostId)) {
         for id in self.changed.drain(..) {
             let Some(slot) = self.by_id.get_mut(&id) else { continue };
+            // The weight of a queue covers the spare capacity of its lowest lane only.
+            slot.queue.upper_lanes.iter_mut().for_each(Lane::shrink_if_empty);
             let depth = Depth::of(&slot.queue);
             self.counted = self.counted.replacing(std::mem::replace(&mut slot.counted, depth), depth);
             let old = std::mem::replace(&mut slot.footprint, Footprint::of(&slot.queue));

@@ -214,6 +214,9 @@ impl State {
         self.tally.publish(index, vhost, targets.len() + here.len(), bytes, resident.as_ref());
         for target in targets.iter().chain(here) {
             let Some(queue) = self.queues.get_mut(target) else { continue };
+            if queue.has_priorities() {
+                self.work.add(queue.lane_work());
+            }
             let expires = match queue.is_internal() {
                 true => release_time(headers.get_or_init(|| headers_of(properties)), self.wall_ms),
                 false => placement.deadline(queue, self.wall_ms),

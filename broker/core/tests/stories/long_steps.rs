@@ -211,11 +211,18 @@ fn full_queues_that_dead_letter_to_each_other_take_bounded_work() {
 }
 
 #[test]
-fn a_dead_letter_that_takes_too_long_to_route_is_reported() {
+fn a_dead_letter_that_takes_too_long_to_route_waits_for_simpler_bindings() {
     let mut desk = shop();
+    desk.core.set_cluster_version(4);
     bind_costly_pattern(&mut desk, "amq.topic");
     let source = declare_with("source", "", arguments(&[("x-dead-letter-exchange", text_value("amq.topic"))]));
     say(&mut desk, 1, [source, consume("source", "c", ""), with_keys("", "source", 300, FieldTable::new())]);
     say(&mut desk, 1, [nack(0, true, false)]);
-    assert!(desk.core.take_warnings().concat().contains("dead letters are lost because routing them takes too long"));
+    assert!(desk.core.take_warnings().concat().contains("messages stay here because routing them takes too long"));
+    say(&mut desk, 1, [unbind("q", "amq.topic", &["#"; 100].join(".")), bind("q", "amq.topic", "#")]);
+    desk.core.set_time(Time { steady: Duration::from_secs(5), ..Time::default() });
+    say(&mut desk, 1, []);
+    while desk.answer_next() {}
+    assert_eq!(desk.core.stats().messages_ready, 1);
+    desk.core.assert_consistent();
 }

@@ -56,6 +56,7 @@ mod snapshots;
 mod streams;
 mod topology;
 mod transactions;
+mod unacked_limits;
 mod unclaimed;
 mod unreplicated_messages;
 mod vhost_moves;

@@ -29,6 +29,18 @@ impl Backlog {
         &self.tenant
     }
 
+    pub fn is_of_link(&self) -> bool {
+        self.is_of_link
+    }
+
+    /// Whether it is a link's, and the virtual host's links must get one delivery at a time. That leaves room for those whose
+    /// destination works.
+    #[inline]
+    pub fn throttles_links(&self, are_throttled: bool) -> bool {
+        let sixteenths: usize = if are_throttled { 2 } else { 3 };
+        self.is_of_link && self.sum().get() > self.tenant.account.limit() / 16 * sixteenths
+    }
+
     #[inline]
     pub fn add(&self, bytes: usize) {
         // In this order, so that `set` never refunds what has not been charged.

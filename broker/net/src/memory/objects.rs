@@ -20,6 +20,12 @@ const FIRST_OBJECTS: usize = 8;
 /// Resumed sessions can overfill the account. A virtual host that has less than this is admitted even then.
 const GUARANTEED_BYTES: usize = 64 << 10;
 
+/// The weight of a connection includes this much for its client properties.
+const USUAL_PROPERTIES_BYTES: usize = 4 << 10;
+
+/// A selector or filter can compile to one operation of this size per byte.
+const FILTER_FACTOR: usize = 32;
+
 /// Resident bytes per object.
 #[derive(Clone, Copy)]
 pub struct Weights {
@@ -58,6 +64,12 @@ enum Key {
 impl Weights {
     pub const fn new(connection: usize, channel: usize, consumer: usize) -> Self {
         Self { connection, channel, consumer }
+    }
+
+    /// For a connection with these client properties.
+    #[must_use]
+    pub fn with_properties(self, properties: &FieldTable) -> Self {
+        Self { connection: self.connection + table_bytes(properties).saturating_sub(USUAL_PROPERTIES_BYTES), ..self }
     }
 }
 
@@ -103,7 +115,10 @@ impl Objects {
     pub fn add_consumer(&mut self, channel: ChannelId, tag: &[u8], arguments: &FieldTable) -> Result<(), NoRoom> {
         self.last_unnamed += 1;
         let key = if tag.is_empty() { Key::Unnamed(self.last_unnamed) } else { Key::of(tag) };
-        let arguments = arguments.to_bytes().len() + arguments.len() * 2 * size_of::<FieldValue>();
+        let is_filter = |name: &[u8]| name.ends_with(b"-selector") || name.ends_with(b"-filter");
+        let filters =
+            arguments.iter().filter_map(|(name, value)| value.as_bytes().filter(|_| is_filter(name.as_bytes())));
+        let arguments: usize = table_bytes(arguments) + filters.map(|text| text.len() * FILTER_FACTOR).sum::<usize>();
         self.add("consumer", (channel, key), self.weights.consumer + tag.len() + arguments)
     }
 
@@ -155,12 +170,40 @@ impl Key {
     }
 }
 
+/// The memory of a decoded table. The decoder limits its depth.
+fn table_bytes(table: &FieldTable) -> usize {
+    table.iter().map(|(name, value)| size_of_val(name) + name.as_bytes().len() + value_bytes(value)).sum()
+}
+
+fn value_bytes(value: &FieldValue) -> usize {
+    let content: usize = match value {
+        FieldValue::Table(table) => table_bytes(table),
+        FieldValue::Array(values) => values.iter().map(value_bytes).sum(),
+        _ => value.as_bytes().map_or(0, |bytes| bytes.len()),
+    };
+    // Its list may have twice the capacity that it needs.
+    2 * size_of::<FieldValue>() + content
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::memory::MemoryAccount;
 
     const WEIGHTS: Weights = Weights::new(1000, 100, 10);
+
+    #[test]
+    fn selectors_and_nested_values_are_charged_at_their_decoded_size() {
+        let account = MemoryAccount::new(1 << 30);
+        let nested = FieldTable::new().with("list", FieldValue::Array(vec![FieldValue::Void; 1000]));
+        let mut objects = Objects::new(account.tenant("a"), Weights::new(0, 0, 0).with_properties(&nested));
+        assert!(account.used() > 1000 * size_of::<FieldValue>());
+        for arguments in [nested, FieldTable::new().with("x-understudy-selector", "a+".repeat(500).as_str())] {
+            let before = account.used();
+            objects.add_consumer(ChannelId(1), b"", &arguments).unwrap();
+            assert!(account.used() - before > 32_000);
+        }
+    }
 
     #[test]
     fn consumers_are_refunded_once_however_they_end() {

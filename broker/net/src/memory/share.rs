@@ -224,8 +224,10 @@ impl Share {
             // Passing the turn on lets one more message exceed the limit, so that is allowed only up to a total.
             Some(turn) if held.is_stalled => {
                 // An alarm can block one virtual host indefinitely, whereas a consumer has a deadline.
-                turn.of_process.take_if(|place| self.direction != Direction::ToClient || !place.is_held());
-                if usage.used.get().saturating_sub(usage.reserved.get()) < self.tenant.account.limit() / 4 {
+                let account = &self.tenant.account;
+                let may_pass: bool = self.direction != Direction::ToClient || account.total.excess() < account.limit();
+                turn.of_process.take_if(|place| may_pass || !place.is_held());
+                if usage.excess() < account.limit() / 4 {
                     self.end_turn();
                 }
                 return false;
@@ -331,6 +333,17 @@ mod tests {
     }
 
     #[test]
+    fn only_a_connection_that_overdraws_the_account_under_pressure_is_shed() {
+        let [mut reserved, mut overdrawn, mut neighbour] = shares(Direction::ToBroker, ["a", "a", "b"]);
+        assert!(reserved.try_reserve(LIMIT / 2));
+        overdrawn.charge(LIMIT);
+        neighbour.charge(SHED_BYTES);
+        assert_eq!(overdrawn.reason_to_shed(), None);
+        overdrawn.tenant.account.set_pressure(true);
+        assert_eq!([&reserved, &overdrawn, &neighbour].map(|it| it.reason_to_shed().is_some()), [false, true, false]);
+    }
+
+    #[test]
     fn a_reserved_message_is_finished_even_if_the_limit_falls() {
         let [mut admitted, mut holder] = shares(Direction::ToBroker, ["a"; 2]);
         assert!(admits(&mut admitted, announced(LIMIT / 2)) && admits(&mut holder, announced(LIMIT / 2)));
@@ -382,6 +395,17 @@ mod tests {
         assert!(first.has_overstayed(Duration::ZERO, false) && !second.has_overstayed(Duration::ZERO, false));
         assert!(!admits(&mut first, Held::new(8 * LIMIT, 0).stalled(true)));
         assert!(admits(&mut second, announced(8 * LIMIT)), "a blocked virtual host holds up no other");
+    }
+
+    #[test]
+    fn stuck_consumers_hold_up_another_virtual_host_only_at_twice_the_limit() {
+        let [mut first, mut second, mut third] = shares(Direction::ToClient, ["a", "b", "c"]);
+        first.tenant.account.set_limit(10 * LIMIT);
+        for stuck in [&mut first, &mut second] {
+            assert!(admits(stuck, announced(9 * LIMIT)));
+            assert!(!admits(stuck, Held::new(9 * LIMIT, 0).stalled(true)));
+        }
+        assert!(!admits(&mut third, announced(9 * LIMIT)));
     }
 
     #[test]

@@ -1,14 +1,15 @@
 //! Client connections as the core thread knows them: their commands in, their effects out, and backpressure both ways.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use understudy_core::{
-    CLOSE_TIMEOUT, ChannelId, CloseOutcome, Command, ConnectionId, Core, Effect, EffectKind, Outputs,
+    CLOSE_TIMEOUT, ChannelId, CloseOutcome, Command, ConnectionId, Core, Effect, EffectKind, Outputs, SessionEffect,
 };
 use understudy_record::Index;
 
-use crate::{Outbox, Outgoing};
+use crate::{Outbox, Outgoing, OutputMeter};
 
 /// Bytes waiting for one client's socket above which it gets no deliveries until it has read most of them. A client that stops
 /// reading costs this much memory and delays no other client.
@@ -25,6 +26,8 @@ pub(super) struct Clients {
     /// The virtual hosts whose unread output fills their share of the memory, with the connections that this has paused.
     /// The first map is for clients, and the second for links.
     paused: [BTreeMap<String, BTreeSet<ConnectionId>>; 2],
+    /// The virtual hosts whose links get one delivery at a time, each with the meter of one link.
+    throttled: BTreeMap<String, Arc<dyn OutputMeter>>,
 }
 
 impl Clients {
@@ -149,6 +152,10 @@ impl Clients {
         if !self.paused.iter().all(BTreeMap::is_empty) {
             self.end_pauses(core, out);
         }
+        if !self.throttled.is_empty() {
+            let recovered = self.throttled.extract_if(.., |_, meter| !meter.throttles_links(true));
+            recovered.for_each(|(vhost, _)| core.throttle_links(&vhost, false));
+        }
         while let Some(outcome) = core.poll_close() {
             match outcome {
                 CloseOutcome::Committed(id, channel) => {
@@ -212,9 +219,18 @@ impl Clients {
             // Set before sending: otherwise the task could write everything first and never report that it is writable.
             let congests = before + bytes > CONGESTED_BYTES && !client.outbox.congested.swap(true, Ordering::AcqRel);
             let full = client.outbox.meter().filter(|meter| meter.charge(bytes));
+            if let Some(meter) = full {
+                meter.note_excess_replies(client.waiting.iter().filter(|it| !is_delivery(it)).map(cost).sum());
+            }
             _ = client.outbox.sender.send(Outgoing::Effects(std::mem::take(&mut client.waiting)));
             if congests {
                 core.handle_writable(id, false, out);
+            }
+            if let Some(meter) = client.outbox.meter().filter(|meter| meter.throttles_links(false))
+                && !self.throttled.contains_key(meter.virtual_host())
+            {
+                core.throttle_links(meter.virtual_host(), true);
+                self.throttled.insert(meter.virtual_host().to_owned(), meter.clone());
             }
             if let Some(meter) =
                 full.filter(|meter| !self.paused[usize::from(meter.is_link())].contains_key(meter.virtual_host()))
@@ -292,6 +308,10 @@ impl Client {
             std::cmp::Ordering::Greater => _ = self.outbox.pending_bytes.fetch_add(bytes - before, Ordering::AcqRel),
         }
     }
+}
+
+fn is_delivery(effect: &Effect) -> bool {
+    matches!(effect.kind, EffectKind::BasicDeliver { .. } | EffectKind::Session(SessionEffect::Delivery { .. }))
 }
 
 /// What an effect holds in memory until it is on the socket, in bytes.

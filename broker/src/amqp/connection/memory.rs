@@ -2,7 +2,7 @@
 //! if it asks for too much or keeps memory that others wait for.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -38,6 +38,9 @@ const NOTICE_DELAY: Duration = Duration::from_secs(1);
 
 /// More unsent bytes than deliveries can cause. The client is not read above it while its virtual host has no room.
 const OVERFULL_BYTES: usize = 6 << 20;
+
+/// The same for the returns, confirms and other replies that have been added since there was no room.
+const EXCESS_REPLY_BYTES: usize = 16 << 10;
 
 /// How often a connection without room checks whether the core has taken its commands, which no event announces.
 const SUBMITTED_RECHECK: Duration = Duration::from_millis(2);
@@ -81,8 +84,8 @@ impl Allowance {
 
 struct Meter {
     backlog: Backlog,
-    is_link: bool,
     is_forwarder: bool,
+    excess_reply_bytes: AtomicUsize,
 }
 
 impl OutputMeter for Meter {
@@ -98,12 +101,20 @@ impl OutputMeter for Meter {
         self.backlog.is_full()
     }
 
+    fn note_excess_replies(&self, bytes: usize) {
+        self.excess_reply_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
     fn has_room(&self) -> bool {
         self.backlog.has_room()
     }
 
     fn is_link(&self) -> bool {
-        self.is_link
+        self.backlog.is_of_link()
+    }
+
+    fn throttles_links(&self, are_throttled: bool) -> bool {
+        self.backlog.throttles_links(are_throttled)
     }
 
     fn is_forwarder(&self) -> bool {
@@ -150,10 +161,6 @@ impl Memory {
         self.unread = Untaken::default();
     }
 
-    pub(super) fn is_excused(&self) -> bool {
-        self.excuse.as_ref().is_some_and(|excuse| excuse.load(Ordering::Relaxed))
-    }
-
     #[inline]
     pub(super) fn note_sent(&mut self, channel: ChannelId, effect: &EffectKind) {
         match (effect, &mut self.objects) {
@@ -190,6 +197,13 @@ impl Connection {
         self
     }
 
+    /// Whether unread output is no reason to close the connection. A link stops reading while its destination is stalled, and a
+    /// requeue would duplicate the messages that it has already published.
+    pub(super) fn is_excused(&self) -> bool {
+        self.is_own_link() && !self.is_pull()
+            || self.memory.excuse.as_ref().is_some_and(|excuse| excuse.load(Ordering::Relaxed))
+    }
+
     pub(super) fn join_account(&mut self, virtual_host: &ShortStr) -> Result<(), NoRoom> {
         let tenant = self.amqp.memory.tenant(&virtual_host.to_text());
         let weights = match (&self.memory.excuse, &self.peer.via) {
@@ -197,7 +211,7 @@ impl Connection {
             (None, Some(_)) => RELAYED_WEIGHTS,
             (None, None) => WEIGHTS,
         };
-        let mut objects = Objects::new(tenant.clone(), weights);
+        let mut objects = Objects::new(tenant.clone(), weights.with_properties(self.protocol.client_properties()));
         objects.set_exempt(self.is_own_link());
         // Only `session.attach` says for certain whether a session is new.
         if !(self.is_resuming() || self.protocol.client_capability(SESSIONS_CAPABILITY)) {
@@ -209,7 +223,7 @@ impl Connection {
             self.flow_control.grant_endless_credit();
         }
         let backlog: Backlog = if is_link { Backlog::of_link(tenant.clone()) } else { Backlog::new(tenant.clone()) };
-        let meter = Arc::new(Meter { backlog, is_link, is_forwarder });
+        let meter = Arc::new(Meter { backlog, is_forwarder, excess_reply_bytes: AtomicUsize::new(0) });
         self.outbox.set_meter(meter.clone());
         self.memory.input = Share::new(tenant, Direction::ToBroker);
         (self.memory.output, self.memory.objects) = (Some(meter), Some(objects));
@@ -287,12 +301,14 @@ impl Connection {
         let backlog: usize = unsent_bytes.max(part) + part;
         if backlog < MIN_CHARGE_BYTES {
             meter.backlog.set(0);
+            meter.excess_reply_bytes.store(0, Ordering::Relaxed);
             return allowance;
         }
         meter.backlog.set(backlog + usize::from(is_relayed) * backlog.min(RELAY_BUFFER_BYTES));
         if let Some(since) = memory.unread.since(!self.protocol.output().is_empty()) {
             allowance.wake_by(since + self.amqp.unread_timeout());
-            allowance.is_overfull = unsent_bytes > OVERFULL_BYTES && meter.backlog.is_full();
+            let has_excess: bool = meter.excess_reply_bytes.load(Ordering::Relaxed) > EXCESS_REPLY_BYTES;
+            allowance.is_overfull = (has_excess || unsent_bytes > OVERFULL_BYTES) && meter.backlog.is_full();
         }
         allowance
     }
@@ -354,7 +370,7 @@ impl Connection {
             return false;
         }
         memory.note_written();
-        if memory.output.as_ref().is_none_or(|meter| meter.has_room()) || memory.is_excused() {
+        if memory.output.as_ref().is_none_or(|meter| meter.has_room()) || self.is_excused() {
             return false;
         }
         self.amqp.metrics.unread_connections.inc();
@@ -363,7 +379,7 @@ impl Connection {
             user = %self.user,
             "closing the connection: the client has not read any data for {timeout:?}, and {}; set a prefetch limit or \
              raise the broker's memory limit",
-            memory.input.tenant().describe()
+            self.memory.input.tenant().describe()
         );
         true
     }

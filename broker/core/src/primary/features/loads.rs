@@ -10,7 +10,7 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use understudy_record::{Index, Message, QueueId};
 
-use crate::bounds::{LOAD_MESSAGES, MAX_LOADING_BYTES};
+use crate::bounds::{LOAD_BYTES, LOAD_MESSAGES, MAX_LOADING_BYTES};
 use crate::context::Context;
 use crate::effect::{Load, Outputs};
 use crate::primary::consumers::dispatch::Consumers;
@@ -22,8 +22,11 @@ use crate::queue::Queue;
 use crate::queue::entry::Entry;
 use crate::state::State;
 
-/// How long a batch is kept for selectors and browsers. It is outside the memory budget.
+/// How long a batch is kept for selectors and browsers.
 const SEARCHED_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Above this many batches, each is kept only while its queue is being searched.
+const MAX_IDLE_SEARCHED: usize = 32;
 
 #[derive(Debug, Default)]
 pub(crate) struct Loads {
@@ -224,10 +227,16 @@ impl Loads {
         self.searched.get(&id)?.messages.get(&index)
     }
 
+    /// The estimated memory of the streams' blocks and the searches' batches.
+    pub(crate) fn cached_bytes(&self) -> u64 {
+        self.blocks.bytes() + self.searched.len() as u64 * LOAD_BYTES
+    }
+
     pub(crate) fn drop_searched(&mut self, consumers: &Consumers, cx: &Context) {
         self.blocks.trim(cx);
         if !self.searched.is_empty() {
-            self.searched.retain(|id, batch| cx.time.steady < batch.expires || consumers.is_runnable(*id));
+            let has_room: bool = self.searched.len() <= MAX_IDLE_SEARCHED;
+            self.searched.retain(|id, batch| has_room && cx.time.steady < batch.expires || consumers.is_runnable(*id));
         }
     }
 

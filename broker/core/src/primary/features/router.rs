@@ -154,25 +154,30 @@ impl<'a> Router<'a> {
 
     /// Routes the letter of the message at `index` in `source`.
     pub(crate) fn route_letter(&self, source: &Queue, index: Index, letter: Letter, batch: &RoutingBatch) -> Routing {
-        if !source.rules.dead_letters_at_least_once() && !source.is_internal() {
-            return Ok(self.route_at_most_once(source, letter, batch));
+        let retain = |obstacle: Obstacle| {
+            batch.passed(); // exchanges must not remember the key of a letter that comes again
+            batch.stay(source.id, index);
+            Err(obstacle)
+        };
+        let targets: Option<Vec<QueueId>> = self.letter_targets(source, &letter, batch);
+        if targets.is_none() && (source.is_internal() || self.cx.cluster_version >= RETAINED_LETTERS_SINCE) {
+            return retain(Obstacle::TooCostly);
         }
-        let targets = self.letter_targets(source, &letter, batch);
-        let (is_too_costly, targets) = (targets.is_none(), targets.unwrap_or_default());
+        if !source.rules.dead_letters_at_least_once() && !source.is_internal() {
+            return Ok(self.route_at_most_once(source, letter, targets, batch));
+        }
+        let targets: Vec<QueueId> = targets.unwrap_or_default();
         // Until every replica can retain letters, exceeding a target's limit is better than losing one.
         if self.retains_letters(source) {
             // A retained letter that returns to its own queue takes the room that it frees.
             let moves_within = |id: QueueId| id == source.id && source.retained.reason(index).is_some();
             let is_full = |id: &QueueId| !moves_within(*id) && self.is_full_for(*id, &letter.message, batch);
             let obstacle = match targets.is_empty() {
-                true if is_too_costly => Some(Obstacle::TooCostly),
                 true => (!batch.is_duplicate() && !source.is_internal()).then_some(Obstacle::NoRoute),
                 false => targets.iter().copied().find(is_full).map(Obstacle::TargetFull),
             };
             if let Some(obstacle) = obstacle {
-                batch.passed(); // exchanges must not remember the key of a letter that comes again
-                batch.stay(source.id, index);
-                return Err(obstacle);
+                return retain(obstacle);
             }
         }
         Ok(self.address(letter.message, targets, batch).into_iter().collect())
@@ -194,7 +199,9 @@ impl<'a> Router<'a> {
     /// Routes the letter of a publish that the full queue has rejected. Returns none unless the queue asks for that.
     pub(crate) fn route_refused(&self, id: QueueId, message: &Message, batch: &RoutingBatch) -> Vec<RoutedMessage> {
         let Some(queue) = self.state.queue(id).filter(|queue| dead_letters_refused(queue)) else { return Vec::new() };
-        self.route_at_most_once(queue, self.refused_letter(queue, message), batch)
+        let letter: Letter = self.refused_letter(queue, message);
+        let targets: Option<Vec<QueueId>> = self.letter_targets(queue, &letter, batch);
+        self.route_at_most_once(queue, letter, targets, batch)
     }
 
     fn refused_letter(&self, queue: &Queue, message: &Message) -> Letter {
@@ -208,14 +215,20 @@ impl<'a> Router<'a> {
             || queue.rules.dead_letters_at_least_once() && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
     }
 
-    fn route_at_most_once(&self, source: &Queue, letter: Letter, batch: &RoutingBatch) -> Vec<RoutedMessage> {
+    /// `targets` are the letter's [`Self::letter_targets`].
+    fn route_at_most_once(
+        &self,
+        source: &Queue,
+        letter: Letter,
+        targets: Option<Vec<QueueId>>,
+        batch: &RoutingBatch,
+    ) -> Vec<RoutedMessage> {
         let is_large = letter.message.parts.is_some();
         let (mut routed, mut onward, mut visited) = (Vec::new(), VecDeque::new(), BTreeSet::new());
-        let mut next = Some(letter);
+        let mut next = Some((letter, targets));
         let end: usize = self.state.work().units().saturating_add(MAX_LETTER_WORK);
-        while let Some(letter) = next {
-            let has_time: bool = self.state.work().units() <= end;
-            let Some(mut targets) = has_time.then(|| self.letter_targets(source, &letter, batch)).flatten() else {
+        while let Some((letter, targets)) = next {
+            let Some(mut targets) = targets else {
                 batch.note_too_costly(source.id);
                 routed.extend(self.address(letter.message, Vec::new(), batch));
                 break;
@@ -230,7 +243,12 @@ impl<'a> Router<'a> {
             }
             routed.extend(self.address(letter.message, targets, batch));
             // The parts of a large message can belong to one message only.
-            next = onward.pop_front().filter(|_| !is_large || routed.is_empty());
+            next = onward.pop_front().filter(|_| !is_large || routed.is_empty()).map(|letter| {
+                let has_time: bool = self.state.work().units() <= end;
+                let targets: Option<Vec<QueueId>> =
+                    has_time.then(|| self.letter_targets(source, &letter, batch)).flatten();
+                (letter, targets)
+            });
         }
         routed
     }

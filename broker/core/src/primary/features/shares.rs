@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::error::{Failure, precondition_failed};
 use crate::memory::{DELIVERY_BYTES, MemoryUse, SHARE_FACTOR, VhostBlock};
 use crate::primary::features::quotas::{self, Quotas};
+use crate::queue::table::Depth;
 use crate::state::State;
 
 /// Between [`SHARE_FACTOR`] and this, consumers may still publish their results.
@@ -45,6 +46,7 @@ pub(crate) struct Shares {
     /// Whether the state takes half of its allowance, or there is an alarm.
     is_crowded: bool,
     used_bytes: u64,
+    delivery_bytes: u64,
     reviews: u64,
     /// The next review is due at this [`State::growth`], or at this time.
     next_growth: u64,
@@ -59,9 +61,14 @@ impl Shares {
         &self.blocks
     }
 
-    /// The state and the unacknowledged deliveries, as of the last review.
+    /// The state, as of the last review.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.used_bytes
+    }
+
+    /// The unacknowledged and returned messages, as of the last review.
+    pub(crate) fn delivery_bytes(&self) -> u64 {
+        self.delivery_bytes
     }
 
     pub(crate) fn reviews(&self) -> u64 {
@@ -128,7 +135,9 @@ impl Shares {
     pub(crate) fn review(&mut self, state: &mut State, cx: &Context) {
         state.queues_mut().recount();
         let total: u64 = state.vhosts().iter().map(|vhost| state.memory_of(vhost).state()).sum();
-        self.used_bytes = total + state.queues().depth().unacked as u64 * DELIVERY_BYTES;
+        let depth: Depth = state.queues().depth();
+        self.used_bytes = total;
+        self.delivery_bytes = depth.unacked as u64 * DELIVERY_BYTES + depth.returned_bytes;
         self.reviews += 1;
         self.next_growth = state.growth() + (cx.state_allowance / REVIEW_FRACTION).max(1);
         self.reviewed_topology = state.topology_index();

@@ -52,6 +52,9 @@ impl Primary {
         self.direct_replies.deliver(&mut self.sessions, &self.cx, out);
         self.fragments.wake_due(&mut self.consumers, &self.cx);
         self.pack_streams(out);
+        if self.unacked_limits.is_review_due() {
+            self.review_unacked();
+        }
         self.run_queues(out);
         let more_to_remove = self.retention.remove_due(&mut self.state, &self.cx, out);
         self.loads.drop_searched(&self.consumers, &self.cx);
@@ -133,6 +136,7 @@ impl Primary {
             let (taken, end) = self.take_turn(id, MAX_DELIVERIES_PER_TURN.min(messages), &mut bytes, searched, out);
             bytes = bytes.saturating_sub(searched.steps as u64 * BYTES_PER_SEARCH_STEP);
             messages -= taken;
+            self.unacked_limits.note_delivered(taken);
             if taken > 0 || end == TurnEnd::Stored || searched.steps > 0 {
                 self.load(id, out);
             }

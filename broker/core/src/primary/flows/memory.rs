@@ -7,6 +7,7 @@ use crate::effect::Outputs;
 use crate::error::Failure;
 use crate::key_horizon::KeyHorizon;
 use crate::primary::Primary;
+use crate::primary::session::unacked_limits::Review;
 use crate::state::vhost::Vhost;
 
 /// Fewer expired keys take less memory than their exchange, and are not worth a record.
@@ -26,6 +27,10 @@ impl Primary {
         let Some(connection) = self.sessions.get(id).filter(|it| !it.failed) else { return false };
         self.shares.is_full(connection.vhost, &self.cx)
             || self.shares.blocks().contains_key(&connection.vhost) && !(id.is_internal() || connection.is_worker())
+    }
+
+    pub(crate) fn delivery_bytes(&self) -> u64 {
+        self.shares.delivery_bytes() + self.direct_replies.bytes() + self.loads.cached_bytes()
     }
 
     pub(crate) fn mark_forwarder(&mut self, id: ConnectionId) {
@@ -58,6 +63,20 @@ impl Primary {
         self.shares.review(&mut self.state, &self.cx);
     }
 
+    pub(crate) fn throttle_links(&mut self, vhost: &str, is_throttled: bool) {
+        self.unacked_limits.throttle_links(vhost, is_throttled);
+    }
+
+    pub(super) fn review_unacked(&mut self) {
+        let Review { raised, newly_exhausted } = self.unacked_limits.review(&mut self.sessions, &self.cx);
+        raised.into_iter().for_each(|origin| self.consumers.resume_channel(origin, true, &mut self.sessions));
+        for vhost in newly_exhausted.into_iter().filter_map(|id| self.state.vhosts().get(id)) {
+            let warning: &str = "too many unacknowledged messages, so deliveries to the channels that hold most are \
+                                 paused; acknowledge messages, set a prefetch limit, or raise the memory limit";
+            self.warnings.warn(&format!("vhost '{}'", vhost.name()), warning, &self.cx);
+        }
+    }
+
     /// The timed work of one step.
     pub(super) fn maintain_memory(&mut self, out: &mut Outputs) {
         if self.shares.poll_interval(self.cx.time.steady) {
@@ -65,6 +84,9 @@ impl Primary {
             self.advance_key_horizon(out);
             self.review_memory();
             self.dead_letters.wake_postponed();
+            if self.unacked_limits.may_be_outdated(&self.cx) {
+                self.review_unacked();
+            }
         }
         self.note_growth();
         self.state.detach_messages(self.cx.time.steady);

@@ -4,7 +4,7 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Admin, Record, SessionId, ShortStr, VhostId, VhostRole};
 
 use crate::bounds::MAX_MOVE_PAUSE;
-use crate::command::{Account, ConnectionId, ConnectionInfo, LINK_USER};
+use crate::command::{ConnectionId, ConnectionInfo};
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
@@ -146,5 +146,5 @@ impl Primary {
 }
 
 fn is_client(id: ConnectionId, info: &ConnectionInfo) -> bool {
-    !id.is_internal() && (info.account != Account::Elsewhere || info.user != LINK_USER)
+    !id.is_internal() && !info.is_link()
 }

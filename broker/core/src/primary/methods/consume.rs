@@ -216,6 +216,7 @@ impl Primary {
             self.reply_after(self.state.last_index(), origin, EffectKind::BasicGetEmpty, out);
             return Ok(());
         };
+        self.unacked_limits.note_delivered(1);
         let unacked = (!no_ack).then_some(Unacked { queue: id, index, consumer: None });
         let delivery_tag = match no_ack && in_session {
             true => channel.deliveries.add_unreported(id, index),

@@ -26,7 +26,9 @@ impl Primary {
             Command::ChannelOpen => match check_channel_limit(origin.connection, &self.sessions, &self.state) {
                 Ok(()) => {
                     self.activity.channels_opened += u64::from(!origin.connection.is_internal());
-                    self.sessions.get_mut(origin.connection).into_iter().for_each(|it| it.open_channel(origin.channel))
+                    if let Some(connection) = self.sessions.get_mut(origin.connection) {
+                        connection.open_channel(origin.channel, self.unacked_limits.limit_of(connection, &self.cx));
+                    }
                 }
                 Err(failure) => self.fail(origin, failure.of(MethodId::NONE), out),
             },

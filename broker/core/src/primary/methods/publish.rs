@@ -10,7 +10,7 @@ use understudy_record::{Index, Message, OutcomeKind, QueueId, ShortStr};
 
 use crate::arguments;
 use crate::bounds::MAX_LETTER_WORK;
-use crate::command::{Account, ConnectionInfo, LINK_USER, Publish};
+use crate::command::{ConnectionInfo, Publish};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
 use crate::policy::selection::Target;
@@ -107,7 +107,7 @@ impl Primary {
             false => self.router().remove_duplicates(&mut targets, &message.properties, &batch),
         };
         message.persistent = persistent && targets.iter().any(|id| self.state.is_durable(*id));
-        self.direct_replies.offer(&message, Index(0));
+        self.offer_direct_reply(&message, Index(0));
         if self.state.counts().streams > 0 {
             if seen.is_empty() && can_batch(&message, &targets, &self.state) {
                 self.state.attached_mut().note_unlogged(&message);
@@ -272,8 +272,10 @@ pub(super) fn return_outcome(position: u32, code: ReplyCode) -> OutcomeKind {
 
 fn check_user_id(claimed: &ShortStr, info: &ConnectionInfo, state: &State) -> Result<(), Failure> {
     let may_impersonate = |user: &User| user.tags.iter().any(|tag| tag.as_bytes() == IMPERSONATOR);
-    let is_link = info.account == Account::Elsewhere && info.user == LINK_USER;
-    if claimed.as_bytes() == info.user.as_bytes() || is_link || stored_user(state, info).is_some_and(may_impersonate) {
+    if claimed.as_bytes() == info.user.as_bytes()
+        || info.is_link()
+        || stored_user(state, info).is_some_and(may_impersonate)
+    {
         return Ok(());
     }
     Err(precondition_failed(format!("user_id property set to '{claimed}' but authenticated user was '{}'", info.user)))

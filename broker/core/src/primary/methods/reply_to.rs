@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use understudy_protocol::FieldTable;
-use understudy_record::{Index, QueueId, QueueSpec, Record, Replicate, SessionId, ShortStr};
+use understudy_record::{Index, Message, QueueId, QueueSpec, Record, Replicate, SessionId, ShortStr};
 
 use crate::arguments;
 use crate::bounds::MAX_WAITING_ANSWERS_BYTES;
@@ -32,6 +32,17 @@ impl Primary {
         self.direct_replies.add(origin, consumer_tag.clone(), self.cx.random_name(REPLY_PREFIX));
         if !request.no_wait {
             self.reply_after(Index(0), origin, EffectKind::BasicConsumeOk { consumer_tag }, out);
+        }
+    }
+
+    /// Does nothing unless the message is a direct reply.
+    #[inline]
+    pub(super) fn offer_direct_reply(&mut self, message: &Message, gate: Index) {
+        if let Err(vhost) = self.direct_replies.offer(message, gate, &self.sessions, &self.cx)
+            && let Some(vhost) = self.state.vhosts().get(vhost)
+        {
+            let warning: &str = "direct replies are lost because too many are unread; read them, or use a reply queue";
+            self.warnings.warn(&format!("vhost '{}'", vhost.name()), warning, &self.cx);
         }
     }
 

@@ -127,7 +127,7 @@ impl Primary {
             // Rule 5: a successor may have a queue for the dropped message.
             gate = self.state.write_barrier(out);
         }
-        direct_replies.iter().for_each(|message| self.direct_replies.offer(message, gate));
+        direct_replies.iter().for_each(|message| self.offer_direct_reply(message, gate));
         returns.into_iter().for_each(|(_, returned)| self.reply_after(gate, origin, returned, out));
         let gate = if is_broken(Variant::CommitOkAtOnce) { Index(0) } else { gate };
         let answer = match self.dead_letters.gate_of(origin, &self.state) {

@@ -41,6 +41,7 @@ impl Primary {
             Restore::Claims { consumer_tag, no_ack, claims } => {
                 let Some(link) = self.sessions.link_mut(origin.connection) else { return Ok(()) };
                 link.claims += claims.len();
+                self.unacked_limits.note_delivered(claims.len());
                 if link.claims > MAX_CLAIMS {
                     return Err(cannot_resume(&format!("it has more than {MAX_CLAIMS} unsettled deliveries")));
                 }

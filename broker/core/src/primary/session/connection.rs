@@ -8,7 +8,7 @@ use understudy_protocol::{ChannelId, DeliveryTag};
 use understudy_record::branch::Xid;
 use understudy_record::{Index, QueueId, ShortStr, VhostId};
 
-use crate::bounds::{MAX_ROUTING_STEPS, MAX_UNACKED_PER_CHANNEL};
+use crate::bounds::MAX_ROUTING_STEPS;
 use crate::command::{Command, ConnectionId, ConnectionInfo};
 use crate::effect::EffectKind;
 use crate::error::{self, Failure, precondition_failed};
@@ -183,8 +183,8 @@ impl Connection {
         }
     }
 
-    pub(crate) fn open_channel(&mut self, channel: ChannelId) {
-        self.channels.entry(channel).or_default();
+    pub(crate) fn open_channel(&mut self, channel: ChannelId, max_unacked: usize) {
+        self.channels.entry(channel).or_default().deliveries.set_limit(max_unacked);
         self.link.iter_mut().for_each(|link| link.channel_allowance = link.channel_allowance.max(self.channels.len()));
     }
 
@@ -224,7 +224,12 @@ impl Channel {
 
     /// The units of work for closing it.
     pub(crate) fn release_work(&self) -> usize {
-        self.consumers.len() + self.deliveries.len() + self.transaction().map_or(0, |it| it.settled.len())
+        self.consumers.len() + self.unsettled()
+    }
+
+    /// Its unacknowledged deliveries, and those that its open transaction settles.
+    pub(super) fn unsettled(&self) -> usize {
+        self.deliveries.len() + self.transaction().map_or(0, |it| it.settled.len())
     }
 
     /// Adds to the routing that its transaction's commit has to repeat. Call it before holding any publish.
@@ -283,8 +288,7 @@ impl Channel {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        let in_transaction = self.transaction().map_or(0, |transaction| transaction.settled.len());
-        self.deliveries.len() + in_transaction >= MAX_UNACKED_PER_CHANNEL
+        self.unsettled() >= self.deliveries.limit()
     }
 
     pub(crate) fn is_confirming(&self) -> bool {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use understudy_protocol::DeliveryTag;
 use understudy_record::{Index, QueueId};
 
-use crate::bounds::MAX_UNACKED_PER_CHANNEL;
 use crate::collections::slots::Slots;
 use crate::error::{self, Failure};
 use crate::primary::session::origin::{ConsumerId, Origin};
@@ -57,6 +56,8 @@ impl Settlement {
 #[derive(Debug, Default)]
 pub(crate) struct Deliveries {
     last_tag: u64,
+    /// Deliveries pause at this number; see [`super::unacked_limits`].
+    limit: usize,
     unacked: Slots<Unacked>,
     /// A session's no-ack deliveries, until its client reports that they have arrived.
     unreported: VecDeque<(u64, Unacked)>,
@@ -68,6 +69,14 @@ pub(crate) struct Deliveries {
 impl Deliveries {
     pub(crate) fn have_begun(&self) -> bool {
         self.last_tag > 0
+    }
+
+    pub(super) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    pub(super) fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -105,7 +114,7 @@ impl Deliveries {
 
     /// Whether no-ack deliveries must wait.
     pub(crate) fn has_too_many_unreported(&self) -> bool {
-        self.unreported.len() >= MAX_UNACKED_PER_CHANNEL
+        self.unreported.len() >= self.limit
     }
 
     pub(crate) fn pop_reported(&mut self, up_to: DeliveryTag) -> Option<Unacked> {

@@ -9,18 +9,26 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use understudy_protocol::{BasicProperties, Properties};
-use understudy_record::{Index, Message, ShortStr};
+use understudy_record::{Index, Message, ShortStr, VhostId};
 
 use crate::bounds::MAX_WAITING_ANSWERS_BYTES;
 use crate::command::is_pseudo_queue;
 use crate::context::Context;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{Failure, precondition_failed};
+use crate::memory::is_within_share;
 use crate::primary::session::origin::Origin;
 use crate::primary::session::sessions::Sessions;
+use crate::queue::detach::detached;
 
 /// Approximate memory of a waiting reply beside its body and properties, in bytes.
 const REPLY_OVERHEAD_BYTES: u64 = 256;
+
+/// The replies that wait for one virtual host's clients take up to this fraction of the allowance for transactions.
+const ALLOWANCE_FRACTION: u64 = 2;
+
+/// The same however large the allowance is.
+const MAX_VHOST_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, Default)]
 pub(crate) struct DirectReplies {
@@ -28,6 +36,8 @@ pub(crate) struct DirectReplies {
     by_key: HashMap<ShortStr, Origin>,
     /// Channels with waiting replies.
     pending: BTreeSet<Origin>,
+    /// The bytes of waiting replies. Each [`Self::deliver`] counts them again.
+    bytes_by_vhost: BTreeMap<VhostId, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +50,7 @@ struct ReplyConsumer {
     /// In order, each with the index that must be confirmable first.
     waiting: VecDeque<(Index, Arc<Message>)>,
     waiting_bytes: u64,
+    has_lost_reply: bool,
 }
 
 impl DirectReplies {
@@ -84,21 +95,52 @@ impl DirectReplies {
         message.exchange.is_empty().then(|| self.by_key.get(&message.routing_key).copied())?
     }
 
-    /// If the message is a direct reply, queues it until `gate` is confirmable. Replies above a bound are dropped.
-    pub(crate) fn offer(&mut self, message: &Message, gate: Index) {
-        let Some(origin) = self.recipient(message) else { return };
-        let Some(consumer) = self.consumers.get_mut(&origin) else { return };
-        let bytes = consumer.waiting_bytes + reply_bytes(message);
-        if consumer.waiting.is_empty() || bytes <= MAX_WAITING_ANSWERS_BYTES {
-            consumer.waiting.push_back((gate, Arc::new(message.clone())));
-            consumer.waiting_bytes = bytes;
-            self.pending.insert(origin);
+    /// If the message is a direct reply, queues it until `gate` is confirmable. A reply above a bound is dropped.
+    /// The first such reply to a consumer returns its virtual host as the error.
+    pub(crate) fn offer(
+        &mut self,
+        message: &Message,
+        gate: Index,
+        sessions: &Sessions,
+        cx: &Context,
+    ) -> Result<(), VhostId> {
+        let Some(origin) = self.recipient(message) else { return Ok(()) };
+        let (more, total): (u64, u64) = (reply_bytes(message), self.bytes());
+        let Some((consumer, connection)) = self.consumers.get_mut(&origin).zip(sessions.get(origin.connection)) else {
+            return Ok(());
+        };
+        let (bytes, of_vhost) =
+            (consumer.waiting_bytes + more, self.bytes_by_vhost.entry(connection.vhost).or_default());
+        // The channel's own replies count twice, so that the channels with the longest backlog lose theirs first.
+        let share: u64 = (cx.transaction_allowance / ALLOWANCE_FRACTION).min(MAX_VHOST_BYTES);
+        let has_room: bool = connection.writable || is_within_share(*of_vhost + bytes, total + bytes, share);
+        if !has_room || !consumer.waiting.is_empty() && bytes > MAX_WAITING_ANSWERS_BYTES {
+            return if std::mem::replace(&mut consumer.has_lost_reply, true) { Ok(()) } else { Err(connection.vhost) };
         }
+        consumer
+            .waiting
+            .push_back((gate, Arc::new(if connection.writable { message.clone() } else { detached(message) })));
+        (consumer.waiting_bytes, *of_vhost) = (bytes, *of_vhost + more);
+        self.pending.insert(origin);
+        Ok(())
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes_by_vhost.values().sum()
     }
 
     pub(crate) fn deliver(&mut self, sessions: &mut Sessions, cx: &Context, out: &mut Outputs) {
+        if self.bytes_by_vhost.is_empty() {
+            return;
+        }
+        self.bytes_by_vhost.clear();
         self.pending.retain(|origin| {
-            self.consumers.get_mut(origin).is_some_and(|consumer| consumer.deliver(*origin, sessions, cx, out))
+            let Some(consumer) = self.consumers.get_mut(origin) else { return false };
+            let waits: bool = consumer.deliver(*origin, sessions, cx, out);
+            if let Some(connection) = sessions.get(origin.connection).filter(|_| waits) {
+                *self.bytes_by_vhost.entry(connection.vhost).or_default() += consumer.waiting_bytes;
+            }
+            waits
         });
     }
 }

@@ -17,4 +17,5 @@ pub(crate) mod requeue;
 pub(crate) mod sessions;
 pub(crate) mod spread_request;
 pub(crate) mod transactions;
+pub(crate) mod unacked_limits;
 pub(crate) mod uploads;

@@ -52,6 +52,10 @@ impl Sessions {
         self.iter().filter(|(id, _)| !id.is_internal())
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (ConnectionId, &mut Connection)> {
+        self.connections.iter_mut().map(|(id, connection)| (*id, connection))
+    }
+
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.connections.values_mut()
     }
@@ -70,6 +74,7 @@ impl Sessions {
         })
     }
 
+    #[inline]
     pub(crate) fn find_channel(&mut self, origin: Origin) -> Option<&mut Channel> {
         self.get_mut(origin.connection)?.channels.get_mut(&origin.channel).map(Box::as_mut)
     }

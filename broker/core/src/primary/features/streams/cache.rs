@@ -1,4 +1,4 @@
-//! The blocks that readers share. They are outside the memory budget, so reading a stream evicts no message of a queue.
+//! The blocks that readers share. They count as state, so reading a stream evicts a queue's messages only if memory is short.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,6 +32,10 @@ impl BlockCache {
     /// The block, if it is in memory here or in its stream.
     pub(crate) fn get<'a>(&'a self, queue: &'a Queue, index: Index) -> Option<&'a Arc<Message>> {
         self.blocks.get(&index).or_else(|| queue.entry(index)?.message())
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     pub(crate) fn insert(&mut self, index: Index, block: Arc<Message>, cx: &Context) {
