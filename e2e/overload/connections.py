@@ -63,11 +63,11 @@ def method(name: str, channel: int = 1, **arguments: object) -> bytes:
     return bytes(wire.frame(wire.METHOD, channel, wire.encode_method(name, **arguments)))
 
 
-def message(exchange: str, key: str, size: int, **properties: object) -> bytes:
+def message(exchange: str, key: str, size: int, mandatory: bool = False, **properties: object) -> bytes:
     """The frames of a persistent message on channel 1."""
     header = wire.frame(wire.HEADER, 1, wire.encode_header(size, {"delivery_mode": 2, **properties}))
     body = (wire.frame(wire.BODY, 1, bytes(min(PAYLOAD_BYTES, size - at))) for at in range(0, size, PAYLOAD_BYTES))
-    return b"".join([method("basic.publish", exchange=exchange, routing_key=key), header, *body])
+    return b"".join([method("basic.publish", exchange=exchange, routing_key=key, mandatory=mandatory), header, *body])
 
 
 def described(code: int, value: object) -> Any:

@@ -14,6 +14,7 @@ from tenant import Client, Misbehaviour
 
 MIB = 1 << 20
 FANOUT = "amq.fanout"
+REPLY_TO = "amq.rabbitmq.reply-to"
 MISBEHAVIOURS: dict[str, Misbehaviour] = {}
 
 
@@ -52,6 +53,14 @@ def dead_letter_fanout(channel: Any, _limit_mib: int) -> list[Client]:
 
 
 @misbehaviour
+def priority_lanes(channel: Any, limit_mib: int) -> list[Client]:
+    """Many queues hold a few messages of each priority, with TTLs that are out of order."""
+    declare_queues(channel, limit_mib * 42, arguments={"x-max-priority": 10})
+    kinds = itertools.product(["3600000", "600000"], range(11))
+    return [repeating(b"".join(message(FANOUT, "", 1, priority=priority, expiration=ttl) for ttl, priority in kinds))]
+
+
+@misbehaviour
 def binding_leak(channel: Any, _limit_mib: int) -> list[Client]:
     [queue] = declare_queues(channel, 1)
     binding = {"queue": queue, "exchange": "amq.topic", "nowait": True}
@@ -82,6 +91,25 @@ def pinned_buffers(channel: Any, _limit_mib: int) -> list[Client]:
     """Each small queued message arrives in one read with a large one that is not kept."""
     [queue] = declare_queues(channel, 1)
     return [repeating((message("", "unrouted", 30_000) + message("", queue, 100)) * 100)]
+
+
+@misbehaviour
+def pinned_transactions(channel: Any, limit_mib: int) -> list[Client]:
+    """The same with small messages in a transaction that is never committed."""
+    [queue] = declare_queues(channel, 1)
+    large = message("", "unrouted", 60_000)
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            transaction = channel.connection.channel()
+            transaction.call("tx.select")
+            for _ in range(limit_mib * 24):
+                channel.connection.send_raw(large)
+                transaction.publish("", queue, b"small")
+                yield
+            channel.next()
+
+    return [client] * 2
 
 
 @misbehaviour
@@ -125,6 +153,22 @@ def stuck_consumers(channel: Any, limit_mib: int) -> list[Client]:
 
 
 @misbehaviour
+def forgotten_acks(channel: Any, _limit_mib: int) -> list[Client]:
+    """Workers without a prefetch limit read everything, and acknowledge nothing."""
+
+    def worker(queue: str) -> Client:
+        def client(endpoint: Endpoint) -> Iterator[None]:
+            with endpoint.channel() as channel:
+                channel.call("basic.consume", queue=queue)
+                while channel.connection.socket.recv(MIB):
+                    yield
+
+        return client
+
+    return [*map(worker, declare_queues(channel, 100)), repeating(message(FANOUT, "", 20) * 200)]
+
+
+@misbehaviour
 def stuck_subscribers(channel: Any, _limit_mib: int) -> list[Client]:
     return [*map(stuck, declare_queues(channel, 48)), repeating(message(FANOUT, "", 16 * MIB), times=2)]
 
@@ -142,6 +186,46 @@ def stuck_pollers(channel: Any, limit_mib: int) -> list[Client]:
                 time.sleep(1)
 
     return [*[client] * (limit_mib // 4), repeating(message("", queue, 500_000) * 2, times=limit_mib * 2)]
+
+
+@misbehaviour
+def unread_returns(_channel: Any, limit_mib: int) -> list[Client]:
+    frames = message("", "missing", 10_000, mandatory=True) * 10
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            while True:
+                yield
+                channel.connection.send_raw(frames)
+
+    return [client] * (limit_mib // 3)
+
+
+@misbehaviour
+def unread_replies(_channel: Any, limit_mib: int) -> list[Client]:
+    """Callers stop reading their direct replies."""
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as caller, endpoint.channel() as server:
+            requests = server.call("queue.declare", exclusive=True).queue
+            server.call("basic.consume", queue=requests, no_ack=True)
+            caller.call("basic.consume", queue=REPLY_TO, no_ack=True)
+            caller.publish("", requests, b"", reply_to=REPLY_TO)
+            reply = message("", server.expect("basic.deliver").message.properties["reply_to"], 500_000)
+            for _ in range(40):
+                yield
+                server.connection.send_raw(reply)
+            server.next()
+
+    return [client] * (limit_mib // 12)
+
+
+@misbehaviour
+def selector_leak(channel: Any, _limit_mib: int) -> list[Client]:
+    channel.call("queue.declare", queue="events", durable=True, arguments={"x-queue-type": "stream"})
+    arguments = {"x-understudy-selector": " OR ".join(f"a={number}" for number in range(200))}
+    consume = method("basic.consume", queue="events", nowait=True, arguments=arguments)
+    return [repeating(method("basic.qos", prefetch_count=1) + consume * 100)] * 4
 
 
 @misbehaviour
@@ -206,10 +290,10 @@ def amqp10_large_deliveries(channel: Any, _limit_mib: int) -> list[Client]:
     return [*map(subscriber, declare_queues(channel, 40)), repeating(message(FANOUT, "", 32 * MIB), times=4)]
 
 
-def declare_queues(channel: Any, count: int, exchange: str = FANOUT) -> list[str]:
+def declare_queues(channel: Any, count: int, exchange: str = FANOUT, **options: object) -> list[str]:
     names = [f"queue-{number}" for number in range(count)]
     for name in names:
-        channel.send("queue.declare", queue=name, durable=True, nowait=True)
+        channel.send("queue.declare", queue=name, durable=True, nowait=True, **options)
         channel.send("queue.bind", queue=name, exchange=exchange, nowait=True)
     channel.sync()
     return names

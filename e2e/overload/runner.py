@@ -67,9 +67,11 @@ class Run:
         try:
             for name, route in mix.items():
                 self._system.add_tenant(name)
-                port = self._system.port(route)
+                # A gateway awaits the commit of each declaration, so thousands would take longer than the round.
+                port = self._system.port("primary")
                 self._tenants.append(Tenant(name, MISBEHAVIOURS[name], route, port, self._arguments.limit))
             for tenant in self._tenants:
+                tenant.port.value = self._system.port(tenant.route)
                 tenant.start()
             self._await("load from every tenant", lambda: all(tenant.steps.value for tenant in self._tenants))
             self._watch(seconds * SHARE_BEFORE_FAULT)

@@ -82,7 +82,7 @@ async fn limits_and_links_are_applied_follow_their_secret_and_survive_a_failover
             await_ready(&cluster, kind, name).await?;
         }
         let limits = async |path| anyhow::Ok(request(&cluster, "GET", path).await?.1[0]["value"].clone());
-        ensure!(limits("vhost-limits/far").await? == json!({ "max-queues": 50 }));
+        ensure!(limits("vhost-limits/far").await? == json!({ "max-queues": 50, "max-stored-bytes": 8_u64 << 30 }));
 
         let epoch = cluster.epoch().await?;
         set_password(&cluster, "second").await?;
@@ -118,8 +118,10 @@ async fn limits_and_links_are_applied_follow_their_secret_and_survive_a_failover
             api(&cluster, GROUP_VERSION, kind).delete(name, &DeleteParams::default()).await?;
             await_status(&cluster, path, 404).await?;
         }
-        api(&cluster, GROUP_VERSION, "UsageLimit").delete("queues", &DeleteParams::default()).await?;
-        eventually("the limit to be removed", PATIENCE, async || {
+        for name in ["queues", "stored"] {
+            api(&cluster, GROUP_VERSION, "UsageLimit").delete(name, &DeleteParams::default()).await?;
+        }
+        eventually("the limits to be removed", PATIENCE, async || {
             let (status, left) = request(&cluster, "GET", "vhost-limits/far").await?;
             ensure!(status == 200 && left == json!([]), "{status}: {left}");
             Ok(())
@@ -140,6 +142,7 @@ fn limits_and_links() -> Vec<(&'static str, &'static str, Value)> {
         ("Permission", "mover", json!({ "vhost": "far", "userReference": user, "permissions": all })),
         ("TopicPermission", "mover", json!({ "vhost": "far", "userReference": user, "permissions": topics })),
         ("UsageLimit", "queues", json!({ "vhost": "far", "name": "max-queues", "value": 50 })),
+        ("UsageLimit", "stored", json!({ "vhost": "far", "name": "max-stored-bytes", "quantity": "8Gi" })),
         ("UsageLimit", "channels", json!({ "userReference": user, "name": "max-channels", "value": 20 })),
         (
             "OperatorPolicy",
