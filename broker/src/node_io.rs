@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::Sender;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use understudy_core::{Load, PartLoad};
 use understudy_journal::{Flaw, LogReader};
 use understudy_node::{
@@ -21,6 +21,12 @@ use crate::config::Config;
 use crate::journal_thread::JournalHandle;
 use crate::lease_requests::LeaseRequests;
 use crate::peers::{Bandwidth, Upstream};
+
+/// Loads that read at once. The core limits only their messages' bytes, and each also has a thread and read buffers.
+const MAX_RUNNING_LOADS: usize = 8;
+
+/// Records that a load holds at once. One that names many queues is much larger than its message.
+const RECORDS_PER_READ: usize = 128;
 
 pub(crate) struct ProcessIo {
     pub(crate) config: Arc<Config>,
@@ -122,11 +128,12 @@ pub(crate) struct LogReads {
     events: Sender<Event>,
     runtime: Handle,
     catch_ups: Arc<Bandwidth>,
+    running_loads: Arc<Semaphore>,
 }
 
 impl LogReads {
     pub(crate) fn new(reader: LogReader, events: Sender<Event>, runtime: Handle, catch_ups: Arc<Bandwidth>) -> Self {
-        Self { reader, events, runtime, catch_ups }
+        Self { reader, events, runtime, catch_ups, running_loads: Semaphore::new(MAX_RUNNING_LOADS).into() }
     }
 
     /// Reads records for a backup. With `is_backlog`, they count against the catch-up bandwidth.
@@ -144,19 +151,25 @@ impl LogReads {
 
     /// Reads message bodies for the primary of `epoch`. Answers with [`Event::Loaded`].
     pub(crate) fn load(&self, epoch: Epoch, load: Load) {
-        let (mut reader, events) = (self.reader.clone(), self.events.clone());
-        self.runtime.spawn_blocking(move || {
-            let messages = read_messages(&mut reader, &load.indexes);
-            _ = events.blocking_send(Event::Loaded(epoch, load.queue, messages));
+        self.spawn_load(move |reader| {
+            let messages = load.indexes.chunks(RECORDS_PER_READ).try_fold(Vec::new(), |mut messages, indexes| {
+                messages.extend(read_messages(reader, indexes)?);
+                Ok(messages)
+            });
+            Event::Loaded(epoch, load.queue, messages)
         });
     }
 
     /// Reads one part of a large message. Answers with [`Event::PartLoaded`].
     fn load_part(&self, epoch: Epoch, load: PartLoad) {
-        let (mut reader, events) = (self.reader.clone(), self.events.clone());
-        self.runtime.spawn_blocking(move || {
-            let body = read_part(&mut reader, load.part.index);
-            _ = events.blocking_send(Event::PartLoaded(epoch, load, body));
+        self.spawn_load(move |reader| Event::PartLoaded(epoch, load, read_part(reader, load.part.index)));
+    }
+
+    fn spawn_load(&self, read: impl FnOnce(&mut LogReader) -> Event + Send + 'static) {
+        let (mut reader, events, running) = (self.reader.clone(), self.events.clone(), self.running_loads.clone());
+        self.runtime.spawn(async move {
+            let _permit = running.acquire().await;
+            _ = tokio::task::spawn_blocking(move || _ = events.blocking_send(read(&mut reader))).await;
         });
     }
 
