@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{TRANSACTIONS, Transfer};
 use crate::clocks::shifted_clock;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, await_true};
 use crate::management::http::{Api, column};
 use crate::management::single;
 
@@ -93,6 +93,8 @@ fn an_old_branch_is_a_problem_for_those_who_may_see_it() {
     broker.await_ready();
     broker.await_metric("xa_branches_in_doubt", 1);
     assert!((600..900).contains(&broker.metric("xa_oldest_branch_age_seconds").unwrap()));
+    // A new primary holds confirms until its first commit, and its status follows at the next tick.
+    await_true("confirms are not held", || problems(&guest)[0] != "ConfirmsHeld");
     assert_eq!([problems(&guest), problems(&anna)], [json!(["BranchInDoubt"]), json!([])]);
     assert_eq!(guest.get("/api/overview")["xa_branches_overdue"], 1);
     guest.expect(204, "POST", &transfer.path("commit"), Value::Null);
