@@ -22,7 +22,7 @@ use crate::journal_thread::JournalHandle;
 use crate::lease_requests::LeaseRequests;
 use crate::peers::{Bandwidth, Upstream};
 
-/// Loads that read at once. The core limits only their messages' bytes, and each also has a thread and read buffers.
+/// Loads that read at once. The core limits only their messages, and each also has a thread and read buffers.
 const MAX_RUNNING_LOADS: usize = 8;
 
 /// Records that a load holds at once. One that names many queues is much larger than its message.

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use understudy_sockets::{MeteredStream, SocketAccount};
 
 /// TLS settings for verifying brokers. No client certificate is presented.
 #[derive(Clone, Debug)]
@@ -87,8 +88,8 @@ pub struct Stream(Kind);
 
 #[derive(Debug)]
 enum Kind {
-    Plain(TcpStream),
-    Encrypted(Box<TlsStream<TcpStream>>),
+    Plain(MeteredStream),
+    Encrypted(Box<TlsStream<MeteredStream>>),
 }
 
 impl Stream {
@@ -96,6 +97,7 @@ impl Stream {
     pub(crate) async fn connect(address: SocketAddr, tls: Option<&Tls>) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
+        let socket = SocketAccount::of_process().add_outgoing(socket);
         let Some(tls) = tls else { return Ok(Self(Kind::Plain(socket))) };
         let connector = TlsConnector::from(tls.config.borrow().clone());
         // Boxed, because the handshake's state would add kilobytes to the future of every caller.
@@ -108,10 +110,11 @@ impl Stream {
     /// # Errors
     /// If the connection has been reset.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
-        match &self.0 {
-            Kind::Plain(socket) => socket.peer_addr(),
-            Kind::Encrypted(stream) => stream.get_ref().0.peer_addr(),
-        }
+        let stream: &MeteredStream = match &self.0 {
+            Kind::Plain(stream) => stream,
+            Kind::Encrypted(stream) => stream.get_ref().0,
+        };
+        stream.with_socket(|socket| socket.peer_addr())?
     }
 
     fn writer(self: Pin<&mut Self>) -> Pin<&mut (dyn AsyncWrite + Unpin)> {

@@ -22,6 +22,16 @@ class Cgroup:
         swap = self._path / ("memory.swap.max" if IS_V2 else "memory.swappiness")
         if swap.exists():
             swap.write_text("0")
+        if not IS_V2:
+            # Any limit turns the accounting of sockets on.
+            (self._path / "memory.kmem.tcp.limit_in_bytes").write_text(str(1 << 50))
+
+    def unreclaimable_bytes(self) -> tuple[int, int]:
+        """Anonymous memory and socket buffers. Only version 2 charges both to the same limit."""
+        statistics = dict(line.split() for line in (self._path / "memory.stat").read_text().splitlines())
+        if IS_V2:
+            return int(statistics["anon"]), int(statistics["sock"])
+        return int(statistics["rss"]), int((self._path / "memory.kmem.tcp.usage_in_bytes").read_text())
 
     def pids(self) -> list[int]:
         return [int(pid) for pid in self.procs.read_text().split()]

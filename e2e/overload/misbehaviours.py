@@ -130,6 +130,13 @@ def slow_publishers(channel: Any, limit_mib: int) -> list[Client]:
 
 
 @misbehaviour
+def full_sockets(channel: Any, limit_mib: int) -> list[Client]:
+    """A crowd of publishers waits behind a backlog, each with a full receive buffer."""
+    declare_queues(channel, 1000)
+    return [repeating(message(FANOUT, "", 1000) * 200)] * (limit_mib * 4)
+
+
+@misbehaviour
 def forgotten_commits(channel: Any, _limit_mib: int) -> list[Client]:
     [queue] = declare_queues(channel, 1)
     frames = message("", queue, 500_000)

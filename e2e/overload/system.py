@@ -47,7 +47,7 @@ esac && exec {programs}/$program "$@"
 
 class System(Group):
     def __init__(self, stack: contextlib.ExitStack, home: Path, limit: int) -> None:
-        self._home, wrapper = home, home / "in-cgroup"
+        self._home, self._limit, wrapper = home, limit, home / "in-cgroup"
         super().__init__(1, [f"--broker-bin={wrapper}"], gateway=False)
         self._groups = stack.enter_context(cgroups.limited([*BROKERS, GATEWAY], limit))
         joins = "\n".join(f"  {name}) echo $$ >{shlex.quote(str(it.procs))} ;;" for name, it in self._groups.items())
@@ -67,6 +67,8 @@ class System(Group):
 
         self._peak_bytes: dict[str, int] = defaultdict(int)
         self._recent_bytes: dict[str, int] = defaultdict(int)
+        self._recent_sockets: dict[str, int] = defaultdict(int)
+        self._peak_charged: dict[str, int] = defaultdict(int)
         self._ratios: dict[str, list[float]] = defaultdict(list)
         sampler = threading.Thread(target=self._sample, daemon=True)
         sampler.start()
@@ -93,6 +95,11 @@ class System(Group):
     def problems(self) -> list[str]:
         self.read_events()
         kills = [f"{name} was OOM-killed" for name, group in self._groups.items() if group.oom_kills()]
+        kills += [
+            f"{name} held {charged >> 20} MiB with its socket buffers"
+            for name, charged in list(self._peak_charged.items())
+            if charged > self._limit
+        ]
         return kills + self._problems + ([] if self._groups[GATEWAY].pids() else ["the gateway exited by itself"])
 
     def complaints(self) -> list[str]:
@@ -139,16 +146,21 @@ class System(Group):
         return all(self._metrics(name).get("understudy_memory_alarm") == 0 for name in BROKERS)
 
     def recent_peaks(self) -> str:
-        """The highest resident memory that was sampled since the last call."""
+        """The highest resident memory + socket buffers that were sampled since the last call."""
         peaks, self._recent_bytes = self._recent_bytes, defaultdict(int)
-        return f"{max(peaks[name] for name in BROKERS) >> 20} MiB in a broker, {peaks[GATEWAY] >> 20} in the gateway"
+        sockets, self._recent_sockets = self._recent_sockets, defaultdict(int)
+        broker, gateway = (
+            " + ".join(str(max(sizes[name] for name in names) >> 20) for sizes in (peaks, sockets))
+            for names in (BROKERS, [GATEWAY])
+        )
+        return f"{broker} MiB in a broker, {gateway} in the gateway"
 
     def report(self) -> None:
-        print("\nprocess  peak resident MiB  resident / (account + reserve): median, p95, peak")
+        print("\nprocess  peak MiB: resident, anonymous + sockets  resident / (account + reserve): median, p95, peak")
         for name in self._groups:
             figures = (f"{percentile(self._ratios[name], share):.2f}" for share in (0.5, 0.95, 1))
             ratio = " ".join(figures) if self._ratios[name] else "not exported"
-            print(f"{name:8} {self._peak_bytes[name] >> 20:17}  {ratio}")
+            print(f"{name:8} {self._peak_bytes[name] >> 20:18} {self._peak_charged[name] >> 20:20}  {ratio}")
 
     def _metrics(self, name: str) -> dict[str, float]:
         """Each metric's sum over its labels, or nothing if the process does not answer."""
@@ -157,8 +169,9 @@ class System(Group):
         with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
             connection.request("GET", "/metrics")
             text = connection.getresponse().read().decode()
-            for metric, value in re.findall(r"^(understudy_memory_\w+).* (\S+)$", text, re.MULTILINE):
-                sums[metric] += float(value)
+            for metric, labels, value in re.findall(r"^(understudy_memory_\w+)(.*) (\S+)$", text, re.MULTILINE):
+                # Socket buffers are not resident memory.
+                sums[metric] += 0 if "sockets" in labels else float(value)
         return sums
 
     def _memory(self, name: str, field: str) -> int:
@@ -171,7 +184,10 @@ class System(Group):
 
     def _sample(self) -> None:
         while not self.leaving.wait(SAMPLE_SECONDS):
-            for name in self._groups:
+            for name, group in self._groups.items():
+                anonymous, sockets = group.unreclaimable_bytes()
+                self._recent_sockets[name] = max(self._recent_sockets[name], sockets)
+                self._peak_charged[name] = max(self._peak_charged[name], anonymous + sockets)
                 self._peak_bytes[name] = max(self._peak_bytes[name], self._memory(name, "VmHWM"))
                 # The lower of two readings keeps a change during the scrape from counting as an accounting error.
                 before, metrics, after = self._memory(name, "VmRSS"), self._metrics(name), self._memory(name, "VmRSS")

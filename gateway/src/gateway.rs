@@ -16,6 +16,7 @@ use understudy_client::Router;
 use understudy_net::memory::MemoryAccount;
 use understudy_net::open_files::allow_many_files;
 use understudy_net::tls::{CertificateError, ClientCertificate};
+use understudy_sockets::SocketAccount;
 
 use crate::config::Config;
 use crate::drain::Drain;
@@ -27,6 +28,11 @@ use crate::shared::Shared;
 
 /// Enough for over a thousand connections, however small the buffers are.
 const MIN_OBJECT_BYTES: usize = 32 << 20;
+
+/// Sockets get this much even with a small `--max-buffer-bytes`.
+const MIN_SOCKET_BYTES: usize = 32 << 20;
+
+const SOCKET_REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A running gateway. Dropping it ends all connections at once, as if its process had been killed.
 pub struct Gateway {
@@ -76,7 +82,9 @@ impl Gateway {
         let outcome = runtime.block_on(async {
             let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
             let mut signalled = async || tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} };
+            review_sockets(config.limits.max_buffer_bytes); // before the first client
             let shared = start_tasks(config)?;
+            tokio::spawn(limit_sockets(shared.clone()));
             signalled().await;
             tokio::select! {
                 () = drain(&shared, shared.limits.drain_timeout) => {}
@@ -148,6 +156,21 @@ fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
         tokio::spawn(http::serve(shared.clone(), listener));
     }
     Ok(shared)
+}
+
+/// The limit applies to the whole process, so a gateway inside another program has none.
+async fn limit_sockets(shared: Arc<Shared>) {
+    let max_buffer_bytes: usize = shared.limits.max_buffer_bytes;
+    while let Ok(bytes) = tokio::task::spawn_blocking(move || review_sockets(max_buffer_bytes)).await {
+        shared.metrics.socket_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        shared.metrics.socket_disconnects.inc_by(SocketAccount::of_process().take_disconnects());
+        tokio::time::sleep(SOCKET_REVIEW_INTERVAL).await;
+    }
+}
+
+fn review_sockets(max_buffer_bytes: usize) -> usize {
+    let limit: usize = max_buffer_bytes.max(MIN_SOCKET_BYTES);
+    SocketAccount::of_process().review(limit, limit / 4)
 }
 
 async fn drain(shared: &Shared, timeout: Duration) {

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use understudy_net::listen::{canonical, configure_client};
+use understudy_net::listen::canonical;
 use understudy_net::proxy_protocol::ProxyError;
 use understudy_net::tls::{Acceptor, AmqpsMetrics};
+use understudy_sockets::SocketAccount;
 
 use crate::connection;
 use crate::shared::Shared;
@@ -46,7 +47,7 @@ impl Listener {
                     continue;
                 }
             };
-            configure_client(&stream);
+            _ = stream.set_nodelay(true);
             shared.tasks.spawn(admit(shared.clone(), stream, source, self.tls.clone(), permit));
         }
     }
@@ -66,6 +67,7 @@ async fn admit(
         Err(ProxyError::Closed) => return,
         Err(error) => return tracing::info!(peer = %canonical(source), "closed a client connection: {error}"),
     };
+    let stream = SocketAccount::of_process().add_client(stream, peer);
     let Some((acceptor, metrics)) = tls.as_deref() else {
         shared.tasks.spawn(connection::serve(shared.clone(), stream, peer, permit));
         return;

@@ -25,6 +25,8 @@ pub(crate) struct Metrics {
     pub(crate) paused_connections: IntGauge,
     pub(crate) refused_connections: IntCounter,
     pub(crate) slow_connections: IntCounter,
+    pub(crate) socket_disconnects: IntCounter,
+    pub(crate) socket_bytes: IntGauge,
     pub(crate) redirects: IntCounter,
     pub(crate) resumes: IntCounter,
     pub(crate) pause: Histogram,
@@ -66,6 +68,14 @@ impl Metrics {
             slow_connections: counter(
                 "slow_connections_total",
                 "Client connections closed for not reading, or for holding up others while the buffer was full",
+            )?,
+            socket_disconnects: counter(
+                "socket_buffer_disconnects_total",
+                "Stalled client connections closed because socket buffers had no memory left",
+            )?,
+            socket_bytes: gauge(
+                "socket_buffer_bytes",
+                "Bytes in the kernel's buffers for connections to clients and brokers",
             )?,
             redirects: counter("redirects_total", "Logins that a set of the group redirected to another set")?,
             resumes: counter("resumes_total", "Sessions resumed after a lost link or a change of primary")?,

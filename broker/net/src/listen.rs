@@ -4,7 +4,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket};
 
 /// With `dual_stack`, the address `0.0.0.0` also accepts IPv6 connections if the host has IPv6.
 ///
@@ -29,18 +29,6 @@ pub fn bind(address: SocketAddr, dual_stack: bool, backlog: u32) -> io::Result<T
         }
     }
     listen(if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?, address)
-}
-
-/// Sets the options of an accepted AMQP connection. A socket that refuses them still works.
-pub fn configure_client(stream: &TcpStream) {
-    _ = stream.set_nodelay(true);
-    // Linux otherwise queues up to 4 MiB for a client that does not read, and charges them to the container. Data in flight
-    // does not count, so a distant client is not slowed down.
-    #[cfg(target_os = "linux")]
-    {
-        const UNSENT_BYTES: u32 = 128 << 10;
-        _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES);
-    }
 }
 
 /// A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`. This returns `a.b.c.d`.

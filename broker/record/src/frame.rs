@@ -227,7 +227,7 @@ impl Frame {
         Self { head, body: Body::new(whole), ..*self }
     }
 
-    /// The message in this frame, if any, copied so that it does not keep the read buffer alive.
+    /// The message in this frame, if any, as a [detached](Message::detached) copy.
     ///
     /// # Errors
     /// If the frame cannot be decoded.
@@ -235,20 +235,17 @@ impl Frame {
         if self.message_index().is_none() {
             return Ok(None);
         }
-        let head = Bytes::copy_from_slice(&self.head[FRAME_HEADER_BYTES..]);
-        let mut body = BytesMut::with_capacity(self.body.len());
-        self.body.pieces().for_each(|piece| body.extend_from_slice(piece));
-        let body = Body::new(body.freeze());
+        let (head, body) = (self.head.slice(FRAME_HEADER_BYTES..), self.body.clone());
         Ok(match self.kind {
             FrameKind::Record => match Record::decode(head, body)? {
                 Record::Publish { message, .. }
                 | Record::PublishHere { message, .. }
                 | Record::Staged { message, .. }
-                | Record::StagedHere { message, .. } => Some(message),
+                | Record::StagedHere { message, .. } => Some(message.detached()),
                 _ => None,
             },
             FrameKind::Base => match BasePiece::decode(head, body)? {
-                BasePiece::Message { message, .. } => Some(message),
+                BasePiece::Message { message, .. } => Some(message.detached()),
                 _ => None,
             },
         })

@@ -166,6 +166,28 @@ pub struct Message {
 }
 
 impl Message {
+    /// A copy that keeps neither a read buffer nor the rest of its record in memory.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        let heads: [&[u8]; 3] = [self.exchange.as_bytes(), self.routing_key.as_bytes(), &self.properties];
+        let mut whole = BytesMut::with_capacity(heads.iter().map(|head| head.len()).sum());
+        heads.iter().for_each(|head| whole.extend_from_slice(head));
+        let mut whole: Bytes = whole.freeze();
+        let [exchange, routing_key, properties] = heads.map(|head| whole.split_to(head.len()));
+        // A separate allocation, because the allocator would round a body of 2^n bytes and its names up by a quarter.
+        let mut body: Vec<u8> = Vec::with_capacity(self.body.len());
+        self.body.pieces().for_each(|piece| body.extend_from_slice(piece));
+        let name = |bytes: Bytes| ShortStr::new(bytes).expect("it is a copy of a short string");
+        Self {
+            exchange: name(exchange),
+            routing_key: name(routing_key),
+            properties,
+            persistent: self.persistent,
+            parts: self.parts.clone(),
+            body: Bytes::from(body).into(),
+        }
+    }
+
     /// The length of the whole body, including its parts.
     pub fn body_bytes(&self) -> u64 {
         let parts = self.parts.iter().flat_map(|parts| parts.iter());

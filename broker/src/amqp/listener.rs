@@ -7,10 +7,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use understudy_net::listen::{canonical, configure_client};
+use understudy_net::listen::canonical;
 use understudy_net::proxy_protocol::ProxyError;
 use understudy_net::tls::{self, AmqpsMetrics, ClientCertificate};
 use understudy_node::ClientRoute;
+use understudy_sockets::SocketAccount;
 
 use super::header::Peeked;
 use super::relocation::{ClientSocket, Relocation};
@@ -83,13 +84,13 @@ impl ClientListener {
         place: OwnedSemaphorePermit,
         relocation: Relocation,
     ) {
-        configure_client(&stream);
+        _ = stream.set_nodelay(true);
         let address = match self.amqp.config.clients.proxies.client(&mut stream, source).await {
             Ok(address) => address,
             Err(ProxyError::Closed) => return,
             Err(error) => return self.amqp.early_failures.log(&Peer::plain(canonical(source)), &error.to_string()),
         };
-        let stream = ClientSocket::new(stream, relocation.clone());
+        let stream = ClientSocket::new(SocketAccount::of_process().add_client(stream, address), relocation.clone());
         match encryption {
             None => self.admit(stream, Peer::plain(address), place, relocation).await,
             // Boxed, like the other rare paths, so that an ordinary connection's task is small.

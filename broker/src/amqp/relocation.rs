@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::runtime::Handle;
+use understudy_sockets::MeteredStream;
 
 use crate::event_loop::adopt;
 
@@ -67,20 +67,20 @@ impl Relocation {
 
 /// A socket that follows its connection.
 pub(super) struct ClientSocket {
-    stream: TcpStream,
+    stream: MeteredStream,
     /// `None` once the socket has moved.
     relocation: Option<Relocation>,
 }
 
 impl ClientSocket {
-    pub(super) fn new(stream: TcpStream, relocation: Relocation) -> Self {
+    pub(super) fn new(stream: MeteredStream, relocation: Relocation) -> Self {
         Self { stream, relocation: Some(relocation) }
     }
 
-    fn stream(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
+    fn stream(self: Pin<&mut Self>) -> Pin<&mut MeteredStream> {
         let Self { stream, relocation } = self.get_mut();
         if relocation.take_if(|relocation| relocation.0.is_done.load(Ordering::Relaxed)).is_some() {
-            adopt(stream);
+            _ = stream.with_socket(adopt);
         }
         Pin::new(stream)
     }
@@ -122,7 +122,9 @@ impl AsyncWrite for ClientSocket {
 mod tests {
     use futures::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
     use tokio::runtime::Builder;
+    use understudy_sockets::SocketAccount;
 
     use super::*;
 
@@ -133,6 +135,7 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let (relocation, (done, read)) = (Relocation::default(), tokio::sync::oneshot::channel());
         let socket = first.block_on(TcpStream::connect(listener.local_addr().unwrap())).unwrap();
+        let socket = SocketAccount::of_process().add_outgoing(socket);
         let (mut socket, own) = (ClientSocket::new(socket, relocation.clone()), relocation.clone());
         let target = second.handle().clone();
         let connection = async move {

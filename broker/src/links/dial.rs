@@ -14,6 +14,7 @@ use understudy_definitions::links::{Remote, Uri};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::tls::explain;
 use understudy_protocol::ClientConfig;
+use understudy_sockets::SocketAccount;
 
 use super::Host;
 use super::Socket;
@@ -66,6 +67,7 @@ async fn connect(remote: &Remote, directory: Option<&Path>, config: &mut ClientC
     let tls = remote.tls.then(|| credentials.tls()).transpose()?;
     let stream = TcpStream::connect((remote.host.as_str(), remote.port)).await?;
     stream.set_nodelay(true)?;
+    let stream = SocketAccount::of_process().add_outgoing(stream);
     let Some(tls) = tls else { return Ok(Socket::new(stream, ReadBuffer::default())) };
     let name = ServerName::try_from(remote.server_name.as_ref().unwrap_or(&remote.host).clone())?;
     let stream = tls.connect(name, stream).await.map_err(|error| anyhow!("TLS handshake: {}", explain(&error)))?;

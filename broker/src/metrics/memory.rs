@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 use understudy_node::SharedMemory;
+use understudy_sockets::SocketAccount;
 
 use super::register;
 
@@ -17,6 +18,7 @@ pub(super) struct MemoryMetrics {
     allowed: IntGaugeVec,
     used: IntGaugeVec,
     by_vhost: IntGaugeVec,
+    socket_disconnects: IntCounter,
 }
 
 impl MemoryMetrics {
@@ -26,6 +28,13 @@ impl MemoryMetrics {
             register(registry, IntGaugeVec::new(Opts::new(name, help), labels))
         };
         Ok(Self {
+            socket_disconnects: register(
+                registry,
+                IntCounter::new(
+                    "socket_buffer_disconnects_total",
+                    "Stalled client connections closed because socket buffers had no memory left",
+                ),
+            )?,
             reserve: gauge(
                 "memory_reserve_bytes",
                 "Bytes of memory set aside for the program and uncommitted records",
@@ -53,6 +62,7 @@ impl MemoryMetrics {
     }
 
     pub(super) fn set(&self, memory: &SharedMemory) {
+        self.socket_disconnects.inc_by(SocketAccount::of_process().take_disconnects());
         let (Some(plan), report) = (memory.plan(), memory.report()) else { return };
         self.reserve.set(signed(plan.reserve));
         self.blocked_vhosts.set(signed(memory.blocks().len() as u64));

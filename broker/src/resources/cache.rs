@@ -21,7 +21,7 @@ pub(super) struct InUse {
 /// The bytes that the cache may have. Clients can take their allowance between two samples, so half of its rest is kept free.
 pub(super) fn size(plan: &MemoryPlan, watermark: u64, used: InUse) -> u64 {
     let margin: u64 = watermark / MARGIN_FRACTION + plan.clients.saturating_sub(used.clients) / 2;
-    let others: u64 = used.resident.saturating_sub(used.cache);
+    let others: u64 = used.resident.saturating_sub(used.cache) + plan.sockets;
     watermark.saturating_sub(margin + others).clamp(plan.cache / KEPT_FRACTION, plan.cache)
 }
 

@@ -1,7 +1,7 @@
 //! Samples memory use and free disk space, compares them with the watermarks, and tells the core thread when an alarm
 //! changes. It also divides the memory limit again, which a resized container may have changed.
 //!
-//! The primary decides what follows from an alarm; this module frees nothing and blocks no publisher.
+//! The primary decides what follows from an alarm; this module blocks no publisher.
 
 mod alarm;
 mod cache;
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use understudy_net::memory::{Direction, MemoryAccount, Share};
 use understudy_node::{Event, MemoryPlan, Shared, Usage};
 use understudy_record::Alarms;
+use understudy_sockets::SocketAccount;
 
 pub(crate) use alarm::Watermarks;
 
@@ -91,6 +92,7 @@ impl Sampler {
     /// Starts sampling on a separate thread, because measuring a network volume can block. `api_bytes` is the memory of
     /// the management API, once that runs.
     pub(crate) fn start(mut self, api_bytes: impl Fn() -> Option<usize> + Send + 'static) -> std::io::Result<()> {
+        self.review_sockets(); // before the first client
         self.publish_plan(); // before the node can become the primary
         std::thread::Builder::new().name("resources".into()).spawn(move || {
             let mut api = Share::new(self.clients.unassigned(), Direction::ToClient);
@@ -137,7 +139,17 @@ impl Sampler {
             self.watermarks.memory_limit = limit;
         }
         self.plan = self.memory.plan(self.watermarks.memory_limit);
-        self.plan.sockets = self.memory.socket_bytes();
+        self.plan.sockets = self.review_sockets().max(self.memory.socket_bytes());
+    }
+
+    /// Returns what the sockets of AMQP connections hold. They may use all memory that the cache can give up.
+    fn review_sockets(&self) -> u64 {
+        let watermark: u64 = self.watermarks.memory(self.watermarks.memory_percent);
+        let resident: u64 = crate::process_memory::resident_bytes().unwrap_or(0);
+        let needed: u64 = resident.saturating_sub(self.shared.memory.report().cache);
+        let limit: u64 = watermark.saturating_sub(needed).max(self.plan.clients / 2);
+        let [limit, growth] = [limit, self.plan.clients / 4].map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        SocketAccount::of_process().review(limit, growth) as u64
     }
 
     /// Returns the resident memory.

@@ -45,6 +45,18 @@ fn a_message_that_is_never_finished_loses_its_memory_to_those_that_wait() {
 }
 
 #[test]
+fn blocked_publishers_are_disconnected_before_their_sockets_fill_the_memory() {
+    let broker = start(&[SMALLEST_LIMIT]);
+    broker.await_log("publishers are blocked");
+    let mut neighbour = neighbour(broker.amqp());
+    let message = [method(1, basic::Publish::default()), frame(HEADER, 1, &header(1000)), frame(BODY, 1, &[0; 1000])];
+    let mut publishers: Vec<Raw> = (0..400).map(|_| open(broker.amqp())).collect();
+    publishers.iter_mut().for_each(|raw| raw.send(&message.concat().repeat(100)));
+    broker.await_log("closing a stalled connection: socket buffers hold");
+    neighbour.declare("work").unwrap();
+}
+
+#[test]
 fn the_publishers_that_wait_behind_a_backup_are_limited() {
     let cluster = Cluster::start_with(|settings| configure(settings, &[LIMIT]));
     let (primary, route) = (&cluster.brokers[cluster.primary()], cluster.brokers[cluster.backups()[0]].amqp());

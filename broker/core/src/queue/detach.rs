@@ -9,8 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use understudy_record::{Index, Message, QueueId, ShortStr};
+use understudy_record::{Index, Message, QueueId};
 
 use crate::queue::table::Queues;
 
@@ -49,7 +48,7 @@ impl Attached {
     pub(crate) fn detach_if_sparse(&mut self, message: &mut Message) {
         if self.unlogged_bytes > 0 {
             self.unlogged_bytes = self.unlogged_bytes.saturating_sub(message.properties.len() + message.body.len());
-            *message = detached(message);
+            *message = message.detached();
         }
     }
 
@@ -71,32 +70,11 @@ impl Attached {
             let Some(oldest) = queue.lanes().filter_map(|lane| lane.entries.first_key()).min() else { continue };
             for (_, index) in &run[run.partition_point(|(_, index)| index.0 < oldest)..] {
                 if let Some(entry) = queue.lane_of_mut(*index).entries.get_mut(index.0)
-                    && let Some(copy) = entry.message().map(|message| detached(message))
+                    && let Some(copy) = entry.message().map(|message| message.detached())
                 {
                     entry.load(Arc::new(copy));
                 }
             }
         }
-    }
-}
-
-/// A copy that keeps no read buffer in memory.
-pub(crate) fn detached(message: &Message) -> Message {
-    let heads: [&[u8]; 3] = [message.exchange.as_bytes(), message.routing_key.as_bytes(), &message.properties];
-    let mut whole = BytesMut::with_capacity(heads.iter().map(|head| head.len()).sum());
-    heads.iter().for_each(|head| whole.extend_from_slice(head));
-    let mut whole: Bytes = whole.freeze();
-    let [exchange, routing_key, properties] = heads.map(|head| whole.split_to(head.len()));
-    // A separate allocation, because the allocator would round a body of 2^n bytes and its names up by a quarter.
-    let mut body: Vec<u8> = Vec::with_capacity(message.body.len());
-    message.body.pieces().for_each(|piece| body.extend_from_slice(piece));
-    let name = |bytes: Bytes| ShortStr::new(bytes).expect("it is a copy of a short string");
-    Message {
-        exchange: name(exchange),
-        routing_key: name(routing_key),
-        properties,
-        persistent: message.persistent,
-        parts: message.parts.clone(),
-        body: Bytes::from(body).into(),
     }
 }

@@ -11,7 +11,6 @@ use understudy_record::{Admin, Index, Message, QueueId, Record, VhostId};
 use crate::bounds::MESSAGES_PER_SLICE;
 use crate::key_horizon::KeyHorizon;
 use crate::queue::Queue;
-use crate::queue::detach::detached;
 use crate::queue::entry::{Entry, message_bytes};
 use crate::routing::dedup_keys::headers_of;
 use crate::state::State;
@@ -204,7 +203,7 @@ impl State {
             (None, ..) => {}
             (Some(_), [only], []) | (Some(_), [], [only]) => self.attached.add(*only, index),
             // Its queues share one copy, which could not be replaced later.
-            (Some(message), ..) => *message = Arc::new(detached(message)),
+            (Some(message), ..) => *message = Arc::new(message.detached()),
         }
         let stored = || Entry::stored(bytes, 0, parts.is_some());
         let headers = OnceCell::new();

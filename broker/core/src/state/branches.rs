@@ -10,7 +10,6 @@ use std::sync::Arc;
 use understudy_record::branch::{BranchRecord, BranchSpec, Decision, Xid};
 use understudy_record::{BasePiece, Index, Message, PartRef, QueueId, VhostId};
 
-use crate::queue::detach::detached;
 use crate::state::State;
 use crate::state::error::ApplyError;
 use crate::state::parts::part_bytes;
@@ -191,7 +190,7 @@ impl State {
                 }
                 message.parts.as_ref().map_or(Ok(()), |parts| self.parts.check(index, parts))?;
                 self.work.add(targets.len());
-                self.branches.staged_messages.push((targets.clone(), detached(message)));
+                self.branches.staged_messages.push((targets.clone(), message.detached()));
             }
             BranchRecord::Add(spec) => {
                 self.vhost_mut(index, spec.vhost)?;

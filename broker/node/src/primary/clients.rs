@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use understudy_core::{
     CLOSE_TIMEOUT, ChannelId, CloseOutcome, Command, ConnectionId, Core, Effect, EffectKind, Outputs, SessionEffect,
 };
-use understudy_record::Index;
+use understudy_record::{Index, ShortStr};
 
 use crate::{Outbox, Outgoing, OutputMeter};
 
@@ -39,9 +39,20 @@ impl Clients {
         self.connections.keys().copied().collect()
     }
 
-    pub(super) fn insert(&mut self, id: ConnectionId, outbox: Outbox) {
-        let client =
-            Client { outbox, waiting: Vec::new(), held_back: 0, recent_bytes: 0, has_worked: false, is_ending: false };
+    pub(super) fn vhost_of(&self, id: ConnectionId) -> Option<ShortStr> {
+        self.connections.get(&id).map(|client| client.vhost.clone())
+    }
+
+    pub(super) fn insert(&mut self, id: ConnectionId, vhost: ShortStr, outbox: Outbox) {
+        let client = Client {
+            vhost,
+            outbox,
+            waiting: Vec::new(),
+            held_back: 0,
+            recent_bytes: 0,
+            has_worked: false,
+            is_ending: false,
+        };
         self.connections.insert(id, client);
     }
 
@@ -280,6 +291,7 @@ impl Clients {
 }
 
 struct Client {
+    vhost: ShortStr,
     outbox: Outbox,
     waiting: Vec<Effect>,
     /// Bytes of replies that the core holds back, as counted in the outbox.

@@ -1,7 +1,8 @@
 //! Shares the core thread between clients and administrators.
 //!
 //! A request runs at once, for one slice of work at most. What is left becomes a deferred job, and its sender's later requests wait
-//! behind it. Each turn resumes one job, in rotation, so heartbeats and other clients are served in between.
+//! behind it. Each turn resumes one job, so heartbeats and other clients are served in between. Virtual hosts take turns, and so
+//! do the senders within each.
 //!
 //! Backups repeat the primary's work when it is committed, without slicing. Jobs therefore wait while too much expensive work is
 //! uncommitted. Only work that can be deferred counts as such, so the wait ends with the next commits.
@@ -13,11 +14,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use understudy_core::{ChannelId, Command, ConnectionId, Core, LONG_WAIT, Outputs};
-use understudy_record::Index;
 use understudy_record::variant::{ExtraVariant, Variant, is_broken};
+use understudy_record::{Index, ShortStr};
 
 use super::administration::{AdminJob, AdminReplies};
 use super::clients::Clients;
+use super::rotation::Rotation;
 
 /// Slices that may be uncommitted before deferred jobs wait.
 const UNCOMMITTED_SLICES: usize = 4;
@@ -25,13 +27,29 @@ const UNCOMMITTED_SLICES: usize = 4;
 /// What a command costs beyond this is expensive work. The bytes of uncommitted records bound the rest.
 const ORDINARY_WORK: usize = 8;
 
-/// Deferred jobs, each one read of a client at most, above which no further requests are accepted.
-const MAX_JOBS: usize = 1024;
+/// Deferred jobs above which no client is served. This is a last resort: a sender is not read while it has any, and its
+/// virtual host is charged for the large ones.
+const MAX_JOBS: usize = 65_536;
+
+/// A virtual host's connections that have ended and still have jobs, for which it is no longer charged.
+const MAX_ENDED: usize = 1024;
+
+pub(super) const TOO_MANY_ENDED: &str =
+    "the requests of this virtual host's closed connections are still running; try again, and reuse connections";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Sender {
     Client(ConnectionId),
     Administrators,
+}
+
+impl Sender {
+    fn vhost(self, clients: &Clients) -> Option<ShortStr> {
+        match self {
+            Self::Client(id) => clients.vhost_of(id),
+            Self::Administrators => None,
+        }
+    }
 }
 
 pub(super) enum Job {
@@ -76,7 +94,7 @@ fn wakeups(core: &Core) -> u64 {
 pub(super) struct Jobs {
     /// An empty list makes the sender's next request wait for a turn.
     deferred: BTreeMap<Sender, VecDeque<Job>>,
-    rotation: VecDeque<Sender>,
+    rotation: Rotation<Option<ShortStr>, Sender>,
     count: usize,
     /// Senders that are out of the rotation, and the number of their jobs.
     parked: BTreeSet<Sender>,
@@ -127,12 +145,19 @@ impl Jobs {
         self.count - self.parked_count >= MAX_JOBS
     }
 
+    /// Whether to refuse the virtual host's new connections. Parked senders lose their publishes when they end.
+    pub(super) fn has_too_many_ended(&self, vhost: &ShortStr) -> bool {
+        let vhost = Some(vhost.clone());
+        let lists = self.rotation.members_of(&vhost).filter_map(|sender| self.deferred.get(sender));
+        lists.filter(|jobs| jobs.len() > 1 && matches!(jobs.back(), Some(Job::End { .. }))).count() >= MAX_ENDED
+    }
+
     pub(super) fn may_wake_parked(&self, core: &Core) -> bool {
         !self.parked.is_empty() && self.wakeups != wakeups(core)
     }
 
     /// Returns the parked senders that can continue to the rotation.
-    pub(super) fn wake_parked(&mut self, core: &Core) {
+    pub(super) fn wake_parked(&mut self, core: &Core, clients: &Clients) {
         if std::mem::replace(&mut self.wakeups, wakeups(core)) == self.wakeups {
             return;
         }
@@ -142,7 +167,7 @@ impl Jobs {
             |sender: &Sender| !jobs_of(sender).and_then(VecDeque::front).is_some_and(|job| job.must_wait(core));
         for sender in self.parked.extract_if(.., can_continue) {
             self.parked_count -= jobs_of(&sender).map_or(0, VecDeque::len);
-            self.rotation.push_back(sender);
+            self.rotation.push(sender.vhost(clients), sender);
         }
     }
 
@@ -199,7 +224,8 @@ impl Jobs {
     /// All clients have been closed.
     pub(super) fn forget_clients(&mut self) {
         self.deferred.retain(|sender, _| *sender == Sender::Administrators);
-        self.rotation.retain(|sender| *sender == Sender::Administrators);
+        self.rotation = Rotation::default();
+        self.deferred.keys().for_each(|sender| self.rotation.push(None, *sender));
         (self.parked, self.parked_count) = Default::default();
         self.count = self.deferred.values().map(VecDeque::len).sum();
     }
@@ -230,7 +256,7 @@ impl Jobs {
         if std::mem::replace(&mut self.has_resumed_this_turn, true) {
             return;
         }
-        let Some(sender) = self.rotation.pop_front() else { return };
+        let Some(sender) = self.rotation.pop() else { return };
         let mut waiting = self.deferred.remove(&sender).unwrap_or_default();
         let mut left = executor.slice_work;
         while left > 0
@@ -258,7 +284,7 @@ impl Jobs {
         if !self.deferred.contains_key(&sender) {
             match jobs.front().is_some_and(|job| job.must_wait(executor.core)) {
                 true => _ = self.parked.insert(sender),
-                false => self.rotation.push_back(sender),
+                false => self.rotation.push(sender.vhost(executor.clients), sender),
             }
         }
         self.parked_count += if self.parked.contains(&sender) { jobs.len() } else { 0 };

@@ -14,6 +14,7 @@ mod log_sizes;
 mod membership;
 mod moves;
 mod replicate;
+mod rotation;
 mod scrubber;
 mod seal;
 mod streams;
@@ -270,13 +271,18 @@ impl PrimaryRole {
                 _ = outbox.sender.send(Outgoing::Force(SEALED.into()));
                 None
             }
+            ClientEvent::Opened { info, outbox, .. } if self.jobs.has_too_many_ended(&info.vhost) => {
+                _ = outbox.sender.send(Outgoing::Force(jobs::TOO_MANY_ENDED.into()));
+                None
+            }
             ClientEvent::Opened { id, info, outbox, answer } => {
+                let vhost = info.vhost.clone();
                 let opened = core.connection_opened(id, info);
                 if opened.is_ok() {
                     if outbox.meter().is_some_and(|meter| meter.is_forwarder()) {
                         core.mark_forwarder(id);
                     }
-                    clients.insert(id, outbox);
+                    clients.insert(id, vhost, outbox);
                 }
                 _ = answer.send(opened); // if the connection has gone, its end arrives as another event
                 None
@@ -431,7 +437,7 @@ impl PrimaryRole {
         }
         cx.core.set_switchover(self.is_giving_up_role(cx));
         cx.core.set_serving(self.has_committed && !self.is_isolated && !cx.core.is_sealed());
-        self.jobs.wake_parked(&cx.core);
+        self.jobs.wake_parked(&cx.core, &self.clients);
         if self.has_runnable_jobs(cx) {
             self.run_jobs(cx, Jobs::resume);
             self.write_batch(&mut cx.core);

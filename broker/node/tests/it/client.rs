@@ -18,15 +18,24 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn connect(scene: &mut Scene, id: u64) -> Self {
+        Self::connect_to(scene, id, "/").expect("the connection is accepted")
+    }
+
+    /// The error is the reason for a refusal.
+    pub(crate) fn connect_to(scene: &mut Scene, id: u64, vhost: &'static str) -> Result<Self, String> {
         let (id, (sender, inbox)) = (ConnectionId(id), mpsc::unbounded_channel());
         let upload = Arc::new(Upload::beside(&Arc::default()));
         let outbox = Outbox { sender, pending_bytes: Arc::default(), congested: Arc::default(), upload };
-        let (info, (answer, _)) = (ConnectionInfo::default(), oneshot::channel());
+        let info = ConnectionInfo { vhost: ShortStr::from_static(vhost), ..Default::default() };
+        let (answer, _) = oneshot::channel();
         scene.node.handle_client(ClientEvent::Opened { id, info, outbox: outbox.clone(), answer });
         let mut client = Self { id, outbox, inbox };
         client.send(scene, [Command::ChannelOpen]);
-        assert!(matches!(client.inbox.try_recv(), Ok(Outgoing::ChannelOpenOk(_))));
-        client
+        match client.inbox.try_recv() {
+            Ok(Outgoing::ChannelOpenOk(_)) => Ok(client),
+            Ok(Outgoing::Force(reason)) => Err(reason),
+            _ => panic!("channel.open is not answered"),
+        }
     }
 
     /// One step with these commands.

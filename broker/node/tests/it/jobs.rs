@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use understudy_core::{AdminCommand, Command, Publish};
 use understudy_node::{ControlEvent, Event};
-use understudy_record::{Body, ShortStr};
+use understudy_record::{Body, ShortStr, VhostSpec};
 
 use crate::client::Client;
 use crate::scene::{EPOCH, LOG_END, Scene};
@@ -92,6 +92,49 @@ fn a_burst_to_a_wide_fanout_is_sliced_and_other_clients_are_served_meanwhile() {
     assert_eq!(ready(&scene), QUEUES * PUBLISHES + 1);
     assert_eq!(client.close_answers(), ["close-ok 0"]);
     assert!(!client.is_paused());
+}
+
+/// 1,100 clients of `/` have deferred jobs. The virtual host `other` is idle.
+fn with_crowd() -> (Scene, Vec<Client>) {
+    let (mut scene, _) = with_queues(QUEUES, false);
+    let other = VhostSpec { name: ShortStr::from_static("other"), description: String::new(), tags: Vec::new() };
+    scene.turn(Event::Control(ControlEvent::Administer(vec![AdminCommand::AddVhost(other)], oneshot::channel().0)));
+    finish(&mut scene);
+    scene.node.set_slice_work(100);
+    let crowd: Vec<_> = (10..1110).map(|id| Client::connect(&mut scene, id)).collect();
+    crowd.iter().for_each(|client| client.send(&mut scene, vec![publish(fanout()); 2]));
+    assert!(crowd.last().is_some_and(Client::is_paused));
+    (scene, crowd)
+}
+
+#[test]
+fn a_virtual_host_gets_no_more_turns_for_having_more_connections() {
+    let (mut scene, _crowd) = with_crowd();
+    assert!(scene.node.accepts_client_events());
+    let neighbour = Client::connect_to(&mut scene, 2, "other").unwrap();
+    neighbour.send(&mut scene, vec![publish(fanout()); 101]);
+    assert!(neighbour.is_paused());
+    for _ in 0..20 {
+        scene.journal_completes();
+        scene.wait(0);
+    }
+    assert!(!neighbour.is_paused());
+}
+
+#[test]
+fn closed_connections_with_jobs_refuse_only_their_own_virtual_host() {
+    let (mut scene, crowd) = with_crowd();
+    Client::connect(&mut scene, 2);
+    crowd.iter().for_each(|client| client.close(&mut scene, 0));
+    assert!(Client::connect_to(&mut scene, 3, "/").is_err_and(|reason| reason.contains("reuse connections")));
+    assert!(Client::connect_to(&mut scene, 4, "other").is_ok());
+    scene.node.set_slice_work(1000);
+    for _ in &crowd {
+        scene.journal_completes();
+        scene.wait(0);
+    }
+    assert_eq!(ready(&scene), 2 * crowd.len() * QUEUES);
+    Client::connect(&mut scene, 5);
 }
 
 #[test]

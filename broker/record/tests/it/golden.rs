@@ -976,6 +976,16 @@ fn a_frame_is_header_meta_and_body() {
 }
 
 #[test]
+fn a_detached_message_does_not_keep_the_list_of_its_queues() {
+    let publish = Record::Publish { targets: (1..=1000).map(queue).collect(), message: message() };
+    let frame = Frame::record(Position::new(Epoch(3), Index(7)), Index(0), &publish, &mut BytesMut::new());
+    let properties = frame.detached_message().unwrap().unwrap().properties;
+    let mut allocation = properties.try_into_mut().unwrap();
+    allocation.clear();
+    assert!(!allocation.try_reclaim(1000));
+}
+
+#[test]
 fn a_frame_knows_its_message() {
     let position = Position::new(Epoch(3), Index(7));
     let publish = Record::Publish { targets: vec![queue(5)], message: message() };

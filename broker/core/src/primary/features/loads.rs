@@ -28,6 +28,9 @@ const SEARCHED_LIFETIME: Duration = Duration::from_secs(1);
 /// Above this many batches, each is kept only while its queue is being searched.
 const MAX_IDLE_SEARCHED: usize = 32;
 
+/// What a loaded message takes beside its content.
+const MESSAGE_OVERHEAD_BYTES: u64 = 512;
+
 #[derive(Debug, Default)]
 pub(crate) struct Loads {
     queues: HashMap<QueueId, QueueLoads>,
@@ -136,8 +139,9 @@ impl Loads {
             queue.extend_reach();
             batch.indexes.sort_unstable();
             batch.indexes.dedup();
-            loads.in_flight = Some((batch.bytes, batch.indexes.len()));
-            self.bytes += batch.bytes;
+            let bytes: u64 = batch.bytes + batch.indexes.len() as u64 * MESSAGE_OVERHEAD_BYTES;
+            loads.in_flight = Some((bytes, batch.indexes.len()));
+            self.bytes += bytes;
             out.loads.push(Load { queue: id, indexes: batch.indexes });
         }
     }

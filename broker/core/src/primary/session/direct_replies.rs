@@ -19,7 +19,6 @@ use crate::error::{Failure, precondition_failed};
 use crate::memory::is_within_share;
 use crate::primary::session::origin::Origin;
 use crate::primary::session::sessions::Sessions;
-use crate::queue::detach::detached;
 
 /// Approximate memory of a waiting reply beside its body and properties, in bytes.
 const REPLY_OVERHEAD_BYTES: u64 = 256;
@@ -119,7 +118,7 @@ impl DirectReplies {
         }
         consumer
             .waiting
-            .push_back((gate, Arc::new(if connection.writable { message.clone() } else { detached(message) })));
+            .push_back((gate, Arc::new(if connection.writable { message.clone() } else { message.detached() })));
         (consumer.waiting_bytes, *of_vhost) = (bytes, *of_vhost + more);
         self.pending.insert(origin);
         Ok(())

@@ -17,7 +17,6 @@ use crate::primary::session::connection::{Channel, Charge, HeldPublish, OpenBran
 use crate::primary::session::deliveries::{Settlement, Unacked};
 use crate::primary::session::origin::Origin;
 use crate::primary::session::sessions::Sessions;
-use crate::queue::detach::detached;
 use crate::queue::entry::message_bytes;
 use crate::routing::batch::RoutedMessage;
 use crate::state::parameters::QuotaTable;
@@ -108,7 +107,7 @@ impl Transactions {
         transaction.bytes += bytes;
         transaction.copies += targets.len();
         transaction.part_bytes += part_bytes(parts);
-        held.routed.message = detached(message);
+        held.routed.message = message.detached();
         transaction.published.push(held);
         Ok(())
     }
