@@ -315,6 +315,11 @@ impl Upstream {
         self.events.shrink_to_fit();
     }
 
+    /// Sets whether the broker is read only a few KiB at a time, and returns the spare bytes of the read buffer.
+    pub fn size_buffer(&mut self, stays_small: bool) -> usize {
+        self.link().map_or(0, |(socket, _)| socket.size_buffer(stays_small))
+    }
+
     fn link(&mut self) -> Option<(&mut Socket, &mut ClientConnection)> {
         match &mut self.state {
             State::LoggingIn { socket, link, .. } => Some((socket, link)),

@@ -81,7 +81,10 @@ impl Metrics {
             resumes: counter("resumes_total", "Sessions resumed after a lost link or a change of primary")?,
             pause: register(&registry, Histogram::with_opts(pause.buckets(PAUSE_BUCKETS.into()))?)?,
             failed_resumes,
-            buffered_bytes: gauge("buffered_bytes", "Bytes of messages and requests held for all connections")?,
+            buffered_bytes: gauge(
+                "buffered_bytes",
+                "Bytes of messages, requests and read buffers held for all connections",
+            )?,
             primary_known: gauge("primary_known", "1 while a broker reports a primary, otherwise 0")?,
             registry,
         })

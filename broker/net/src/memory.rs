@@ -41,6 +41,7 @@ pub struct MemoryAccount {
     /// By [`Direction`], the turn to exceed the limit by a large message.
     turns: [Queue; 3],
     is_under_pressure: AtomicBool,
+    is_tight: AtomicBool,
 }
 
 /// One virtual host's part of the account. It exists while a connection refers to it.
@@ -69,8 +70,8 @@ struct Counter(AtomicUsize);
 
 impl MemoryAccount {
     pub fn new(limit: usize) -> Arc<Self> {
-        let (total, tenants, turns, is_under_pressure) = Default::default();
-        Arc::new(Self { limit: Counter(limit.into()), total, tenants, turns, is_under_pressure })
+        let (total, tenants, turns, is_under_pressure, is_tight) = Default::default();
+        Arc::new(Self { limit: Counter(limit.into()), total, tenants, turns, is_under_pressure, is_tight })
     }
 
     pub fn limit(&self) -> usize {
@@ -85,6 +86,15 @@ impl MemoryAccount {
     /// Whether the process is close to its memory limit; see [`Share::reason_to_shed`].
     pub fn set_pressure(&self, is_under_pressure: bool) {
         self.is_under_pressure.store(is_under_pressure, Ordering::Relaxed);
+    }
+
+    /// Whether the process has no memory to spare for buffers that cannot be counted. This precedes the pressure.
+    pub fn is_tight(&self) -> bool {
+        self.is_tight.load(Ordering::Relaxed)
+    }
+
+    pub fn set_tight(&self, is_tight: bool) {
+        self.is_tight.store(is_tight, Ordering::Relaxed);
     }
 
     /// Everything that is held or reserved. It can exceed the limit, mainly by the messages that have a turn.

@@ -308,7 +308,7 @@ impl Connection {
         let output_bytes = self.protocol.output().remaining();
         let deferred = self.streaming.as_ref().map_or(0, |streaming| self.protocol.deferred_bytes(streaming.channel));
         let unsent_bytes = self.outbox.pending_bytes.load(Ordering::Acquire) + deferred + output_bytes;
-        let allowance = self.review_memory(unsent_bytes, buffer_bytes);
+        let mut allowance = self.review_memory(unsent_bytes, buffer_bytes);
         let admission = self.admission();
         let decision = self.flow_control.decide(Conditions {
             admission,
@@ -324,6 +324,7 @@ impl Connection {
             has_waited_long: allowance.has_waited_long,
             is_overfull: allowance.is_overfull,
         });
+        self.note_reading(decision.may_read, &mut allowance);
         if let Some(notice) = decision.notice {
             let reason =
                 || self.amqp.core.shared().block_reason(&self.vhost).unwrap_or_else(|| self.memory.blocked_reason());

@@ -24,6 +24,7 @@ use understudy_session::{Request, Session, SessionConfig, SessionEvent};
 
 use super::connection::{Connection, PIPE_BYTES};
 use super::excuse::Excuse;
+use super::relay_windows::RelayWindow;
 use super::relocation::Relocation;
 use super::stored_bodies::StoredBodies;
 use super::{Amqp, Peer};
@@ -64,7 +65,7 @@ struct Driver {
     has_progressed: bool,
     to_broker: Share,
     to_client: Share,
-    relay_window: Option<Share>,
+    relay_window: RelayWindow,
     excuse: Excuse,
     untaken: Untaken,
     /// Set with `pipe`.
@@ -93,7 +94,7 @@ pub(super) async fn serve(
     let mut driver = Driver {
         to_broker: Share::new(amqp.memory.unassigned(), Direction::ToBroker),
         to_client: Share::new(amqp.memory.unassigned(), Direction::ToClient),
-        relay_window: None,
+        relay_window: RelayWindow::default(),
         excuse: Excuse::new(amqp.unread_timeout()),
         amqp,
         peer,
@@ -334,7 +335,9 @@ impl Driver {
             unsent >= OUTPUT_BYTES,
             self.translator.output().len() < unsent,
         );
-        let rechecks = self.to_broker.recheck_at().into_iter().chain(self.to_client.recheck_at()).min();
+        let fills_window: bool = !reads_client && self.peer.via.is_some() && !self.translator.is_closed();
+        let window = self.relay_window.note(!fills_window, &self.to_broker);
+        let rechecks = [self.to_broker.recheck_at(), self.to_client.recheck_at(), window].into_iter().flatten().min();
         let timeout = self.translator.poll_timeout().map(|at| self.amqp.started + at);
         let buffers = [self.client.shrinks_at(), self.pipe.as_ref().and_then(Socket::shrinks_at)];
         let wake =
@@ -425,9 +428,7 @@ impl Driver {
             );
             self.translator.close_connection(ReplyCode::ResourceError, &text);
         }
-        if self.peer.via.is_some()
-            && let Err(text) = self.amqp.review_relay_window(&self.to_broker, &mut self.relay_window)
-        {
+        if let Err(text) = self.relay_window.review(&self.amqp, &self.to_broker) {
             self.translator.close_connection(ReplyCode::ResourceError, &text);
         }
         if let Some(text) = self.to_broker.reason_to_shed() {

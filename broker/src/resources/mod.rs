@@ -30,6 +30,9 @@ const CACHE_CHECKS: u32 = 5;
 /// Clients that overdraw their account are closed once the memory outside the cache is within this fraction of the watermark.
 const PRESSURE_FRACTION: u64 = 16;
 
+/// Memory is tight once the memory outside the cache exceeds this part of the watermark.
+const TIGHT_PERCENT: u64 = 60;
+
 /// One measurement, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sample {
@@ -159,8 +162,9 @@ impl Sampler {
         let (mut plan, cache): (MemoryPlan, u64) = (self.plan, self.shared.memory.report().cache);
         let resident: u64 = crate::process_memory::resident_bytes().unwrap_or(0);
         let watermark: u64 = self.watermarks.memory(self.watermarks.memory_percent);
-        self.clients
-            .set_pressure(resident.saturating_sub(cache) + plan.sockets > watermark - watermark / PRESSURE_FRACTION);
+        let needed: u64 = resident.saturating_sub(cache) + plan.sockets;
+        self.clients.set_tight(needed > watermark / 100 * TIGHT_PERCENT);
+        self.clients.set_pressure(needed > watermark - watermark / PRESSURE_FRACTION);
         if !self.memory.has_budget() && cache > 0 {
             let used = cache::InUse { resident, cache, clients: self.clients.used() as u64 };
             plan.cache = cache::size(&plan, watermark, used);

@@ -36,6 +36,10 @@ impl Socket {
         if self.pump.transfer(context, origin.elapsed(), link, may_read) { Poll::Ready(()) } else { Poll::Pending }
     }
 
+    pub(super) fn size_buffer(&mut self, stays_small: bool) -> usize {
+        self.pump.size_buffer(stays_small)
+    }
+
     pub(super) fn has_output(&self, link: &mut ClientConnection) -> bool {
         self.pump.has_output(link)
     }

@@ -54,7 +54,12 @@ impl Connection {
         let (whole, partial) = (buffered - in_transactions, in_transactions + assembling);
         // A client may read again only after it has written its message, so it may finish that one.
         let cannot_empty = (is_congested || self.to_client.is_waiting()) && whole > partial;
-        let held = Held::new(whole, partial).awaiting(awaited).stalled(cannot_empty || self.is_blocked);
+        // One read needs no reservation, so it must be small while the virtual host is short of memory.
+        let is_short: bool = self.to_broker.tenant().is_short();
+        self.buffer.keep_small(is_short);
+        let buffers: usize = self.buffer.spare_bytes() + upstream.size_buffer(is_short);
+        let held =
+            Held::new(whole, partial).awaiting(awaited).with_buffers(buffers).stalled(cannot_empty || self.is_blocked);
         let is_full = upstream.is_full() && !(is_congested && whole < CONGESTED_SESSION_BYTES);
         if partial > self.max_partial_bytes {
             let text = format!(

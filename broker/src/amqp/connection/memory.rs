@@ -19,6 +19,7 @@ use understudy_record::ShortStr;
 use super::Connection;
 use super::submitted::Submitted;
 use crate::amqp::flow_control::Admission;
+use crate::amqp::relay_windows::RelayWindow;
 use crate::links::FORWARDER_PROPERTY;
 use crate::peers::RELAY_BUFFER_BYTES;
 
@@ -55,7 +56,7 @@ pub(super) struct Memory {
     command_bytes: usize,
     submitted: Submitted,
     waits_since: Option<Instant>,
-    relay_window: Option<Share>,
+    relay_window: RelayWindow,
     /// These two are set when the client names its virtual host.
     output: Option<Arc<Meter>>,
     objects: Option<Objects>,
@@ -130,7 +131,7 @@ impl Memory {
             command_bytes: 0,
             submitted: Submitted::default(),
             waits_since: None,
-            relay_window: None,
+            relay_window: RelayWindow::default(),
             output: None,
             objects: None,
             unread: Untaken::default(),
@@ -186,7 +187,7 @@ impl Memory {
 
     /// Refunds everything, without waiting for the client to hang up or for the core to drop the outbox.
     pub(super) fn release(&mut self) {
-        drop((self.input.detach(), self.objects.take(), self.relay_window.take()));
+        drop((self.input.detach(), self.objects.take(), std::mem::take(&mut self.relay_window)));
         self.output.take().into_iter().for_each(|meter| meter.backlog.set(0));
     }
 }
@@ -338,14 +339,12 @@ impl Connection {
         // If it must wait, the task polls again with its own waker.
         let may_read = memory.poll_turn(&mut Context::from_waker(Waker::noop())).is_ready();
         memory.waits_since = memory.input.is_waiting().then(|| memory.waits_since.unwrap_or_else(Instant::now));
-        let needs_window: bool = fills_relay && memory.waits_since.is_some() && memory.relay_window.is_none();
-        let deadline = if needs_window || !may_read && submitted > 0 && !self.outbox.upload.is_full() {
+        let deadline = if !may_read && submitted > 0 && !self.outbox.upload.is_full() {
             Some(Instant::now() + SUBMITTED_RECHECK)
         } else {
             // Neither a charge nor a wait may outlast its cause for lack of an event.
             memory.input.recheck_at().or_else(|| (!may_read || submitted > 0).then(|| Instant::now() + NOTICE_DELAY))
         };
-        memory.relay_window.take_if(|_| may_read);
         let has_waited_long = memory.waits_since.is_some_and(|since| since.elapsed() >= NOTICE_DELAY);
         Allowance { may_read, has_waited_long, is_overfull: false, deadline }
     }
@@ -359,10 +358,8 @@ impl Connection {
             let text = format!("an incomplete message has held up others for {timeout:?}: {usage}; send it faster");
             self.close_for_memory(&text, MethodId::NONE);
         }
-        if self.peer.via.is_some()
-            && let Err(text) = self.amqp.review_relay_window(&self.memory.input, &mut self.memory.relay_window)
-        {
-            self.close_for_memory(&text, MethodId::NONE);
+        if let Err(text) = self.memory.relay_window.review(&self.amqp, &self.memory.input) {
+            self.shed(&text);
         }
         self.shed_if_needed();
         let (memory, timeout) = (&mut self.memory, self.amqp.unread_timeout());
@@ -384,18 +381,34 @@ impl Connection {
         true
     }
 
-    /// Closes the connection if the process needs its memory, without waiting for an answer behind its unread input. The
-    /// other end of a pipe decides for itself.
+    /// Call it with each decision whether to read. The other end of a pipe has the window, if there is one.
+    #[inline]
+    pub(super) fn note_reading(&mut self, may_read: bool, allowance: &mut Allowance) {
+        let memory = &mut self.memory;
+        if self.peer.via.is_some()
+            && memory.excuse.is_none()
+            && let Some(at) = memory.relay_window.note(may_read || !self.protocol.is_open(), &memory.input)
+        {
+            allowance.wake_by(at);
+        }
+    }
+
+    /// Closes the connection if the process needs its memory. The other end of a pipe decides for itself.
     pub(super) fn shed_if_needed(&mut self) {
         if !self.is_in_process
             && self.memory.excuse.is_none()
             && self.protocol.is_open()
             && let Some(text) = self.memory.input.reason_to_shed()
         {
-            tracing::warn!(peer = %self.peer, user = %self.user, "closing the connection: {text}");
-            self.close_for_memory(&text, MethodId::NONE);
-            self.protocol.handle_eof();
+            self.shed(&text);
         }
+    }
+
+    /// Does not wait for an answer, which would be behind the client's unread input.
+    fn shed(&mut self, text: &str) {
+        tracing::warn!(peer = %self.peer, user = %self.user, "closing the connection: {text}");
+        self.close_for_memory(text, MethodId::NONE);
+        self.protocol.handle_eof();
     }
 
     pub(super) fn close_for_memory(&mut self, text: &str, cause: MethodId) {
