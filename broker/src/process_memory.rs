@@ -73,6 +73,11 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     kilobytes(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
+/// The part of the resident set that the kernel cannot reclaim. The rest is the program's code.
+pub(crate) fn anonymous_bytes() -> Option<u64> {
+    kilobytes(&std::fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
+}
+
 /// Finds a line such as `VmRSS: 1234 kB`, and returns its value in bytes.
 fn kilobytes(text: &str, key: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;

@@ -61,10 +61,16 @@ pub(super) struct Grace {
 }
 
 impl Grace {
-    pub(super) fn filter(&mut self, alarm: Option<Shortage>, marks: &Watermarks) -> Option<Shortage> {
+    /// `unreclaimable` are the bytes that can cause an OOM kill.
+    pub(super) fn filter(
+        &mut self,
+        alarm: Option<Shortage>,
+        unreclaimable: u64,
+        marks: &Watermarks,
+    ) -> Option<Shortage> {
         self.used_samples = match alarm {
             None => 0,
-            Some(shortage) if shortage.bytes > marks.urgent_memory() => u8::MAX,
+            Some(_) if unreclaimable > marks.urgent_memory() => u8::MAX,
             Some(_) => self.used_samples.saturating_add(1),
         };
         alarm.filter(|_| self.used_samples > GRACE_SAMPLES)
@@ -135,7 +141,8 @@ mod tests {
         let marks = Watermarks { memory_limit: 1000, memory_percent: 80, disk_free: None };
         let (mut alarms, mut grace) = (Alarms::default(), Grace::default());
         let raised = [810, 890, 790, 810, 810, 810, 810, 760, 740, 901, 760].map(|resident| {
-            alarms.memory = grace.filter(after(alarms, &Sample { resident, volume: None }, &marks).memory, &marks);
+            alarms.memory =
+                grace.filter(after(alarms, &Sample { resident, volume: None }, &marks).memory, resident, &marks);
             u8::from(alarms.memory.is_some())
         });
         assert_eq!(raised, [0, 0, 0, 0, 0, 0, 1, 1, 0, 1, 1]);

@@ -31,7 +31,7 @@ const CACHE_CHECKS: u32 = 5;
 const PRESSURE_FRACTION: u64 = 16;
 
 /// Memory is tight once the memory outside the cache exceeds this part of the watermark.
-const TIGHT_PERCENT: u64 = 60;
+const TIGHT_PERCENT: u64 = 50;
 
 /// One measurement, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,7 +103,7 @@ impl Sampler {
                 for _ in 0..CACHE_CHECKS {
                     std::thread::sleep(INTERVAL / CACHE_CHECKS);
                     api.charge(api_bytes().unwrap_or(0));
-                    if self.publish_plan() > self.watermarks.urgent_memory() && self.alarms.memory.is_none() {
+                    if self.is_urgent(self.publish_plan()) && self.alarms.memory.is_none() {
                         break;
                     }
                 }
@@ -112,13 +112,23 @@ impl Sampler {
         Ok(())
     }
 
+    fn is_urgent(&self, resident: u64) -> bool {
+        resident > self.watermarks.memory(self.watermarks.memory_percent)
+            && self.unreclaimable(resident) > self.watermarks.urgent_memory()
+    }
+
+    fn unreclaimable(&self, resident: u64) -> u64 {
+        crate::process_memory::anonymous_bytes().unwrap_or(resident) + self.plan.sockets
+    }
+
     /// Takes one sample. Returns `false` once the core thread has ended.
     fn take_sample(&mut self) -> bool {
         self.update_plan();
         let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
         let before = self.alarms;
         self.alarms = alarm::after(before, &sample, &self.watermarks);
-        self.alarms.memory = self.grace.filter(self.alarms.memory, &self.watermarks);
+        self.alarms.memory =
+            self.grace.filter(self.alarms.memory, self.unreclaimable(sample.resident), &self.watermarks);
         self.shared.usage.send_replace(Usage {
             resident: sample.resident,
             limit: self.watermarks.memory_limit,

@@ -7,6 +7,9 @@ use crate::context::Context;
 /// The status names this many blocked virtual hosts at most. The management API lists the others.
 const NAMED_BLOCKS: usize = 4;
 
+/// Steps of eviction in one turn. They must cover more messages than all loads can add in one.
+const EVICTION_STEPS: usize = 16;
+
 impl PrimaryRole {
     /// Tells the connections whether they may publish.
     pub(crate) fn publish_flow(&mut self, cx: &Context) {
@@ -33,8 +36,10 @@ impl PrimaryRole {
         if std::mem::replace(&mut self.published_review, cx.core.memory_reviews()) != self.published_review {
             cx.shared.publish_blocks(&cx.core);
         }
-        let budget: u64 = if cx.alarms.memory.is_some() { 0 } else { cx.memory.body_budget(&cx.core) };
-        self.more_to_evict = cx.core.evict(self.replication.own_durable(), budget);
+        self.more_to_evict = (0..EVICTION_STEPS).all(|_| {
+            let budget: u64 = if cx.alarms.memory.is_some() { 0 } else { cx.memory.body_budget(&cx.core) };
+            cx.core.evict(self.replication.own_durable(), budget)
+        });
     }
 }
 

@@ -27,6 +27,11 @@ const UNCOMMITTED_SLICES: usize = 4;
 /// What a command costs beyond this is expensive work. The bytes of uncommitted records bound the rest.
 const ORDINARY_WORK: usize = 8;
 
+/// The slices of expensive work that a virtual host's requests may get on arrival, and the turns in which it regains one.
+/// Further publishes are deferred at once, because thousands of first slices would hold up the shared inbox for seconds.
+const BURST_SLICES: usize = 4;
+const TURNS_PER_SLICE: usize = 4;
+
 /// Deferred jobs above which no client is served. This is a last resort: a sender is not read while it has any, and its
 /// virtual host is charged for the large ones.
 const MAX_JOBS: usize = 65_536;
@@ -101,6 +106,8 @@ pub(super) struct Jobs {
     parked_count: usize,
     wakeups: u64,
     has_resumed_this_turn: bool,
+    /// By virtual host; see [`BURST_SLICES`].
+    bursts: BTreeMap<ShortStr, usize>,
     /// The last record and the expensive work of each slice that is not committed.
     uncommitted: VecDeque<(Index, usize)>,
     uncommitted_work: usize,
@@ -211,7 +218,11 @@ impl Jobs {
         due.take_if(|due| *due <= now).map(|_| *obstacle)
     }
 
-    pub(super) fn begin_turn(&mut self) {
+    pub(super) fn begin_turn(&mut self, slice_work: usize) {
+        self.bursts.retain(|_, work| {
+            *work = work.saturating_sub(slice_work.div_ceil(TURNS_PER_SLICE));
+            *work > 0
+        });
         self.has_resumed_this_turn = false;
     }
 
@@ -238,13 +249,24 @@ impl Jobs {
             self.count += 1;
             return;
         }
+        if !self.bursts.is_empty() && self.exceeds_burst(&job, executor) {
+            self.count += 1;
+            return self.defer(sender, [job].into(), executor);
+        }
         let limit = match &job {
             Job::Commands(_, commands) if self.is_far_ahead(executor.slice_work) => {
                 executor.slice_work.min(ORDINARY_WORK * (commands.len() + 1))
             }
             _ => executor.slice_work,
         };
+        let before: usize = self.uncommitted_work;
         let (is_done, work) = self.run(&mut job, limit, executor);
+        if self.uncommitted_work > before
+            && let Some(vhost) = sender.vhost(executor.clients)
+        {
+            let (burst, slice) = (self.bursts.entry(vhost).or_default(), executor.slice_work);
+            *burst = (*burst + slice.min(self.uncommitted_work - before)).min((BURST_SLICES + 1) * slice);
+        }
         if !is_done || work >= limit && matches!(job, Job::Commands(..)) {
             self.count += usize::from(!is_done);
             self.defer(sender, (!is_done).then_some(job).into_iter().collect(), executor);
@@ -274,6 +296,13 @@ impl Jobs {
         } else if let Sender::Client(id) = sender {
             executor.clients.pause_reading(id, false);
         }
+    }
+
+    fn exceeds_burst(&self, job: &Job, executor: &Executor) -> bool {
+        let Job::Commands(id, commands) = job else { return false };
+        let burst = executor.clients.vhost_of(*id).and_then(|vhost| self.bursts.get(&vhost));
+        burst.is_some_and(|work| *work > BURST_SLICES * executor.slice_work)
+            && commands.iter().any(|(_, command)| matches!(command, Command::BasicPublish(_)))
     }
 
     fn is_far_ahead(&self, slice_work: usize) -> bool {

@@ -251,7 +251,7 @@ impl PrimaryRole {
     }
 
     pub(crate) fn begin_turn(&mut self, cx: &mut Context) {
-        self.jobs.begin_turn();
+        self.jobs.begin_turn(cx.slice_work);
         self.catch_ups.encode_slice(&mut self.streams, &mut self.replication, &mut self.outputs, cx);
     }
 

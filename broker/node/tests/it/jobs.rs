@@ -111,6 +111,7 @@ fn with_crowd() -> (Scene, Vec<Client>) {
 fn a_virtual_host_gets_no_more_turns_for_having_more_connections() {
     let (mut scene, _crowd) = with_crowd();
     assert!(scene.node.accepts_client_events());
+    assert!(ready(&scene) < 50 * QUEUES, "most of the crowd has not run at all");
     let neighbour = Client::connect_to(&mut scene, 2, "other").unwrap();
     neighbour.send(&mut scene, vec![publish(fanout()); 101]);
     assert!(neighbour.is_paused());
