@@ -3,6 +3,7 @@
 import multiprocessing
 import os
 import re
+import sys
 import threading
 import time
 import traceback
@@ -69,6 +70,8 @@ class Tenant:
             pipe.recv()
             # Real clients would not take their CPU time from the brokers.
             os.nice(5)
+            # Each thread that waits for the interpreter wakes at this interval, and thousands would occupy a core.
+            sys.setswitchinterval(1)
             for client in clients:
                 threading.Thread(target=self._repeat, args=(client,), daemon=True).start()
         except Exception as error:
