@@ -30,6 +30,10 @@ const CLIENT_BATCH: usize = 128;
 /// The most tasks that run between two turns. A connection bounds its own work, so clients delay heartbeats only briefly.
 const CLIENTS_BETWEEN_TURNS: u32 = 127;
 
+/// Of this many tasks, one is a new connection or was woken by another thread, as the clients of backups are. With Tokio's
+/// default, only four of those run between two turns while direct clients are busy.
+const OTHER_THREADS_INTERVAL: u32 = 2;
+
 /// After this time, the remaining client events wait for the next turn, so that heartbeats are not delayed. The node
 /// bounds the time that one event takes.
 const CLIENTS_TURN: Duration = Duration::from_millis(10);
@@ -67,7 +71,11 @@ impl Drop for Running {
 
 /// The runtime for [`CoreThread::spawn`].
 pub(crate) fn runtime() -> std::io::Result<Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().event_interval(CLIENTS_BETWEEN_TURNS).build()
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .event_interval(CLIENTS_BETWEEN_TURNS)
+        .global_queue_interval(OTHER_THREADS_INTERVAL)
+        .build()
 }
 
 impl CoreThread {

@@ -304,6 +304,8 @@ impl Connection {
         let Some(mut upstream) = self.upstream.take() else { return };
         let (is_blocked, charges) = (self.is_blocked, (self.to_broker.detach(), self.objects.take()));
         self.shared.tasks.spawn(async move {
+            upstream.size_buffer(true);
+            upstream.shrink_to_fit();
             upstream.close();
             if is_blocked && !ends_within(&mut upstream, BLOCKED_LINGER).await {
                 upstream.abort();

@@ -169,7 +169,7 @@ async fn limit_sockets(shared: Arc<Shared>) {
 }
 
 fn review_sockets(max_buffer_bytes: usize) -> usize {
-    let limit: usize = max_buffer_bytes.max(MIN_SOCKET_BYTES);
+    let limit: usize = MIN_SOCKET_BYTES.max(max_buffer_bytes / 4 * 3);
     SocketAccount::of_process().review(limit, limit / 4)
 }
 

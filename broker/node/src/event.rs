@@ -122,6 +122,7 @@ pub struct Upload {
     /// The sum over all connections.
     total: Arc<AtomicUsize>,
     queued: AtomicUsize,
+    max_queued: AtomicUsize,
     deferred: AtomicBool,
     shrunk: Notify,
     /// It belongs to the [`Outbox`], whose released definition cannot gain a field.
@@ -134,6 +135,7 @@ impl Upload {
             bytes: AtomicUsize::new(0),
             total: total.clone(),
             queued: AtomicUsize::new(0),
+            max_queued: AtomicUsize::new(QUEUED_COMMANDS),
             deferred: AtomicBool::new(false),
             shrunk: Notify::new(),
             meter: AssertUnwindSafe::default(),
@@ -143,8 +145,18 @@ impl Upload {
     /// The connection must not be read until some input is finished.
     pub fn is_full(&self) -> bool {
         self.deferred.load(Ordering::Acquire)
-            || self.queued.load(Ordering::Acquire) >= QUEUED_COMMANDS
+            || self.queued.load(Ordering::SeqCst) >= self.max_queued.load(Ordering::Relaxed)
             || self.bytes.load(Ordering::Acquire) > 0 && self.total.load(Ordering::Acquire) >= UPLOAD_BYTES
+    }
+
+    /// While this is set, one batch in the core's inbox makes it full. Only the connection's task may call it.
+    #[inline]
+    pub fn keep_small(&self, stays_small: bool) {
+        let max_queued: usize = if stays_small { 1 } else { QUEUED_COMMANDS };
+        if self.max_queued.load(Ordering::Relaxed) != max_queued {
+            // Either the next `is_full` sees the core's progress, or the core sees this limit and wakes the task.
+            self.max_queued.store(max_queued, Ordering::SeqCst);
+        }
     }
 
     /// Whether the core has carried out all commands that were sent. This is exact only in an inspection.
@@ -164,8 +176,8 @@ impl Upload {
 
     /// Not every sender counts its commands.
     pub(crate) fn remove_queued(&self, commands: usize) {
-        let before = self.queued.update(Ordering::AcqRel, Ordering::Acquire, |it| it.saturating_sub(commands));
-        if before >= QUEUED_COMMANDS {
+        let before = self.queued.update(Ordering::SeqCst, Ordering::Acquire, |it| it.saturating_sub(commands));
+        if before >= self.max_queued.load(Ordering::SeqCst) {
             self.shrunk.notify_one();
         }
     }

@@ -178,8 +178,8 @@ impl Connection {
                 input_time = Duration::ZERO;
                 tokio::task::yield_now().await;
             }
-            let is_upload_full = self.registered && upload.is_full();
             self.size_buffers(&mut buffer);
+            let is_upload_full = self.registered && upload.is_full();
             let (decision, allowance) = self.control_flow(is_upload_full, buffer.spare_bytes());
             let Decision { sendable, may_read, may_encode, expects_client_to_read, probes, wake, .. } = decision;
             next_probe = probes.then(|| next_probe.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
@@ -467,7 +467,7 @@ impl Connection {
     }
 
     async fn end(&mut self) {
-        self.memory.release();
+        self.memory.release(&self.outbox.upload);
         if self.registered {
             // Acknowledgements that were read take effect, although no reply can be written. Held publishes do not.
             let commands = self.take_commands(self.flow_control.sendable(self.admission()));

@@ -11,9 +11,8 @@ use crate::peers::RELAY_BUFFER_BYTES;
 /// A full input window, with the buffers that it keeps alive.
 const WINDOW_BYTES: usize = 128 << 10;
 
-/// A client that waits for a turn is known to send more, so it is checked at once.
-const FIRST_CHECK_OF_WAITING: Duration = Duration::from_millis(2);
-
+/// A window fills within a round trip, so the first check comes soon.
+const FIRST_CHECK: Duration = Duration::from_millis(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One client's reservation, for as long as it is not read.
@@ -25,12 +24,11 @@ pub(super) struct RelayWindow {
 
 impl RelayWindow {
     /// Returns when to call [`Self::review`].
-    pub(super) fn note(&mut self, is_read: bool, input: &Share) -> Option<Instant> {
+    pub(super) fn note(&mut self, is_read: bool) -> Option<Instant> {
         if is_read {
             *self = Self::default();
         } else if self.share.is_none() {
-            let next = Instant::now() + if input.is_waiting() { FIRST_CHECK_OF_WAITING } else { CHECK_INTERVAL };
-            self.check_at = Some(self.check_at.map_or(next, |at| at.min(next)));
+            self.check_at.get_or_insert_with(|| Instant::now() + FIRST_CHECK);
         }
         self.check_at
     }
@@ -48,6 +46,8 @@ impl RelayWindow {
         } else if input.is_waiting() || amqp.memory.is_tight() {
             let usage: String = input.tenant().describe();
             return Err(format!("too many clients of backups wait for memory: {usage}; connect to the primary"));
+        } else {
+            self.check_at = Some(Instant::now() + CHECK_INTERVAL);
         }
         Ok(())
     }

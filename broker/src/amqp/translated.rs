@@ -336,7 +336,7 @@ impl Driver {
             self.translator.output().len() < unsent,
         );
         let fills_window: bool = !reads_client && self.peer.via.is_some() && !self.translator.is_closed();
-        let window = self.relay_window.note(!fills_window, &self.to_broker);
+        let window = self.relay_window.note(!fills_window);
         let rechecks = [self.to_broker.recheck_at(), self.to_client.recheck_at(), window].into_iter().flatten().min();
         let timeout = self.translator.poll_timeout().map(|at| self.amqp.started + at);
         let buffers = [self.client.shrinks_at(), self.pipe.as_ref().and_then(Socket::shrinks_at)];

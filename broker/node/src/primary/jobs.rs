@@ -33,14 +33,8 @@ const BURST_SLICES: usize = 4;
 const TURNS_PER_SLICE: usize = 4;
 
 /// Deferred jobs above which no client is served. This is a last resort: a sender is not read while it has any, and its
-/// virtual host is charged for the large ones.
+/// virtual host is charged for them.
 const MAX_JOBS: usize = 65_536;
-
-/// A virtual host's connections that have ended and still have jobs, for which it is no longer charged.
-const MAX_ENDED: usize = 1024;
-
-pub(super) const TOO_MANY_ENDED: &str =
-    "the requests of this virtual host's closed connections are still running; try again, and reuse connections";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Sender {
@@ -150,13 +144,6 @@ impl Jobs {
     /// Parked jobs do not count, because the claims that they wait for have to be accepted.
     pub(super) fn is_full(&self) -> bool {
         self.count - self.parked_count >= MAX_JOBS
-    }
-
-    /// Whether to refuse the virtual host's new connections. Parked senders lose their publishes when they end.
-    pub(super) fn has_too_many_ended(&self, vhost: &ShortStr) -> bool {
-        let vhost = Some(vhost.clone());
-        let lists = self.rotation.members_of(&vhost).filter_map(|sender| self.deferred.get(sender));
-        lists.filter(|jobs| jobs.len() > 1 && matches!(jobs.back(), Some(Job::End { .. }))).count() >= MAX_ENDED
     }
 
     pub(super) fn may_wake_parked(&self, core: &Core) -> bool {

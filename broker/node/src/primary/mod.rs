@@ -271,10 +271,6 @@ impl PrimaryRole {
                 _ = outbox.sender.send(Outgoing::Force(SEALED.into()));
                 None
             }
-            ClientEvent::Opened { info, outbox, .. } if self.jobs.has_too_many_ended(&info.vhost) => {
-                _ = outbox.sender.send(Outgoing::Force(jobs::TOO_MANY_ENDED.into()));
-                None
-            }
             ClientEvent::Opened { id, info, outbox, answer } => {
                 let vhost = info.vhost.clone();
                 let opened = core.connection_opened(id, info);

@@ -19,10 +19,6 @@ impl<Group: Clone + Ord, Member> Rotation<Group, Member> {
         self.order.is_empty()
     }
 
-    pub(super) fn members_of(&self, group: &Group) -> impl Iterator<Item = &Member> {
-        self.members.get(group).into_iter().flatten()
-    }
-
     pub(super) fn push(&mut self, group: Group, member: Member) {
         let members = self.members.entry(group.clone()).or_default();
         if members.is_empty() {

@@ -18,11 +18,10 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn connect(scene: &mut Scene, id: u64) -> Self {
-        Self::connect_to(scene, id, "/").expect("the connection is accepted")
+        Self::connect_to(scene, id, "/")
     }
 
-    /// The error is the reason for a refusal.
-    pub(crate) fn connect_to(scene: &mut Scene, id: u64, vhost: &'static str) -> Result<Self, String> {
+    pub(crate) fn connect_to(scene: &mut Scene, id: u64, vhost: &'static str) -> Self {
         let (id, (sender, inbox)) = (ConnectionId(id), mpsc::unbounded_channel());
         let upload = Arc::new(Upload::beside(&Arc::default()));
         let outbox = Outbox { sender, pending_bytes: Arc::default(), congested: Arc::default(), upload };
@@ -31,11 +30,8 @@ impl Client {
         scene.node.handle_client(ClientEvent::Opened { id, info, outbox: outbox.clone(), answer });
         let mut client = Self { id, outbox, inbox };
         client.send(scene, [Command::ChannelOpen]);
-        match client.inbox.try_recv() {
-            Ok(Outgoing::ChannelOpenOk(_)) => Ok(client),
-            Ok(Outgoing::Force(reason)) => Err(reason),
-            _ => panic!("channel.open is not answered"),
-        }
+        assert!(matches!(client.inbox.try_recv(), Ok(Outgoing::ChannelOpenOk(_))));
+        client
     }
 
     /// One step with these commands.

@@ -94,8 +94,8 @@ fn a_burst_to_a_wide_fanout_is_sliced_and_other_clients_are_served_meanwhile() {
     assert!(!client.is_paused());
 }
 
-/// 1,100 clients of `/` have deferred jobs. The virtual host `other` is idle.
-fn with_crowd() -> (Scene, Vec<Client>) {
+#[test]
+fn a_virtual_host_gets_no_more_turns_for_having_more_connections() {
     let (mut scene, _) = with_queues(QUEUES, false);
     let other = VhostSpec { name: ShortStr::from_static("other"), description: String::new(), tags: Vec::new() };
     scene.turn(Event::Control(ControlEvent::Administer(vec![AdminCommand::AddVhost(other)], oneshot::channel().0)));
@@ -104,15 +104,9 @@ fn with_crowd() -> (Scene, Vec<Client>) {
     let crowd: Vec<_> = (10..1110).map(|id| Client::connect(&mut scene, id)).collect();
     crowd.iter().for_each(|client| client.send(&mut scene, vec![publish(fanout()); 2]));
     assert!(crowd.last().is_some_and(Client::is_paused));
-    (scene, crowd)
-}
-
-#[test]
-fn a_virtual_host_gets_no_more_turns_for_having_more_connections() {
-    let (mut scene, _crowd) = with_crowd();
     assert!(scene.node.accepts_client_events());
     assert!(ready(&scene) < 50 * QUEUES, "most of the crowd has not run at all");
-    let neighbour = Client::connect_to(&mut scene, 2, "other").unwrap();
+    let neighbour = Client::connect_to(&mut scene, 2, "other");
     neighbour.send(&mut scene, vec![publish(fanout()); 101]);
     assert!(neighbour.is_paused());
     for _ in 0..20 {
@@ -120,22 +114,6 @@ fn a_virtual_host_gets_no_more_turns_for_having_more_connections() {
         scene.wait(0);
     }
     assert!(!neighbour.is_paused());
-}
-
-#[test]
-fn closed_connections_with_jobs_refuse_only_their_own_virtual_host() {
-    let (mut scene, crowd) = with_crowd();
-    Client::connect(&mut scene, 2);
-    crowd.iter().for_each(|client| client.close(&mut scene, 0));
-    assert!(Client::connect_to(&mut scene, 3, "/").is_err_and(|reason| reason.contains("reuse connections")));
-    assert!(Client::connect_to(&mut scene, 4, "other").is_ok());
-    scene.node.set_slice_work(1000);
-    for _ in &crowd {
-        scene.journal_completes();
-        scene.wait(0);
-    }
-    assert_eq!(ready(&scene), 2 * crowd.len() * QUEUES);
-    Client::connect(&mut scene, 5);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Charges a connection to its virtual host in the [`MemoryAccount`](understudy_net::memory::MemoryAccount), and closes it
 //! if it asks for too much or keeps memory that others wait for.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use understudy_core::{Command, EffectKind, SessionCommand};
 use understudy_net::memory::{Backlog, Direction, Held, NoRoom, Objects, Share, Tenant, Weights};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::Untaken;
-use understudy_node::OutputMeter;
+use understudy_node::{OutputMeter, Upload};
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_protocol::extension::Extension;
 use understudy_protocol::{ChannelId, Event, Method, MethodId, ReplyCode};
@@ -87,6 +87,8 @@ struct Meter {
     backlog: Backlog,
     is_forwarder: bool,
     excess_reply_bytes: AtomicUsize,
+    /// The charges of an ended connection whose commands are deferred. The core drops the meter when they have run.
+    remainder: OnceLock<(Share, Option<Objects>)>,
 }
 
 impl OutputMeter for Meter {
@@ -185,8 +187,17 @@ impl Memory {
         self.objects.iter_mut().for_each(|objects| objects.close_channel(channel));
     }
 
-    /// Refunds everything, without waiting for the client to hang up or for the core to drop the outbox.
-    pub(super) fn release(&mut self) {
+    /// Refunds everything except deferred commands, without waiting for the client to hang up.
+    pub(super) fn release(&mut self, upload: &Upload) {
+        if let Some(meter) = self.output.as_ref().filter(|_| upload.queued_commands().is_none()) {
+            let (mut share, bytes) =
+                (self.input.detach(), self.submitted.unfinished_bytes(upload) + self.command_bytes);
+            if !share.try_reserve(bytes) {
+                share.try_reserve(0);
+                share.charge(bytes);
+            }
+            _ = meter.remainder.set((share, self.objects.take()));
+        }
         drop((self.input.detach(), self.objects.take(), std::mem::take(&mut self.relay_window)));
         self.output.take().into_iter().for_each(|meter| meter.backlog.set(0));
     }
@@ -224,7 +235,12 @@ impl Connection {
             self.flow_control.grant_endless_credit();
         }
         let backlog: Backlog = if is_link { Backlog::of_link(tenant.clone()) } else { Backlog::new(tenant.clone()) };
-        let meter = Arc::new(Meter { backlog, is_forwarder, excess_reply_bytes: AtomicUsize::new(0) });
+        let meter = Arc::new(Meter {
+            backlog,
+            is_forwarder,
+            excess_reply_bytes: AtomicUsize::new(0),
+            remainder: OnceLock::new(),
+        });
         self.outbox.set_meter(meter.clone());
         self.memory.input = Share::new(tenant, Direction::ToBroker);
         (self.memory.output, self.memory.objects) = (Some(meter), Some(objects));
@@ -283,6 +299,8 @@ impl Connection {
             self.protocol.shrink_to_fit();
         }
         buffer.keep_small(is_short);
+        // The core does not report the commands of a connection that it has closed.
+        self.outbox.upload.keep_small(is_short && self.protocol.is_open());
     }
 
     /// Reports to the account what the connection holds. `buffer_bytes` are those of its read buffer.
@@ -387,7 +405,7 @@ impl Connection {
         let memory = &mut self.memory;
         if self.peer.via.is_some()
             && memory.excuse.is_none()
-            && let Some(at) = memory.relay_window.note(may_read || !self.protocol.is_open(), &memory.input)
+            && let Some(at) = memory.relay_window.note(may_read || !self.protocol.is_open())
         {
             allowance.wake_by(at);
         }
