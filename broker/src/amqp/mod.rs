@@ -34,6 +34,7 @@ use understudy_protocol::ServerConfig;
 use self::discovery::Discovery;
 pub(crate) use self::listener::{ACCEPT_PAUSE, ClientListener, Encryption, PRIMARY_TIMEOUT, RELAY_PAUSE};
 pub(crate) use self::properties::BEHAVES_AS;
+use self::relay_windows::RelayWindows;
 pub(crate) use self::relocation::ClientRuntimes;
 use self::relocation::Relocation;
 use crate::auth::{Authenticator, FailureLog, Peer};
@@ -86,8 +87,7 @@ pub(crate) struct Amqp {
     uploads: Arc<AtomicUsize>,
     unbinds: Arc<Unbinds>,
     memory: Arc<MemoryAccount>,
-    /// Its limit follows that of `memory`.
-    relay_windows: Arc<MemoryAccount>,
+    relay_windows: RelayWindows,
     runtimes: ClientRuntimes,
 }
 
@@ -104,7 +104,7 @@ impl Amqp {
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
             unbinds: Arc::default(),
-            relay_windows: MemoryAccount::new(0),
+            relay_windows: RelayWindows::new(memory.clone()),
             memory,
             runtimes,
             config,

@@ -428,7 +428,7 @@ impl Driver {
             );
             self.translator.close_connection(ReplyCode::ResourceError, &text);
         }
-        if let Err(text) = self.relay_window.review(&self.amqp, &self.to_broker) {
+        if let Err(text) = self.relay_window.review(&self.amqp.relay_windows, &self.to_broker) {
             self.translator.close_connection(ReplyCode::ResourceError, &text);
         }
         if let Some(text) = self.to_broker.reason_to_shed() {

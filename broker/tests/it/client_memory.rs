@@ -61,8 +61,12 @@ fn the_publishers_that_wait_behind_a_backup_are_limited() {
     let cluster = Cluster::start_with(|settings| configure(settings, &[LIMIT]));
     let (primary, route) = (&cluster.brokers[cluster.primary()], cluster.brokers[cluster.backups()[0]].amqp());
     primary.add_vhost("other");
-    let _slow = [primary.amqp(), route, route].map(begin_messages);
+    let _slow = [primary.amqp(), route, route].map(open_forty).map(announce);
     primary.await_log("too many clients of backups wait for memory: vhost '/' holds");
+    let mut late = Raw::connect(route);
+    late.send(&handshake("/"));
+    assert!(matches!(late.close(), Answer::Closed { code: 506, .. }));
+    open(primary.amqp());
     assert_neighbour_works(route);
 }
 
@@ -319,15 +323,22 @@ fn open(route: SocketAddr) -> Raw {
 
 /// Publishers that have each announced an unroutable message of 1 MB, which together exceed the share.
 fn begin_messages(route: SocketAddr) -> Vec<Raw> {
+    announce(open_forty(route))
+}
+
+fn announce(publishers: Vec<Raw>) -> Vec<Raw> {
     let select = method(1, confirm::Select { no_wait: false });
     let begin = [select, method(1, basic::Publish::default()), frame(HEADER, 1, &header(1_000_000))].concat();
-    let publisher = |_| {
-        let mut raw = open(route);
+    let publisher = |mut raw: Raw| {
         raw.send(&begin);
-        raw.methods_until(1, |method| matches!(method, Method::ConfirmSelectOk(_)));
+        raw.methods_until(1, |method| matches!(method, Method::ConfirmSelectOk(_) | Method::ConnectionClose(_)));
         raw
     };
-    (0..40).map(publisher).collect()
+    publishers.into_iter().map(publisher).collect()
+}
+
+fn open_forty(route: SocketAddr) -> Vec<Raw> {
+    (0..40).map(|_| open(route)).collect()
 }
 
 fn concurrently<T: Send>(clients: Vec<T>, work: impl Fn(T) + Sync) {

@@ -376,7 +376,7 @@ impl Connection {
             let text = format!("an incomplete message has held up others for {timeout:?}: {usage}; send it faster");
             self.close_for_memory(&text, MethodId::NONE);
         }
-        if let Err(text) = self.memory.relay_window.review(&self.amqp, &self.memory.input) {
+        if let Err(text) = self.memory.relay_window.review(&self.amqp.relay_windows, &self.memory.input) {
             self.shed(&text);
         }
         self.shed_if_needed();

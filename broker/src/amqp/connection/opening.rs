@@ -67,6 +67,12 @@ impl Connection {
             self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.links));
             return;
         }
+        if self.peer.via.is_some()
+            && !self.is_resuming()
+            && let Err(text) = self.amqp.relay_windows.admit(&virtual_host.to_text()).await
+        {
+            return self.close_for_memory(&text, connection::Open::ID);
+        }
         let Ok(place) = (!self.is_pull()).then(|| self.amqp.places.clone().try_acquire_owned()).transpose() else {
             let text = format!(
                 "connection refused: node connection limit ({}) is reached",
