@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use understudy_core::{AdminCommand, Command, Publish};
 use understudy_node::{ControlEvent, Event};
+use understudy_record::version::ClusterVersion;
 use understudy_record::{Body, ShortStr, VhostSpec};
 
 use crate::client::Client;
@@ -96,7 +97,8 @@ fn a_burst_to_a_wide_fanout_is_sliced_and_other_clients_are_served_meanwhile() {
 
 #[test]
 fn a_virtual_host_gets_no_more_turns_for_having_more_connections() {
-    let (mut scene, _) = with_queues(QUEUES, false);
+    let mut scene = Scene::of_primary_at(ClusterVersion::NEWEST, &[1]);
+    Client::connect(&mut scene, 1).send(&mut scene, (0..QUEUES).flat_map(|number| declare(number, false)));
     let other = VhostSpec { name: ShortStr::from_static("other"), description: String::new(), tags: Vec::new() };
     scene.turn(Event::Control(ControlEvent::Administer(vec![AdminCommand::AddVhost(other)], oneshot::channel().0)));
     finish(&mut scene);

@@ -28,6 +28,7 @@ pub(crate) struct Scene {
     now: Duration,
     revision: u64,
     replicated_only: bool,
+    cluster_version: ClusterVersion,
     /// What backups are sent is dropped with these.
     streams: Vec<mpsc::UnboundedReceiver<understudy_replication::PrimaryMessage>>,
 }
@@ -66,7 +67,12 @@ fn config(replicated_only: bool) -> NodeConfig {
 impl Scene {
     /// Replica 1 is the primary of a set of these; its epoch is on its disk, and it has written the Lease once.
     pub(crate) fn of_primary(set: &[u64]) -> Self {
-        let mut scene = Self::with_holder(1, EPOCH, set);
+        Self::of_primary_at(ClusterVersion::FIRST, set)
+    }
+
+    pub(crate) fn of_primary_at(cluster_version: ClusterVersion, set: &[u64]) -> Self {
+        let mut scene = Self::started(false, cluster_version);
+        scene.see_lease(1, EPOCH, set);
         scene.journal_completes();
         scene.answer_lease();
         scene
@@ -78,13 +84,19 @@ impl Scene {
     }
 
     pub(crate) fn with_durability(replicated_only: bool, holder: u64, epoch: Epoch, set: &[u64]) -> Self {
+        let mut scene = Self::started(replicated_only, ClusterVersion::FIRST);
+        scene.see_lease(holder, epoch, set);
+        scene
+    }
+
+    fn started(replicated_only: bool, cluster_version: ClusterVersion) -> Self {
         let mut core = Core::new(0);
         (1..=LOG_END).for_each(|index| {
             core.apply(Index(index), &Record::InSyncSet { members: Vec::new() }).expect("it changes nothing");
         });
         let log = RecoveredLog {
             known_epoch: Epoch(1),
-            cluster_version: ClusterVersion::FIRST,
+            cluster_version,
             history: log_to(LOG_END),
             first: Index(1),
             floor: Index(0),
@@ -104,10 +116,16 @@ impl Scene {
             recovered,
             0,
         );
-        let mut scene =
-            Self { node, io, shared, now: Duration::ZERO, revision: 0, replicated_only, streams: Vec::new() };
-        scene.see_lease(holder, epoch, set);
-        scene
+        Self {
+            node,
+            io,
+            shared,
+            now: Duration::ZERO,
+            revision: 0,
+            replicated_only,
+            cluster_version,
+            streams: Vec::new(),
+        }
     }
 
     pub(crate) fn see_lease(&mut self, holder: u64, epoch: Epoch, set: &[u64]) {
@@ -117,7 +135,7 @@ impl Scene {
             given: None,
             in_sync: set.iter().map(|n| id(*n).member(self.replicated_only)).collect(),
             duration: Duration::from_secs(5),
-            cluster_version: ClusterVersion::FIRST,
+            cluster_version: self.cluster_version,
             renewed: None,
         });
         let version = self.next_version();
