@@ -6,6 +6,7 @@ use std::process::Command;
 /// Each crate with the crates of this workspace it may use, and whether it is pure.
 const ARROWS: &[(&str, &[&str], bool)] = &[
     ("understudy-allocator", &[], false),
+    ("understudy-sockets", &[], false),
     ("understudy-record", &[], true),
     ("understudy-text", &[], true),
     ("understudy-protocol", &["understudy-record"], true),
@@ -27,7 +28,14 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     ("understudy-session", &["understudy-protocol", "understudy-record"], true),
     (
         "understudy-client",
-        &["understudy-net", "understudy-protocol", "understudy-record", "understudy-session", "understudy-text"],
+        &[
+            "understudy-net",
+            "understudy-protocol",
+            "understudy-record",
+            "understudy-session",
+            "understudy-sockets",
+            "understudy-text",
+        ],
         false,
     ),
     (
@@ -40,6 +48,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
             "understudy-protocol",
             "understudy-record",
             "understudy-session",
+            "understudy-sockets",
             "understudy-text",
         ],
         false,
@@ -118,6 +127,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
             "understudy-protocol",
             "understudy-record",
             "understudy-replication",
+            "understudy-sockets",
             "understudy-text",
         ],
         false,
