@@ -27,6 +27,7 @@ pub(crate) struct Metrics {
     pub(crate) relayed_connections: IntCounter,
     pub(crate) refused_logins: IntCounter,
     pub(crate) unread_connections: IntCounter,
+    pub(crate) memory_disconnects: IntCounter,
     pub(crate) published: IntCounter,
     pub(crate) confirmed: IntCounter,
     pub(crate) delivered: IntCounter,
@@ -71,6 +72,10 @@ impl Metrics {
             unread_connections: counter(
                 "unread_connections_total",
                 "AMQP connections closed because the client stopped reading for the send timeout",
+            )?,
+            memory_disconnects: counter(
+                "memory_disconnects_total",
+                "AMQP connections closed or refused because their virtual host had no client memory left",
             )?,
             published: counter("messages_published_total", "Messages published by clients of this broker")?,
             confirmed: counter("messages_confirmed_total", "Messages confirmed to publishers")?,

@@ -467,13 +467,11 @@ impl Connection {
     }
 
     async fn end(&mut self) {
+        // Acknowledgements that were read take effect, although no reply can be written. Held publishes do not.
+        let commands = self.registered.then(|| self.take_commands(self.flow_control.sendable(self.admission())));
         self.memory.release(&self.outbox.upload);
-        if self.registered {
-            // Acknowledgements that were read take effect, although no reply can be written. Held publishes do not.
-            let commands = self.take_commands(self.flow_control.sendable(self.admission()));
-            if !commands.is_empty() {
-                _ = self.amqp.clients.send(ClientEvent::Commands { id: self.id, commands }).await;
-            }
+        if let Some(commands) = commands.filter(|commands| !commands.is_empty()) {
+            _ = self.amqp.clients.send(ClientEvent::Commands { id: self.id, commands }).await;
         }
         self.deregister().await;
         if !std::mem::replace(&mut self.ended, true) {

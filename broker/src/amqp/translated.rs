@@ -412,6 +412,11 @@ impl Driver {
         )
     }
 
+    fn close_for_memory(&mut self, text: &str) {
+        self.amqp.metrics.memory_disconnects.inc();
+        self.translator.close_connection(ReplyCode::ResourceError, text);
+    }
+
     fn handle_timeout(&mut self, reads_client: bool, send_deadline: Option<Instant>) {
         let now = Instant::now();
         if send_deadline.is_some_and(|at| at <= now) {
@@ -426,14 +431,13 @@ impl Driver {
                  broker's memory limit",
                 self.to_client.tenant().describe()
             );
-            self.translator.close_connection(ReplyCode::ResourceError, &text);
+            self.close_for_memory(&text);
         }
         if let Err(text) = self.relay_window.review(&self.amqp.relay_windows, &self.to_broker) {
-            self.translator.close_connection(ReplyCode::ResourceError, &text);
+            self.close_for_memory(&text);
         }
         if let Some(text) = self.to_broker.reason_to_shed() {
-            self.translator
-                .close_connection(ReplyCode::ResourceError, &format!("{text}, or raise the broker's memory limit"));
+            self.close_for_memory(&format!("{text}, or raise the broker's memory limit"));
         }
         if self.upkeep.take_if(|at| *at <= now).is_some() {
             self.bodies.iter_mut().for_each(|bodies| bodies.refund_waiting(&self.translator));

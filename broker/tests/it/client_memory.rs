@@ -61,13 +61,28 @@ fn the_publishers_that_wait_behind_a_backup_are_limited() {
     let cluster = Cluster::start_with(|settings| configure(settings, &[LIMIT]));
     let (primary, route) = (&cluster.brokers[cluster.primary()], cluster.brokers[cluster.backups()[0]].amqp());
     primary.add_vhost("other");
-    let _slow = [primary.amqp(), route, route].map(open_forty).map(announce);
+    let _slow = [primary.amqp(), route, route].map(open_forty).map(|publishers| announce(publishers, true));
     primary.await_log("too many clients of backups wait for memory: vhost '/' holds");
     let mut late = Raw::connect(route);
     late.send(&handshake("/"));
     assert!(matches!(late.close(), Answer::Closed { code: 506, .. }));
+    assert!(primary.metric("memory_disconnects_total") >= Some(2));
     open(primary.amqp());
     assert_neighbour_works(route);
+}
+
+#[test]
+fn publishers_that_hang_up_stay_charged_until_their_messages_are_routed() {
+    let broker = start(&[]);
+    let mut client = broker.client().publishing_to("work");
+    fan_out(&mut client, 2000, 0, &[]);
+    let publish = basic::Publish { exchange: short("amq.fanout"), ..Default::default() };
+    let messages = [method(1, publish), frame(HEADER, 1, &header(0))].concat().repeat(70);
+    (0..100).for_each(|_| open(broker.amqp()).send(&messages));
+    let charged = || broker.metric(r#"memory_used_bytes{part="clients"}"#);
+    await_true("the publishers are charged", || charged() > Some(2 << 20));
+    (0..2000).for_each(|number| _ = client.delete(&format!("copy-{number}")).unwrap());
+    await_true("the charge is refunded", || charged() < Some(1 << 19));
 }
 
 #[test]
@@ -323,15 +338,18 @@ fn open(route: SocketAddr) -> Raw {
 
 /// Publishers that have each announced an unroutable message of 1 MB, which together exceed the share.
 fn begin_messages(route: SocketAddr) -> Vec<Raw> {
-    announce(open_forty(route))
+    announce(open_forty(route), false)
 }
 
-fn announce(publishers: Vec<Raw>) -> Vec<Raw> {
+fn announce(publishers: Vec<Raw>, may_be_closed: bool) -> Vec<Raw> {
     let select = method(1, confirm::Select { no_wait: false });
     let begin = [select, method(1, basic::Publish::default()), frame(HEADER, 1, &header(1_000_000))].concat();
     let publisher = |mut raw: Raw| {
         raw.send(&begin);
-        raw.methods_until(1, |method| matches!(method, Method::ConfirmSelectOk(_) | Method::ConnectionClose(_)));
+        raw.methods_until(1, |method| {
+            matches!(method, Method::ConfirmSelectOk(_))
+                || may_be_closed && matches!(method, Method::ConnectionClose(_))
+        });
         raw
     };
     publishers.into_iter().map(publisher).collect()

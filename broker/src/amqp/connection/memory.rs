@@ -87,7 +87,7 @@ struct Meter {
     backlog: Backlog,
     is_forwarder: bool,
     excess_reply_bytes: AtomicUsize,
-    /// The charges of an ended connection whose commands are deferred. The core drops the meter when they have run.
+    /// The charges of an ended connection whose commands have yet to run. The core drops the meter after them.
     remainder: OnceLock<(Share, Option<Objects>)>,
 }
 
@@ -187,9 +187,9 @@ impl Memory {
         self.objects.iter_mut().for_each(|objects| objects.close_channel(channel));
     }
 
-    /// Refunds everything except deferred commands, without waiting for the client to hang up.
+    /// Refunds everything unless the core has commands left to run, without waiting for the client to hang up.
     pub(super) fn release(&mut self, upload: &Upload) {
-        if let Some(meter) = self.output.as_ref().filter(|_| upload.queued_commands().is_none()) {
+        if let Some(meter) = self.output.as_ref().filter(|_| !upload.is_idle()) {
             let (mut share, bytes) =
                 (self.input.detach(), self.submitted.unfinished_bytes(upload) + self.command_bytes);
             if !share.try_reserve(bytes) {
@@ -430,6 +430,7 @@ impl Connection {
     }
 
     pub(super) fn close_for_memory(&mut self, text: &str, cause: MethodId) {
+        self.amqp.metrics.memory_disconnects.inc();
         if self.traffic.is_session() {
             self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
         }
