@@ -15,6 +15,7 @@ use understudy_proto::replica_server::ReplicaServer;
 use understudy_proto::set_backups_server::SetBackupsServer;
 use understudy_proto::spread_commands_server::SpreadCommandsServer;
 use understudy_proto::statistics_server::StatisticsServer;
+use understudy_proto::tunnels_server::TunnelsServer;
 
 use crate::control::{ControlService, DisasterRecoveryService, HibernationService, SetBackupService};
 use crate::group::{CatalogService, TransferService};
@@ -39,6 +40,7 @@ pub(crate) fn serve_cluster(
         .add_service(replication)
         .add_service(BacklogsServer::new(replica.clone()))
         .add_service(RelaysServer::new(replica.clone()))
+        .add_service(TunnelsServer::new(replica.clone()))
         .add_service(ObservationServer::new(replica))
         .add_service(SetBackupsServer::new(SetBackupService::new(recovery.clone())))
         .add_service(DisasterRecoveryServer::new(recovery))

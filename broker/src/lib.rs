@@ -46,6 +46,7 @@ mod run;
 mod runtimes;
 mod seal_mark;
 mod shared_store;
+mod tunnel;
 
 pub use config::{Arguments, Config, ConfigError};
 pub use inspect::{INSPECT, run_inspect};

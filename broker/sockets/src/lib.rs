@@ -7,6 +7,7 @@
 mod account;
 mod kernel;
 mod socket;
+mod stalled;
 mod stream;
 #[cfg(test)]
 #[cfg(target_os = "linux")]

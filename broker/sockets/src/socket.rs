@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::net::{Shutdown, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use socket2::SockRef;
@@ -31,6 +31,8 @@ pub(crate) struct Growth {
 pub(crate) struct Socket {
     stream: TcpStream,
     client: Option<SocketAddr>,
+    /// Empty until it is known.
+    virtual_host: Arc<str>,
     /// `None` in a process without limits.
     buffer: Option<ReceiveBuffer>,
     /// The consecutive reviews that have found data waiting, with no read or write in between.
@@ -51,7 +53,11 @@ struct ReceiveBuffer {
 
 pub(crate) struct Usage {
     pub(crate) bytes: usize,
-    pub(crate) stalled_reviews: u32,
+    /// The consecutive reviews that have found a client's data waiting. It is stalled from the second on.
+    pub(crate) waiting_reviews: u32,
+    pub(crate) virtual_host: Arc<str>,
+    /// Most of it is input, as with a blocked publisher.
+    pub(crate) is_input: bool,
 }
 
 impl Growth {
@@ -70,7 +76,19 @@ impl Socket {
             kernel::limit_unsent(&stream);
         }
         let buffer = growth.map(|growth| ReceiveBuffer::locked(&stream, growth));
-        Self { stream, client, buffer, unread_reviews: 0, unsent_reviews: 0, is_disconnected: false }
+        Self {
+            stream,
+            client,
+            virtual_host: Arc::default(),
+            buffer,
+            unread_reviews: 0,
+            unsent_reviews: 0,
+            is_disconnected: false,
+        }
+    }
+
+    pub(crate) fn assign(&mut self, virtual_host: Arc<str>) {
+        self.virtual_host = virtual_host;
     }
 
     /// Fails after a disconnect, which leaves a gap in the input.
@@ -109,8 +127,12 @@ impl Socket {
         for (reviews, bytes) in directions {
             *reviews = if bytes < STALLED_BYTES { 0 } else { reviews.saturating_add(1) };
         }
-        let stalled_reviews: u32 = self.unread_reviews.max(self.unsent_reviews).saturating_sub(1);
-        Usage { bytes: buffers.unread + buffers.unsent, stalled_reviews }
+        Usage {
+            bytes: buffers.unread + buffers.unsent,
+            waiting_reviews: self.client.map_or(0, |_| self.unread_reviews.max(self.unsent_reviews)),
+            virtual_host: self.virtual_host.clone(),
+            is_input: buffers.unread > buffers.unsent,
+        }
     }
 
     /// Discards the unread input, and wakes the task if it waits for the socket. Returns `None` if the peer is no client.

@@ -92,3 +92,22 @@ async fn only_the_clients_that_have_been_stalled_longest_are_disconnected() {
     account.review(16 * MIB, 0);
     assert_eq!(account.take_disconnects(), 0);
 }
+
+#[tokio::test]
+async fn a_crowd_costs_no_other_virtual_host_a_connection() {
+    let account = account(0);
+    let stalled_in = async |virtual_host| {
+        let pair = stall(client(account).await).await;
+        account.assign(pair.1.local_addr().unwrap(), virtual_host);
+        pair
+    };
+    let (mut neighbour, mut crowd) = (stalled_in("calm").await, Vec::new());
+    account.review(usize::MAX, 0);
+    while crowd.len() < 300 {
+        crowd.push(stalled_in("busy").await);
+    }
+    assert!(account.review(16 * MIB, 0) > 16 * MIB, "the crowd has only begun to wait");
+    assert!(account.review(16 * MIB, 0) <= 16 * MIB);
+    neighbour.0.read_u8().await.unwrap();
+    assert_eq!(["busy", "calm"].map(|name| account.has_just_disconnected(name)), [true, false]);
+}

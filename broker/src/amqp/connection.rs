@@ -46,7 +46,7 @@ use crate::auth::Proof;
 use crate::config::Mechanism;
 use crate::links::Socket;
 use crate::metrics::amqp10::CountedConnection;
-use crate::peers::RELAY_LOST;
+use crate::tunnel::RELAY_LOST;
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, SharedMemory, Upload, wire};
 
 /// The maximum number of outbox entries in one batch.

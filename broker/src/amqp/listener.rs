@@ -161,7 +161,7 @@ impl ClientListener {
                         deadline,
                         grace: self.amqp.config.backup_timeout,
                         memory: self.amqp.memory.unassigned(),
-                        unread_timeout: self.amqp.unread_timeout(),
+                        send_timeout: self.amqp.config.clients.send_timeout,
                     };
                     match Box::pin(relay(stream, route, peer.to_relay(self.amqp.config.name.as_str()), opened)).await {
                         Ok(()) => return,

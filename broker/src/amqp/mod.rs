@@ -43,7 +43,8 @@ use crate::group::Group;
 use crate::handle::CoreHandle;
 use crate::links::{self, Unbinds};
 use crate::metrics::Metrics;
-use crate::peers::{AddressBook, RelayTarget, Relayed};
+use crate::peers::{AddressBook, RelayTarget};
+use crate::tunnel::Tunnel;
 
 /// A healthy client can pause for a second, for example to collect garbage.
 const MIN_UNREAD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -157,7 +158,7 @@ impl Amqp {
 }
 
 impl RelayTarget for Amqp {
-    fn serve_relayed(self: Arc<Self>, stream: Box<Relayed>, client: Peer) {
+    fn serve_relayed(self: Arc<Self>, stream: Tunnel, client: Peer) {
         self.runtimes.spawn(|relocation| self.clone().serve(stream, client, relocation));
     }
 }

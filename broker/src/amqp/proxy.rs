@@ -23,7 +23,7 @@ use super::Amqp;
 use super::excuse::Excuse;
 use super::socket::part;
 use crate::links::{Socket, dial};
-use crate::peers::RELAY_LOST;
+use crate::tunnel::RELAY_LOST;
 
 /// Marks a proxy's connection to its upstream. The upstream does not proxy it again, so proxies cannot form a cycle.
 pub(super) const PROXY_CAPABILITY: &str = "understudy.proxy";

@@ -29,7 +29,7 @@ use super::relocation::Relocation;
 use super::stored_bodies::StoredBodies;
 use super::{Amqp, Peer};
 use crate::config::Users;
-use crate::peers::{RELAY_BUFFER_BYTES, RELAY_LOST};
+use crate::tunnel::RELAY_LOST;
 
 /// Uncommitted requests above which the client is not read.
 const SESSION_BYTES: usize = 4 << 20;
@@ -400,11 +400,9 @@ impl Driver {
         let parts: usize = self.session.link().filter(|_| self.has_unsent_part).map_or(0, |link| link.output().len());
         self.has_unsent_part = parts > 0;
         let whole: usize = self.session.buffered_bytes() + parts;
-        let fills_relay: bool = self.peer.via.is_some() && (self.is_blocked || self.to_broker.is_waiting());
         let is_short: bool = self.to_broker.tenant().is_short();
-        let buffers: usize = self.client.size_buffer(is_short)
-            + self.pipe.as_mut().map_or(0, |pipe| pipe.size_buffer(is_short))
-            + usize::from(fills_relay) * RELAY_BUFFER_BYTES;
+        let buffers: usize = self.peer.input_bytes(self.client.size_buffer(is_short))
+            + self.pipe.as_mut().map_or(0, |pipe| pipe.size_buffer(is_short));
         // A client may read again only after it has written its message, so it may finish that one.
         self.to_broker.admits(
             context,
@@ -433,7 +431,7 @@ impl Driver {
             );
             self.close_for_memory(&text);
         }
-        if let Err(text) = self.relay_window.review(&self.amqp.relay_windows, &self.to_broker) {
+        if let Err(text) = self.relay_window.review(&self.amqp.relay_windows, self.to_broker.tenant(), &self.peer) {
             self.close_for_memory(&text);
         }
         if let Some(text) = self.to_broker.reason_to_shed() {

@@ -5,8 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use understudy_management::Client;
 use understudy_proto as wire;
+use understudy_sockets::SocketAccount;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+use crate::tunnel::TunnelHandle;
+
+#[derive(Clone, Debug)]
 pub(crate) struct Peer {
     /// The client's address and the backup that proxies it, for display.
     address: String,
@@ -17,15 +20,16 @@ pub(crate) struct Peer {
     pub(crate) tls: bool,
     /// The name in the client's verified certificate.
     pub(crate) certificate_name: Option<String>,
+    tunnel: Option<TunnelHandle>,
 }
 
 impl Peer {
     pub(crate) fn plain(address: SocketAddr) -> Self {
-        Self { address: address.to_string(), socket: Some(address), via: None, tls: false, certificate_name: None }
+        Self { address: address.to_string(), socket: Some(address), ..Self::in_process() }
     }
 
     pub(crate) fn in_process() -> Self {
-        Self { address: "a link".to_owned(), socket: None, via: None, tls: false, certificate_name: None }
+        Self { address: "a link".to_owned(), socket: None, via: None, tls: false, certificate_name: None, tunnel: None }
     }
 
     pub(crate) fn encrypted(address: SocketAddr, certificate_name: Option<String>) -> Self {
@@ -34,13 +38,14 @@ impl Peer {
 
     /// Reads the first message of a relay. The message arrives over the replicas' mutual TLS, so a replica has
     /// established these facts and a client cannot forge them.
-    pub(crate) fn relayed(first: &wire::RelayBytes) -> Self {
+    pub(crate) fn relayed(first: &wire::RelayBytes, tunnel: TunnelHandle) -> Self {
         Self {
             address: format!("{} (via {})", first.client, first.via),
             socket: first.client.parse().ok(),
             via: Some(first.via.clone()),
             tls: first.tls,
             certificate_name: Some(first.certificate_name.clone()).filter(|name| first.tls && !name.is_empty()),
+            tunnel: Some(tunnel),
         }
     }
 
@@ -50,6 +55,26 @@ impl Peer {
 
     pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.socket.map(|socket| socket.ip())
+    }
+
+    /// The memory that a proxied client's unread input takes in this process.
+    pub(crate) fn tunnel_bytes(&self) -> usize {
+        self.tunnel.as_ref().map_or(0, TunnelHandle::held_bytes)
+    }
+
+    /// The memory for a client with this read buffer. A proxied client's window is as large, and may fill at any time.
+    #[inline]
+    pub(crate) fn input_bytes(&self, buffer_bytes: usize) -> usize {
+        buffer_bytes + self.tunnel.as_ref().map_or(0, |tunnel| tunnel.held_bytes().max(2 * buffer_bytes))
+    }
+
+    /// Charges the client's socket to its virtual host, in whichever broker has that socket.
+    pub(crate) fn assign_socket(&self, virtual_host: &str) {
+        match (&self.tunnel, self.socket) {
+            (Some(tunnel), _) => tunnel.announce(virtual_host),
+            (None, Some(address)) => SocketAccount::of_process().assign(address, virtual_host),
+            (None, None) => {}
+        }
     }
 
     pub(crate) fn to_relay(&self, via: &str) -> wire::RelayBytes {
@@ -76,14 +101,18 @@ mod tests {
     #[test]
     fn a_relay_preserves_the_address_and_tls_identity() {
         let address: SocketAddr = ([10, 0, 0, 7], 4711).into();
+        let tunnel = || crate::tunnel::Tunnel::new(true).0.handle();
         for peer in
             [Peer::plain(address), Peer::encrypted(address, None), Peer::encrypted(address, Some("orders".into()))]
         {
-            let relayed = Peer::relayed(&peer.to_relay("a-1"));
+            let relayed = Peer::relayed(&peer.to_relay("a-1"), tunnel());
             assert_eq!(relayed.to_string(), "10.0.0.7:4711 (via a-1)");
-            assert_eq!(Peer { address: peer.address.clone(), via: None, ..relayed }, peer);
+            assert_eq!(
+                (relayed.socket, relayed.tls, relayed.certificate_name),
+                (peer.socket, peer.tls, peer.certificate_name)
+            );
         }
         let without_tls = wire::RelayBytes { certificate_name: "orders".into(), ..wire::RelayBytes::default() };
-        assert_eq!(Peer::relayed(&without_tls).certificate_name, None);
+        assert_eq!(Peer::relayed(&without_tls, tunnel()).certificate_name, None);
     }
 }

@@ -1,36 +1,39 @@
 //! A backup's end of a proxied client. The client's bytes travel to the primary over mutual TLS, so the primary can
 //! trust the client address that the backup reports.
 
-use std::pin::pin;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::{FutureExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, oneshot, watch};
+use futures::future::MaybeDone;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Code, Status};
 use understudy_net::memory::{Direction, Share, Tenant};
-use understudy_net::read_buffer::ReadBuffer;
-use understudy_net::socket::sleep_until;
+use understudy_net::socket::part;
 use understudy_node::ClientRoute;
 use understudy_proto as wire;
 use understudy_proto::relays_client::RelaysClient;
 use understudy_proto::replica_client::ReplicaClient;
+use understudy_proto::tunnels_client::TunnelsClient;
 use understudy_record::ReplicaName;
+use understudy_sockets::SocketAccount;
 
 use super::MAX_MESSAGE_BYTES;
 use super::relay_pool::{RelayPool, RelaySlot};
-use understudy_net::socket::part;
+use super::tls::RELAY_WINDOW_BYTES;
+use crate::tunnel::{self, MIN_WINDOW_BYTES, SEGMENT_BYTES, Tunnel};
 
-/// Messages in flight in each direction. A full channel applies backpressure to the sender's socket.
-pub(super) const PIECES_IN_FLIGHT: usize = 2;
-
-/// What either broker holds for one direction of a relay whose receiver does not read: the HTTP/2 window with the buffers
-/// that it keeps alive, or the messages that wait for it.
-pub(crate) const RELAY_BUFFER_BYTES: usize = 320 << 10;
+/// The window for a client's output holds this many times what last arrived.
+const WINDOW_FACTOR: usize = 16;
 
 /// How long the primary may take to read a disconnected client's remaining data, and then to answer `EndRelay`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,10 +48,10 @@ pub(crate) struct RelayRoute<'a> {
     pub(crate) deadline: Instant,
     /// How long a replaced primary has to close the client itself. One that is frozen or partitioned never does.
     pub(crate) grace: Duration,
-    /// Shared by all relays, because a backup does not know its clients' virtual hosts.
+    /// Shared by all relays. A client without room gets a small window, which is slower but stops nobody.
     pub(crate) memory: Arc<Tenant>,
-    /// How long a client may read nothing while there is no room for its buffers.
-    pub(crate) unread_timeout: Duration,
+    /// How long a client may take to read the rest once the primary has closed it.
+    pub(crate) send_timeout: Duration,
 }
 
 /// Copies bytes between a client and the primary, until either side closes or the primary is replaced. `first`
@@ -62,69 +65,92 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     first: wire::RelayBytes,
     opened: impl FnOnce(),
 ) -> Result<(), (S, String)> {
-    let id = rand::random_range(1..u64::MAX);
-    let (slot, sender, mut answer, drained) = match Box::pin(route.open(wire::RelayBytes { id, ..first })).await {
+    let (id, address): (u64, Option<SocketAddr>) = (rand::random_range(1..u64::MAX), first.client.parse().ok());
+    let (slot, tunnel, answer) = match Box::pin(route.open(wire::RelayBytes { id, ..first })).await {
         Ok(stream) => stream,
         Err(reason) => return Err((client, reason)),
     };
     opened();
+    let answer = answer.inspect_ok(move |segment| {
+        if let Some(address) = address.filter(|_| !segment.virtual_host.is_empty()) {
+            SocketAccount::of_process().assign(address, &segment.virtual_host);
+        }
+    });
+    let connection: Arc<RelaySlot> = slot.clone();
+    let (mut answer, handle) = (answer.inspect_err(move |_| connection.retire()).fuse(), tunnel.handle());
+    let mut call = Box::pin(MaybeDone::Future(async move {
+        handle.receive(&mut answer).await;
+        // Dropping the answer before its end would cancel the call, and with it the input that is not sent yet.
+        while matches!(answer.next().await, Some(Ok(_))) {}
+    }));
     let (mut reading, mut writing) = tokio::io::split(client);
-    let upward = async {
-        let mut buffer = ReadBuffer::default();
-        let mut share = Share::new(route.memory.clone(), Direction::ToBroker);
-        loop {
-            // Without room the client is read in small pieces, which is slower but stops nobody.
-            if !share.try_reserve(buffer.shrinks_at().map_or(0, |_| RELAY_BUFFER_BYTES)) {
-                buffer = ReadBuffer::default();
-            }
-            let shrinks_at = buffer.shrinks_at();
-            tokio::select! {
-                read = buffer.read(&mut reading, 0) => {
-                    if !matches!(read, Ok(1..)) || sender.send(buffer.bytes().split().freeze()).await.is_err() {
-                        return;
-                    }
-                }
-                () = sleep_until(shrinks_at) => {
-                    buffer.shrink(std::time::Instant::now());
-                }
-            }
-        }
-    };
-    let downward = async {
-        while let Ok(Some(piece)) = answer.message().await.inspect_err(|_| slot.retire()) {
-            if !route.write(&mut writing, &piece.data).await {
-                return;
-            }
-        }
+    let is_closed = async {
+        call.as_mut().await;
+        tokio::time::sleep(route.send_timeout).await;
     };
     tokio::select! {
-        () = upward => {}
-        () = downward => {}
+        biased;
+        () = is_closed => {}
+        _ = copy_output(&tunnel, &mut writing, Share::new(route.memory.clone(), Direction::ToClient)) => {}
+        _ = poll_fn(|context| poll_copy_input(context, &mut reading, &tunnel)) => {}
         () = route.is_over() => {
             slot.retire();
             let name = &route.name;
             tracing::info!("closing a proxied client connection: {name} is no longer the primary and does not respond");
         }
     }
-    drop(sender);
-    tokio::spawn(end_unless_drained(slot, id, drained, answer));
+    drop(tunnel);
+    tokio::spawn(end_unless_drained(slot, id, call));
     part(&mut reading, &mut writing).await;
     Ok(())
 }
 
-/// Ends the call of a disconnected client whose data the primary does not read. Otherwise a blocked publisher would
+/// Reads no more than the primary has given credit for, so the rest stays in the client's socket.
+fn poll_copy_input(
+    context: &mut Context<'_>,
+    client: &mut (impl AsyncRead + Unpin),
+    tunnel: &Tunnel,
+) -> Poll<io::Result<()>> {
+    let mut space = [MaybeUninit::uninit(); SEGMENT_BYTES / 2];
+    loop {
+        // After the primary's close the input is discarded, so that a client that is stuck in a write gets to read the reason.
+        let room: Option<usize> = ready!(tunnel.poll_room(context)).ok();
+        let length: usize = room.unwrap_or(usize::MAX).min(space.len());
+        let mut read = ReadBuf::uninit(&mut space[..length]);
+        ready!(Pin::new(&mut *client).poll_read(context, &mut read))?;
+        match read.filled() {
+            [] => return Poll::Ready(Ok(())),
+            data if room.is_some() => _ = tunnel.send(&[IoSlice::new(data)]),
+            _ => {}
+        }
+    }
+}
+
+/// A window is reserved before it is offered, because the client may stop reading at any time.
+async fn copy_output(tunnel: &Tunnel, client: &mut (impl AsyncWrite + Unpin), mut share: Share) -> io::Result<()> {
+    loop {
+        let data = poll_fn(|context| tunnel.poll_take(context, usize::MAX)).await?;
+        if data.is_empty() {
+            return Ok(());
+        }
+        // TLS buffers the data until it is flushed.
+        client.write_all(&data).await?;
+        client.flush().await?;
+        let wanted: usize = (data.len() * WINDOW_FACTOR).clamp(MIN_WINDOW_BYTES, RELAY_WINDOW_BYTES as usize);
+        let has_room: bool = share.try_reserve((wanted.max(tunnel.window_bytes()) - MIN_WINDOW_BYTES) * 3 / 2);
+        tunnel.offer(if has_room { wanted } else { MIN_WINDOW_BYTES });
+    }
+}
+
+/// Ends the call of a disconnected client whose data a 0.2.0 primary does not read. Otherwise a blocked publisher would
 /// keep its connection and deliveries until publishers are unblocked. A 0.1.0 primary does not support the request.
-async fn end_unless_drained(
-    slot: Arc<RelaySlot>,
-    id: u64,
-    drained: oneshot::Receiver<()>,
-    mut answer: Streaming<wire::RelayBytes>,
-) {
-    if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+async fn end_unless_drained(slot: Arc<RelaySlot>, id: u64, mut call: impl Future<Output = ()> + Unpin) {
+    if tokio::time::timeout(DRAIN_TIMEOUT, &mut call).await.is_err() {
         let end = async {
-            let ended = RelaysClient::new(slot.channel()).end_relay(wire::EndRelayRequest { id }).await;
-            // Keep reading: the primary cannot finish its response without flow-control credit.
-            while ended.is_ok() && matches!(answer.message().await, Ok(Some(_))) {}
+            // Keep reading: the primary cannot finish its response while the window is full.
+            if RelaysClient::new(slot.channel()).end_relay(wire::EndRelayRequest { id }).await.is_ok() {
+                call.await;
+            }
         };
         _ = tokio::time::timeout(DRAIN_TIMEOUT, Box::pin(end)).await;
     }
@@ -138,27 +164,6 @@ impl RelayRoute<'_> {
             () = tokio::time::sleep_until(self.deadline) => Err("it does not respond".to_owned()),
             Ok(_) = route.wait_for(|it| self.leads_elsewhere(it)) => Err("it is no longer the primary".to_owned()),
         }
-    }
-
-    /// Returns whether the client has taken the data. The stream's window fills while it does not, which needs room.
-    async fn write(&self, client: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> bool {
-        // TLS buffers the data until it is flushed.
-        let mut write = pin!(async { client.write_all(data).await.is_ok() && client.flush().await.is_ok() });
-        if let Some(is_written) = write.as_mut().now_or_never() {
-            return is_written;
-        }
-        let mut share = Share::new(self.memory.clone(), Direction::ToClient);
-        if share.try_reserve(RELAY_BUFFER_BYTES) {
-            return write.await;
-        }
-        let timeout = self.unread_timeout;
-        Box::pin(tokio::time::timeout(timeout, write)).await.unwrap_or_else(|_| {
-            tracing::warn!(
-                "closing a proxied client connection: the client has not read its data for {timeout:?}, and the client \
-                 memory is full; set a prefetch limit or raise the broker's memory limit"
-            );
-            false
-        })
     }
 
     /// Completes once `grace` has passed since another replica became the primary.
@@ -185,22 +190,33 @@ impl RelayRoute<'_> {
     }
 }
 
-/// The last element completes once all of the client's bytes have been sent, or the call has ended.
-type Opened = (Arc<RelaySlot>, mpsc::Sender<Bytes>, Streaming<wire::RelayBytes>, oneshot::Receiver<()>);
+type Opened = (Arc<RelaySlot>, Tunnel, BoxStream<'static, Result<wire::TunnelSegment, Status>>);
 
 /// Has no timeout of its own. After a failover thousands of clients arrive at once, and an abandoned attempt would
 /// start again behind all the others.
 async fn open(pool: &RelayPool, name: &ReplicaName, address: &str, first: wire::RelayBytes) -> Result<Opened, String> {
     let slot = Arc::new(pool.slot(name, address).await?);
-    let mut replica = ReplicaClient::new(slot.channel()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
+    let opened = match call(&slot, first.clone(), true).await {
+        Err(status) if status.code() == Code::Unimplemented => call(&slot, first, false).await,
+        opened => opened,
+    };
+    opened.inspect_err(|_| slot.retire()).map_err(|status| status.message().to_owned())
+}
+
+async fn call(slot: &Arc<RelaySlot>, client: wire::RelayBytes, has_credit: bool) -> Result<Opened, Status> {
+    let (tunnel, segments) = Tunnel::new(has_credit);
+    let first = wire::TunnelSegment { client: Some(client), ..wire::TunnelSegment::default() };
     // The request holds the slot: a blocked client's data occupies the connection's window even after it has gone.
-    let (sending, drained) = oneshot::channel::<()>();
-    let held = (slot.clone(), sending);
-    let pieces = ReceiverStream::new(pieces).map(move |data| {
+    let held: Arc<RelaySlot> = slot.clone();
+    let request = tokio_stream::once(first).chain(segments.map(move |segment| {
         let _held = &held;
-        wire::RelayBytes { data, ..wire::RelayBytes::default() }
-    });
-    let answer = replica.relay(tokio_stream::once(first).chain(pieces)).await.inspect_err(|_| slot.retire());
-    Ok((slot, sender, answer.map_err(|status| status.message().to_owned())?.into_inner(), drained))
+        segment
+    }));
+    let answer = if has_credit {
+        TunnelsClient::new(slot.channel()).tunnel(request).await?.into_inner().boxed()
+    } else {
+        let mut replica = ReplicaClient::new(slot.channel()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        replica.relay(request.map(tunnel::to_relay)).await?.into_inner().map_ok(tunnel::from_relay).boxed()
+    };
+    Ok((slot.clone(), tunnel, answer))
 }

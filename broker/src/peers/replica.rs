@@ -1,10 +1,10 @@
-//! The `Replica` and `Relays` services: backups' replication streams, a snapshot's messages, and proxied clients.
+//! The `Replica`, `Tunnels` and `Relays` services: backups' replication streams, a snapshot's messages, and proxied clients.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
@@ -17,6 +17,7 @@ use super::relayed::RelayedCalls;
 use super::{AddressBook, Bandwidth, OlderBackups, RelayTarget, convert};
 use crate::handle::CoreHandle;
 use crate::metrics::{Metrics, ReplicationBytes};
+use crate::tunnel;
 use understudy_node::{BacklogReply, BacklogRequest, Event, FollowerEvent};
 
 /// Backlog chunks in flight for one request.
@@ -94,6 +95,18 @@ impl ReplicaService {
             false => Ok(()),
         }
     }
+
+    /// Returns the call's first message.
+    async fn begin_proxying<T>(&self, incoming: &mut Streaming<T>) -> Result<T, Status> {
+        self.check_member()?;
+        if !self.core.is_serving() {
+            return Err(Status::unavailable("this replica is not serving as the primary"));
+        }
+        incoming
+            .message()
+            .await?
+            .ok_or_else(|| Status::invalid_argument("the proxy stream ended before its first message"))
+    }
 }
 
 pub(super) type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -166,16 +179,26 @@ impl wire::replica_server::Replica for ReplicaService {
         &self,
         request: Request<Streaming<wire::RelayBytes>>,
     ) -> Result<Response<Self::RelayStream>, Status> {
-        self.check_member()?;
-        if !self.core.is_serving() {
-            return Err(Status::unavailable("this replica is not serving as the primary"));
-        }
         let mut incoming = request.into_inner();
-        let first = incoming
-            .message()
-            .await?
-            .ok_or_else(|| Status::invalid_argument("the proxy stream ended before its first message"))?;
-        Ok(Response::new(Box::pin(self.relayed.serve(self.clients.clone(), first, incoming))))
+        let first = self.begin_proxying(&mut incoming).await?;
+        let incoming = tokio_stream::once(Ok(first.clone())).chain(incoming).map_ok(tunnel::from_relay);
+        let segments = self.relayed.serve(self.clients.clone(), &first, incoming, false);
+        Ok(Response::new(Box::pin(segments.map(tunnel::to_relay).map(Ok))))
+    }
+}
+
+#[tonic::async_trait]
+impl wire::tunnels_server::Tunnels for ReplicaService {
+    type TunnelStream = Outgoing<wire::TunnelSegment>;
+
+    async fn tunnel(
+        &self,
+        request: Request<Streaming<wire::TunnelSegment>>,
+    ) -> Result<Response<Self::TunnelStream>, Status> {
+        let mut incoming = request.into_inner();
+        let client = self.begin_proxying(&mut incoming).await?.client;
+        let client = client.ok_or_else(|| Status::invalid_argument("the first segment must name the client"))?;
+        Ok(Response::new(Box::pin(self.relayed.serve(self.clients.clone(), &client, incoming, true).map(Ok))))
     }
 }
 

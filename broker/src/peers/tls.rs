@@ -47,10 +47,10 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The HTTP/2 window of a stream. The default of 64 KiB would delay a batch of records.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
-/// The window for the output of a proxied client, which fills it if it does not read.
-const RELAY_WINDOW_BYTES: u32 = 256 << 10;
+/// The largest window for the output of a proxied client.
+pub(super) const RELAY_WINDOW_BYTES: u32 = 256 << 10;
 
-/// The window for its input. Any number of clients can fill theirs before the primary has decided whether it has room.
+/// The window for its input. It is the only limit for the clients of a backup that runs 0.2.0 or earlier.
 const RELAY_INPUT_WINDOW_BYTES: u32 = 64 << 10;
 
 /// Proxied clients that may share a connection. The connection's window covers all of their streams' windows, so

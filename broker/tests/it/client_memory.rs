@@ -27,10 +27,7 @@ fn messages_without_room_wait_until_the_admitted_ones_are_complete() {
     late.publish("work", vec![0; 1_000_000]);
     assert!(late.await_blocked().starts_with("vhost '/' holds "));
     assert_neighbour_works(broker.amqp());
-    concurrently(slow, |mut publisher| {
-        publisher.send(&frame(BODY, 1, &[0; 100_000]).repeat(10));
-        publisher.methods_until(1, |method| matches!(method, Method::BasicAck(_)));
-    });
+    concurrently(slow, finish_message);
     late.await_unblocked();
     late.await_confirms().unwrap();
 }
@@ -49,26 +46,57 @@ fn blocked_publishers_are_disconnected_before_their_sockets_fill_the_memory() {
     let broker = start(&[SMALLEST_LIMIT]);
     broker.await_log("publishers are blocked");
     let mut neighbour = neighbour(broker.amqp());
-    let message = [method(1, basic::Publish::default()), frame(HEADER, 1, &header(1000)), frame(BODY, 1, &[0; 1000])];
     let mut publishers: Vec<Raw> = (0..400).map(|_| open(broker.amqp())).collect();
-    publishers.iter_mut().for_each(|raw| raw.send(&message.concat().repeat(100)));
+    publishers.iter_mut().for_each(|raw| raw.send(&message("", 1000).repeat(100)));
     broker.await_log("closing a stalled connection: socket buffers hold");
     neighbour.declare("work").unwrap();
 }
 
 #[test]
-fn the_publishers_that_wait_behind_a_backup_are_limited() {
+fn publishers_behind_a_backup_take_turns() {
     let cluster = Cluster::start_with(|settings| configure(settings, &[LIMIT]));
     let (primary, route) = (&cluster.brokers[cluster.primary()], cluster.brokers[cluster.backups()[0]].amqp());
     primary.add_vhost("other");
-    let _slow = [primary.amqp(), route, route].map(open_forty).map(|publishers| announce(publishers, true));
-    primary.await_log("too many clients of backups wait for memory: vhost '/' holds");
-    let mut late = Raw::connect(route);
-    late.send(&handshake("/"));
-    assert!(matches!(late.close(), Answer::Closed { code: 506, .. }));
-    assert!(primary.metric("memory_disconnects_total") >= Some(2));
-    open(primary.amqp());
+    let publishers = [route; 3].map(open_forty).into_iter().flat_map(announce).collect();
     assert_neighbour_works(route);
+    concurrently(publishers, finish_message);
+}
+
+#[test]
+fn blocked_publishers_with_full_windows_behind_a_backup_are_limited() {
+    let cluster = Cluster::start_with(|settings| configure(settings, &[SMALLEST_LIMIT]));
+    let (primary, route) = (&cluster.brokers[cluster.primary()], cluster.brokers[cluster.backups()[0]].amqp());
+    primary.await_log("publishers are blocked");
+    Client::guest(route).declare("work").unwrap();
+    let mut publishers: Vec<Raw> = (0..120).map(|_| open(route)).collect();
+    publishers.iter_mut().for_each(|raw| raw.send(&message("", 1000).repeat(30)));
+    primary.await_log("too many clients of backups wait for memory: vhost '/' holds");
+    await_true("the close is counted", || primary.metric("memory_disconnects_total") > Some(0));
+    Client::guest(route).purge("work").unwrap();
+}
+
+#[test]
+fn unread_input_behind_a_backup_does_not_keep_the_traffic_of_others_in_memory() {
+    let cluster = Cluster::start_with(|settings| configure(settings, &[]));
+    let (primary, route) = (&cluster.brokers[cluster.primary()], cluster.brokers[cluster.backups()[0]].amqp());
+    primary.add_vhost("other");
+    let (mut other, mut blocked) = (neighbour(route).publishing_to("calm"), open_forty(route));
+    cluster.understudy(&["limit", "set", "--vhost", "/", "max-stored-bytes", "0"]).unwrap();
+    primary.await_log("publishers are blocked");
+    let before = peak_bytes(primary);
+    for number in 0..1500 {
+        blocked[number % 40].send(&message("", 20));
+        other.publish_confirmed("unroutable", vec![0; 30_000]).unwrap();
+    }
+    assert_growth_below(primary, before, 12);
+}
+
+#[test]
+fn a_backup_forwards_everything_that_a_client_sent_before_it_hung_up() {
+    let cluster = Cluster::start_with(|settings| configure(settings, &[]));
+    let (mut client, route) = (cluster.client().publishing_to("work"), cluster.brokers[cluster.backups()[0]].amqp());
+    (0..20).for_each(|_| open(route).send(&message("work", 1000).repeat(200)));
+    await_true("every message arrives", || client.declare("work").unwrap().message_count == 20 * 200);
 }
 
 #[test]
@@ -338,21 +366,28 @@ fn open(route: SocketAddr) -> Raw {
 
 /// Publishers that have each announced an unroutable message of 1 MB, which together exceed the share.
 fn begin_messages(route: SocketAddr) -> Vec<Raw> {
-    announce(open_forty(route), false)
+    announce(open_forty(route))
 }
 
-fn announce(publishers: Vec<Raw>, may_be_closed: bool) -> Vec<Raw> {
+fn announce(publishers: Vec<Raw>) -> Vec<Raw> {
     let select = method(1, confirm::Select { no_wait: false });
     let begin = [select, method(1, basic::Publish::default()), frame(HEADER, 1, &header(1_000_000))].concat();
     let publisher = |mut raw: Raw| {
         raw.send(&begin);
-        raw.methods_until(1, |method| {
-            matches!(method, Method::ConfirmSelectOk(_))
-                || may_be_closed && matches!(method, Method::ConnectionClose(_))
-        });
+        raw.methods_until(1, |method| matches!(method, Method::ConfirmSelectOk(_)));
         raw
     };
     publishers.into_iter().map(publisher).collect()
+}
+
+fn finish_message(mut publisher: Raw) {
+    publisher.send(&frame(BODY, 1, &[0; 100_000]).repeat(10));
+    publisher.methods_until(1, |method| matches!(method, Method::BasicAck(_)));
+}
+
+fn message(queue: &str, bytes: u16) -> Vec<u8> {
+    let publish = method(1, basic::Publish { routing_key: short(queue), ..Default::default() });
+    [publish, frame(HEADER, 1, &header(bytes.into())), frame(BODY, 1, &vec![0; bytes.into()])].concat()
 }
 
 fn open_forty(route: SocketAddr) -> Vec<Raw> {

@@ -3,6 +3,7 @@
 use understudy_net::memory::{Direction, NoRoom, Objects, Share, Weights};
 use understudy_protocol::{ChannelId, FieldTable, Method, MethodId, ReplyCode, channel, connection};
 use understudy_session::{Fault, SessionEvent};
+use understudy_sockets::SocketAccount;
 
 use super::Connection;
 
@@ -13,6 +14,7 @@ const TRANSLATED_WEIGHTS: Weights = Weights::new(20 << 10, 2300, 2300);
 impl Connection {
     /// Returns whether the connection is admitted.
     pub(super) fn join_account(&mut self, virtual_host: &str) -> bool {
+        SocketAccount::of_process().assign(self.peer, virtual_host);
         let tenant = self.shared.buffers.tenant(virtual_host);
         self.to_broker = Share::new(tenant.clone(), Direction::ToBroker);
         self.to_client = Share::new(tenant, Direction::ToClient);

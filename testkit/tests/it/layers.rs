@@ -11,7 +11,7 @@ const CORE: &str = "bounds work memory context command effect error arguments de
 /// The components come before the type `Primary`, so they cannot use it.
 const PRIMARY: &str = "records session consumers features Primary flows methods resume group admin";
 const BROKER: &str = "parent process_memory inspect config resources shared_store seal_mark open_log kubernetes metrics handle \
-                      event_loop journal_thread checkpoint_thread core_thread lease_requests auth peers elector node_io admin group links \
+                      event_loop journal_thread checkpoint_thread core_thread lease_requests tunnel auth peers elector node_io admin group links \
                       control inactive amqp management http grpc_ports runtimes run";
 const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology group controller http leader";
 const CLI: &str = "progress output prompt private_file object_storage backup_file arguments control kubernetes fake_api local summary commands";

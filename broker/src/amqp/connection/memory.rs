@@ -21,7 +21,7 @@ use super::submitted::Submitted;
 use crate::amqp::flow_control::Admission;
 use crate::amqp::relay_windows::RelayWindow;
 use crate::links::FORWARDER_PROPERTY;
-use crate::peers::RELAY_BUFFER_BYTES;
+use crate::tunnel::SEGMENT_BYTES;
 
 /// Measured as the growth of the primary's resident memory.
 const WEIGHTS: Weights = Weights::new(14 << 10, 1000, 1000);
@@ -30,6 +30,9 @@ const TRANSLATED_WEIGHTS: Weights = Weights::new(46 << 10, 3000, 3000);
 
 /// A command takes a place in two growing lists, which for a small message is several times its size on the wire.
 const COMMAND_BYTES: usize = (size_of::<Event>() + size_of::<(ChannelId, Command)>()) * 3 / 2;
+
+/// The segments of a proxied client that are being filled and encoded.
+const TUNNEL_OUTPUT_BYTES: usize = 3 * SEGMENT_BYTES;
 
 /// Less input or output than this is not charged, so that a small message touches no shared counter.
 const MIN_CHARGE_BYTES: usize = 4 << 10;
@@ -323,7 +326,7 @@ impl Connection {
             meter.excess_reply_bytes.store(0, Ordering::Relaxed);
             return allowance;
         }
-        meter.backlog.set(backlog + usize::from(is_relayed) * backlog.min(RELAY_BUFFER_BYTES));
+        meter.backlog.set(backlog + usize::from(is_relayed) * backlog.min(TUNNEL_OUTPUT_BYTES));
         if let Some(since) = memory.unread.since(!self.protocol.output().is_empty()) {
             allowance.wake_by(since + self.amqp.unread_timeout());
             let has_excess: bool = meter.excess_reply_bytes.load(Ordering::Relaxed) > EXCESS_REPLY_BYTES;
@@ -344,8 +347,7 @@ impl Connection {
         let holds_input = self.registered && whole + partial + awaited >= MIN_CHARGE_BYTES;
         let is_blocked = holds_input && self.admission() == Admission::Blocked;
         let memory = &mut self.memory;
-        let fills_relay = self.peer.via.is_some() && (is_blocked || memory.waits_since.is_some());
-        let buffers = buffer_bytes + usize::from(fills_relay) * RELAY_BUFFER_BYTES;
+        let buffers = if memory.excuse.is_none() { self.peer.input_bytes(buffer_bytes) } else { buffer_bytes };
         memory.held = if !holds_input {
             Held::default().with_buffers(buffers)
         } else if self.is_in_process || memory.excuse.is_some() {
@@ -376,7 +378,9 @@ impl Connection {
             let text = format!("an incomplete message has held up others for {timeout:?}: {usage}; send it faster");
             self.close_for_memory(&text, MethodId::NONE);
         }
-        if let Err(text) = self.memory.relay_window.review(&self.amqp.relay_windows, &self.memory.input) {
+        if let Err(text) =
+            self.memory.relay_window.review(&self.amqp.relay_windows, self.memory.input.tenant(), &self.peer)
+        {
             self.shed(&text);
         }
         self.shed_if_needed();

@@ -1,6 +1,8 @@
 //! The two decisions of the AMQP handshake: authenticating the client, and admitting it to a virtual host. The protocol
 //! state machine buffers any input that arrives meanwhile.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use understudy_core::{ConnectionId, ConnectionInfo};
@@ -9,10 +11,15 @@ use understudy_node::ClientEvent;
 use understudy_protocol::extension::Extension;
 use understudy_protocol::{Method, ReplyCode, connection, discovery, envelope, sasl};
 use understudy_record::ShortStr;
+use understudy_sockets::SocketAccount;
 
 use super::{Connection, Declaring};
 use crate::auth::{Admitted, Refused};
 use understudy_node::wire;
+
+/// For a virtual host whose clients are being disconnected for their unread data. They would fill new buffers at once, and a
+/// gateway resumes its sessions before their old connections have ended.
+const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
 impl Connection {
     pub(super) async fn authenticate(&mut self, mechanism: &ShortStr, response: Bytes) {
@@ -62,16 +69,14 @@ impl Connection {
     }
 
     pub(super) async fn open(&mut self, virtual_host: &ShortStr) {
+        self.peer.assign_socket(&virtual_host.to_text());
         if !self.is_resuming() && self.needs_proxy(virtual_host).await {
             self.proxied = Some(virtual_host.detached());
             self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.links));
             return;
         }
-        if self.peer.via.is_some()
-            && !self.is_resuming()
-            && let Err(text) = self.amqp.relay_windows.admit(&virtual_host.to_text()).await
-        {
-            return self.close_for_memory(&text, connection::Open::ID);
+        if !self.is_own_link() && SocketAccount::of_process().has_just_disconnected(&virtual_host.to_text()) {
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
         let Ok(place) = (!self.is_pull()).then(|| self.amqp.places.clone().try_acquire_owned()).transpose() else {
             let text = format!(
