@@ -61,15 +61,18 @@ pub(super) struct Grace {
 }
 
 impl Grace {
-    /// `unreclaimable` are the bytes that can cause an OOM kill.
+    /// `unreclaimable` are the bytes that can cause an OOM kill. They exclude the program's code, so no alarm starts for a
+    /// small excess that is only code.
     pub(super) fn filter(
         &mut self,
         alarm: Option<Shortage>,
         unreclaimable: u64,
         marks: &Watermarks,
     ) -> Option<Shortage> {
+        let is_harmless = |it: Shortage| unreclaimable <= it.watermark && it.bytes <= marks.urgent_memory();
         self.used_samples = match alarm {
             None => 0,
+            Some(alarm) if self.used_samples <= GRACE_SAMPLES && is_harmless(alarm) => 0,
             Some(_) if unreclaimable > marks.urgent_memory() => u8::MAX,
             Some(_) => self.used_samples.saturating_add(1),
         };
@@ -146,6 +149,14 @@ mod tests {
             u8::from(alarms.memory.is_some())
         });
         assert_eq!(raised, [0, 0, 0, 0, 0, 0, 1, 1, 0, 1, 1]);
+    }
+
+    #[test]
+    fn the_programs_code_starts_no_alarm_unless_it_leaves_too_little_room() {
+        for (resident, unreclaimable, expected) in [(890, 800, false), (890, 801, true), (901, 500, true)] {
+            let (alarm, mut grace) = (after(Alarms::default(), &using(resident), &marks()).memory, Grace::default());
+            assert_eq!((0..10).any(|_| grace.filter(alarm, unreclaimable, &marks()).is_some()), expected, "{resident}");
+        }
     }
 
     #[test]

@@ -75,9 +75,6 @@ impl Connection {
             self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.links));
             return;
         }
-        if !self.is_own_link() && SocketAccount::of_process().has_just_disconnected(&virtual_host.to_text()) {
-            tokio::time::sleep(RECONNECT_DELAY).await;
-        }
         let Ok(place) = (!self.is_pull()).then(|| self.amqp.places.clone().try_acquire_owned()).transpose() else {
             let text = format!(
                 "connection refused: node connection limit ({}) is reached",
@@ -88,6 +85,9 @@ impl Connection {
         };
         if let Err(refusal) = self.join_account(virtual_host) {
             return self.close_for_memory(&refusal.to_string(), connection::Open::ID);
+        }
+        if !self.is_own_link() && SocketAccount::of_process().has_just_disconnected(&virtual_host.to_text()) {
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
         (self.place, self.declaring) = (place, Declaring::new(virtual_host.detached()));
         self.id.0 += self.id_range().0;
