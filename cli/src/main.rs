@@ -29,7 +29,8 @@ use commands::{admin, completion, demo, dev, logs, overrides, perf, report, stat
 
 fn main() -> ExitCode {
     let version = option_env!("UNDERSTUDY_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION"));
-    let matches = Arguments::command().version(version).get_matches();
+    let words = arguments::with_connection_flags_last(std::env::args_os().collect());
+    let matches = Arguments::command().version(version).get_matches_from(words);
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     run(arguments.command).unwrap_or_else(|error| {
         eprintln!("{}: {}", arguments::bin_name(), escape(&format!("{error:#}")));

@@ -1,5 +1,6 @@
 //! Arguments of the commands that operate a running cluster, and the Kubernetes connection flags.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -17,6 +18,24 @@ pub(crate) struct KubeOptions {
     /// Path of the kubeconfig file (default: KUBECONFIG, or else ~/.kube/config)
     #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
+}
+
+/// kubectl accepts its connection flags before the command. This moves them behind it, where they are declared.
+pub(crate) fn with_connection_flags_last(mut words: Vec<OsString>) -> Vec<OsString> {
+    const FLAGS: [&str; 4] = ["-n", "--namespace", "--context", "--kubeconfig"];
+    let mut command: usize = 1;
+    while let Some(word) = words.get(command).map(|word| word.to_string_lossy()) {
+        command += match word.split('=').next() {
+            _ if FLAGS.contains(&&*word) => 2,
+            Some(name) if FLAGS.contains(&name) || name.starts_with("-n") => 1,
+            _ => break,
+        };
+    }
+    let end: usize = words.iter().position(|word| word == "--").unwrap_or(words.len());
+    if command < end {
+        words[1..end].rotate_left(command - 1);
+    }
+    words
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -242,6 +242,23 @@ mod tests {
     }
 
     #[test]
+    fn connection_flags_may_precede_the_command() {
+        let parse = |line: &str| {
+            let words = with_connection_flags_last(line.split(' ').map(Into::into).collect());
+            Arguments::try_parse_from(words).map(|it| format!("{it:?}"))
+        };
+        for flags in ["-n shop", "-nshop --context=a", "--kubeconfig k --namespace status"] {
+            for (command, rest) in
+                [("force", " orders orders-1"), ("force", " -- orders orders-1"), ("queue list", " --cluster orders")]
+            {
+                let expected = parse(&format!("understudy {command} {flags}{rest}")).unwrap();
+                assert_eq!(parse(&format!("understudy {flags} {command}{rest}")).unwrap(), expected);
+            }
+        }
+        assert!(parse("understudy -n").is_err());
+    }
+
+    #[test]
     fn switchover_accepts_yes_only_with_force() {
         let parse = |line: &str| Arguments::try_parse_from(line.split(' '));
         assert!(parse("understudy switchover --dir x dev-1").is_ok());
