@@ -25,24 +25,40 @@ pub(super) fn pod_template(made: PodTemplateSpec, over: &PodTemplate) -> serde_j
     }
     let mut template = serde_json::to_value(made)?;
     if let Some(spec) = &over.spec {
-        merge(&mut template["spec"], spec, None);
+        merge(&mut template["spec"], spec, "spec");
     }
     let metadata = serde_json::to_value(&over.metadata)?;
-    merge(&mut template["metadata"], &metadata, None);
+    merge(&mut template["metadata"], &metadata, "metadata");
     serde_json::from_value(template)
 }
 
-/// Null takes away. `list_key`: what tells items apart, where both are lists.
-fn merge(into: &mut Value, over: &Value, list_key: Option<&str>) {
+/// The fields of which an object in `field` may have only one.
+fn alternatives(field: &str) -> &'static [&'static str] {
+    match field {
+        "livenessProbe" | "readinessProbe" | "startupProbe" | "preStop" => {
+            &["exec", "grpc", "httpGet", "sleep", "tcpSocket"]
+        }
+        "env" => &["value", "valueFrom"],
+        _ => &[],
+    }
+}
+
+/// Null removes a field. `field` is the name under which both values, or their lists, stand.
+fn merge(into: &mut Value, over: &Value, field: &str) {
+    let list_key = KEYED_LISTS.iter().find(|(list, _)| *list == field).map(|(_, key)| *key);
     match (into, over) {
         (Value::Object(into), Value::Object(over)) => {
+            if let Some(chosen) =
+                alternatives(field).iter().find(|name| over.get(**name).is_some_and(|it| !it.is_null()))
+            {
+                into.retain(|name, _| name == chosen || !alternatives(field).contains(&name.as_str()));
+            }
             for (name, value) in over {
                 if value.is_null() {
                     into.remove(name);
                     continue;
                 }
-                let key = KEYED_LISTS.iter().find(|(list, _)| list == name).map(|(_, key)| *key);
-                merge(into.entry(name.clone()).or_insert(Value::Null), value, key);
+                merge(into.entry(name.clone()).or_insert(Value::Null), value, name);
             }
         }
         (Value::Array(into), Value::Array(over)) if list_key.is_some() => {
@@ -50,7 +66,7 @@ fn merge(into: &mut Value, over: &Value, list_key: Option<&str>) {
             for item in over {
                 let same = into.iter_mut().find(|there| there.get(key).is_some() && there.get(key) == item.get(key));
                 match same {
-                    Some(there) => merge(there, item, None),
+                    Some(there) => merge(there, item, field),
                     None => into.push(item.clone()),
                 }
             }
@@ -138,6 +154,17 @@ mod tests {
               }
             }"#]]
         .assert_eq(&format!("{merged:#}"));
+    }
+
+    #[test]
+    fn another_handler_or_source_replaces_the_operators() {
+        let probe = json!({"httpGet": {"port": 1}, "periodSeconds": 2});
+        let mut made = json!({"livenessProbe": probe, "startupProbe": probe, "env": [{"name": "A", "valueFrom": {}}]});
+        let env = json!([{"name": "A", "value": "1"}]);
+        let over = json!({"livenessProbe": {"tcpSocket": {"port": 3}}, "startupProbe": {"httpGet": {}}, "env": env});
+        merge(&mut made, &over, "containers");
+        let replaced = json!({"tcpSocket": {"port": 3}, "periodSeconds": 2});
+        assert_eq!(made, json!({"livenessProbe": replaced, "startupProbe": probe, "env": env}));
     }
 
     #[test]
