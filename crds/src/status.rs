@@ -55,7 +55,7 @@ pub struct BrokerClusterStatus {
     pub replica_statuses: Vec<ReplicaStatus>,
     /// Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
     /// `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true.
-    /// `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed` and
+    /// `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed`, `SpecPlausible` and
     /// `ScheduledBackupSucceeded` are present only while false.
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]

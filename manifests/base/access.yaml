@@ -116,7 +116,8 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, watch, create, patch, delete]
-  # `delete`: only for spec.failover.replaceLostBackups. `get` and `create`: only for spec.restore and spec.mode.
+  # `delete`: only for spec.failover.replaceLostBackups and spec.storage.retention.whenScaled.
+  # `get` and `create`: only for spec.restore and spec.mode.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, create, patch, delete]

@@ -15,7 +15,7 @@ use crate::amount::Amount;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Gateway {
-    /// Number of gateway pods. Default: `2`.
+    /// Number of gateway pods. An autoscaler or `kubectl scale` may run more. Default: `2`.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 1, max = 100))]
     pub replicas: i32,

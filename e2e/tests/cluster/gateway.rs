@@ -14,12 +14,14 @@ use kube::api::{ListParams, LogParams, PostParams};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use understudy_crds::MAINTENANCE_ANNOTATION;
 use understudy_e2e::{
     Aftermath, Cluster, Failure, Goal, Load, Outage, RATE, Row, eventually, kill_process, lead_from, node_of,
     operator_node, with_temp_ns,
 };
 use understudy_loadgen::Tls;
 
+use crate::mistakes::condition;
 use crate::{PATIENCE, recovered, small};
 
 const NAME: &str = "orders-gateway";
@@ -52,6 +54,27 @@ async fn a_rolling_update_disconnects_nobody() {
         ensure!(now == gateways && now.len() == 2, "the gateways were {gateways:?} and are {now:?}");
         let (scenario, gap) = ("gateway: rolling update (longest pause)", aftermath.longest_silence);
         Row { scenario, failure, gap, goal: Goal::Switchover }.write(&aftermath.account, &status)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn gateways_wait_for_the_end_of_maintenance() {
+    with_temp_ns("gateway_maintenance", |space| async move {
+        let cluster = space.ready_cluster(with_gateways(1)).await?;
+        let load = Load::start_patient(&cluster.gateway_target().await?, "work").await?;
+        let before = gateway_uids(&cluster).await?;
+        cluster.annotate(MAINTENANCE_ANNOTATION, Some("on")).await?;
+        cluster.patch(json!({ "gateway": { "podTemplate": { "metadata": { "labels": { "team": "a" } } } } })).await?;
+        condition(&cluster, "Ready", "Maintenance", "the gateways are outdated").await?;
+        load.confirms(RATE * 5, PATIENCE).await?;
+        undisturbed(load).await?;
+        ensure!(gateway_uids(&cluster).await? == before, "a gateway was started during maintenance");
+        cluster.annotate(MAINTENANCE_ANNOTATION, None).await?;
+        cluster.ready().await?;
+        ensure!(gateway_uids(&cluster).await? != before, "the gateway was not replaced");
+        Ok(())
     })
     .await;
 }

@@ -38,6 +38,7 @@ mod shared_store;
 mod standby;
 mod stopped;
 mod switchover;
+mod tampering;
 mod topology;
 mod twenty;
 mod upgraded;

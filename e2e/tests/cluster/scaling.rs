@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{Api, EvictParams, ListParams};
+use kube::api::{Api, DeleteParams, EvictParams, ListParams, PostParams};
 use serde_json::json;
 use understudy_e2e::{Cluster, Cordon, Failure, Goal, Load, RATE, Row, eventually, lead_from, node_of, with_temp_ns};
 
+use crate::mistakes::condition;
 use crate::{PATIENCE, recovered, small};
 
 /// An eviction that may be is made in less.
@@ -68,6 +69,30 @@ async fn scaled_down_and_up_with_the_primary_among_those_that_go() {
         let gap = aftermath.longest_silence;
         Row { scenario: "scaled 3 to 2 to 3 (longest silence)", failure, gap, goal: Goal::None }
             .write(&aftermath.account, &status)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn a_single_broker_keeps_confirming_until_its_first_backup_is_in_sync() {
+    with_temp_ns("scaled_up", |space| async move {
+        let mut spec = small();
+        spec["replicas"] = json!(1);
+        let cluster = space.ready_cluster(spec).await?;
+        let load = Load::start(&cluster.target().await?, "work").await?;
+        // The quota keeps the backups out, as a long catch-up would.
+        let quota = json!({ "metadata": { "name": "one" }, "spec": { "hard": { "pods": "1" } } });
+        cluster.api::<ResourceQuota>().create(&PostParams::default(), &serde_json::from_value(quota)?).await?;
+        cluster.patch(json!({ "replicas": 3 })).await?;
+        condition(&cluster, "Stalled", "PodsRefused", "quota").await?;
+        // Longer than new settings take to reach the broker.
+        load.confirms(RATE * 10, PATIENCE).await?;
+        condition(&cluster, "Durable", "InSync", "minInSync is 1").await?;
+        cluster.api::<ResourceQuota>().delete("one", &DeleteParams::default()).await?;
+        condition(&cluster, "Durable", "InSync", "minInSync is 2").await?;
+        cluster.ready().await?;
+        load.finish().await.map(drop)
     })
     .await;
 }

@@ -1,6 +1,6 @@
 //! The Kubernetes controller: reconciles a cluster, then passes the result to its supervisor, which writes the status.
 //! It runs when the BrokerCluster or one of its objects changes, and periodically. There is no finalizer: the
-//! BrokerCluster owns all objects except the volumes, which are kept.
+//! BrokerCluster owns all objects except the volumes that are to be kept.
 //!
 //! A supervisor starts as soon as the spec has been valid once and certificates exist, even if other objects failed.
 //! If the spec becomes invalid, the supervisor keeps the last valid one and follows the current annotations. Failures
@@ -27,7 +27,7 @@ use crate::model::assignment::{Assignment, ClusterKey};
 use crate::reconcile::build::VerifiedCredentials;
 use crate::reconcile::failures::{Complaints, Failures, RESYNC_AFTER, ReconcileError};
 use crate::reconcile::validate::{Defaults, go_on, validate};
-use crate::reconcile::{Reconciled, reconcile_objects, triggers};
+use crate::reconcile::{Origin, Reconciled, reconcile_objects, triggers};
 use crate::supervisor::Supervisors;
 use crate::{group, status, topology};
 
@@ -108,7 +108,7 @@ async fn stopped_before_listing(ending: impl Future<Output = ()>, clusters: &Sto
     }
 }
 
-/// Deleted clusters are not reconciled any more, so their tasks are ended here.
+/// Deleted clusters are not reconciled any more, so their tasks are ended here. The others learn their stored status.
 async fn sweep(context: &Context, clusters: &Store<Stored>) {
     if clusters.wait_until_ready().await.is_err() {
         return;
@@ -125,6 +125,7 @@ async fn sweep(context: &Context, clusters: &Store<Stored>) {
             })
             .collect();
         context.supervisors.retain(&existing);
+        clusters.state().iter().flat_map(|it| &it.0).for_each(|cluster| context.supervisors.note_stored(cluster));
         let uids = existing.iter().map(|(_, uid)| uid.as_str()).collect();
         context.verified.keep_only(&uids);
         context.complaints.keep_only(&uids);
@@ -159,6 +160,7 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
     };
     let mut status = cluster.0.as_ref().ok().and_then(|cluster| status::own(object, cluster.status.clone()));
     let mut errors = Vec::new();
+    let is_valid: bool = valid.is_ok();
     let target = match valid {
         Ok(target) => target,
         Err(invalid) => {
@@ -171,7 +173,9 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
     errors.extend(target.cluster.mistakes.iter().cloned().map(ReconcileError::from));
     let limits = || context.supervisors.scale_limits(&target.cluster);
     let has_epoch = status.as_ref().is_some_and(|status| status.epoch.is_some());
-    let reconciled = reconcile_objects(&context.client, target.clone(), has_epoch, &context.verified, limits);
+    let sets_min_in_sync: bool = cluster.0.as_ref().is_ok_and(|cluster| cluster.spec.min_in_sync.is_some());
+    let origin = Origin { has_epoch, is_valid, sets_min_in_sync };
+    let reconciled = reconcile_objects(&context.client, target.clone(), origin, &context.verified, limits);
     let reconciled = tokio::time::timeout(context.deadline, reconciled).await;
     match reconciled.unwrap_or(Err(ReconcileError::TimedOut(context.deadline))) {
         Ok(Reconciled { target, applied, failed, again_after }) => {
@@ -230,5 +234,7 @@ fn retry(cluster: Arc<Stored>, failures: &Failures, context: Arc<Context>) -> Ac
     Action::requeue(failures.pause(lasted))
 }
 
+#[cfg(test)]
+mod scaling_tests;
 #[cfg(test)]
 mod tests;

@@ -11,11 +11,11 @@ use crate::reconcile::build::build;
 use crate::reconcile::dereference::dereference;
 use http::Method;
 
-const CLUSTER: &str = "/apis/understudy.dev/v1alpha1/namespaces/shop/brokerclusters/orders";
+pub(super) const CLUSTER: &str = "/apis/understudy.dev/v1alpha1/namespaces/shop/brokerclusters/orders";
 const BUDGET: &str = "/apis/policy/v1/namespaces/shop/poddisruptionbudgets/orders";
-const SET: &str = "/apis/apps/v1/namespaces/shop/statefulsets/orders";
+pub(super) const SET: &str = "/apis/apps/v1/namespaces/shop/statefulsets/orders";
 
-fn object(uid: &str, annotations: Value, spec: Value) -> Value {
+pub(super) fn object(uid: &str, annotations: Value, spec: Value) -> Value {
     json!({
         "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster", "spec": spec,
         "metadata": {"name": "orders", "namespace": "shop", "uid": uid, "generation": 2, "annotations": annotations},
@@ -36,7 +36,7 @@ fn api() -> FakeApi {
 }
 
 /// An operator that has just begun.
-fn operator(api: &FakeApi) -> Arc<Context> {
+pub(super) fn operator(api: &FakeApi) -> Arc<Context> {
     let client = api.client();
     Arc::new(Context {
         client: client.clone(),
@@ -52,7 +52,7 @@ fn assigned(operator: &Context) -> Option<Assignment> {
     operator.supervisors.assigned(&("shop".into(), "orders".into()))
 }
 
-fn reason(result: Result<Action, Failures>) -> Option<&'static str> {
+pub(super) fn reason(result: Result<Action, Failures>) -> Option<&'static str> {
     result.err().and_then(|failures| failures.problem()).map(|problem| problem.reason)
 }
 

@@ -106,7 +106,7 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
         backups.clone_from(&recent.shared.backup);
         spreading = pass.spread().await;
         next.gateway = gateways::describe(&spec.shared, recent.shared.gateways.as_ref());
-        let waits = gateways::waits_for(&spec.shared, recent.shared.gateways.as_ref());
+        let waits = gateways::waits_for(&spec.shared, recent.shared.gateways.as_ref(), now.as_second());
         gateway_problem = waits.map(|(reason, message)| Problem { reason, message });
         // While anything is missing, the next pass reads everything again.
         let is_complete = recent.shared.user_version.is_some() && gateway_problem.is_none();

@@ -109,7 +109,7 @@ pub struct Gateways {
     /// Number of pods that are not terminating.
     pub pods: i32,
     pub ready: i32,
-    /// Every pod has the Deployment's latest template.
+    /// Every pod has the Deployment's latest template, and none is surplus.
     pub is_updated: bool,
     pub image: Option<String>,
     /// Why the Deployment controller cannot create pods or finish a rolling update.

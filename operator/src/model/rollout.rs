@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use understudy_crds::Timestamp;
+use understudy_crds::{Timestamp, ValidatedCluster};
 use understudy_record::ReplicaName;
 
 /// The state of one pod in the spec.
@@ -80,6 +80,38 @@ pub(crate) enum Suspension {
     Window {
         next: i64,
     },
+}
+
+impl Suspension {
+    /// `unix_now` is in seconds since 1970.
+    pub(crate) fn of(cluster: &ValidatedCluster, unix_now: i64) -> Option<Self> {
+        if cluster.orders.paused {
+            return Some(Self::Paused);
+        }
+        if cluster.orders.maintenance {
+            return Some(Self::Maintenance);
+        }
+        Some(Self::Window { next: cluster.update_windows.closed_until(unix_now)? })
+    }
+
+    /// Gateways of which none is ready do not wait for a window, because the update may repair them.
+    pub(crate) fn of_gateways(cluster: &ValidatedCluster, ready: i32, unix_now: i64) -> Option<Self> {
+        Self::of(cluster, unix_now).filter(|it| ready > 0 || !matches!(it, Self::Window { .. }))
+    }
+
+    /// Reason and message for the `Ready` condition. `outdated` says which pods wait.
+    pub(crate) fn text(self, outdated: impl fmt::Display) -> (&'static str, String) {
+        match self {
+            Self::Paused => ("Paused", format!("{outdated} outdated; reconciliation is paused")),
+            Self::Maintenance => {
+                ("Maintenance", format!("{outdated} outdated; rolling updates are suspended during maintenance"))
+            }
+            Self::Window { next } => {
+                let next = Timestamp::from_unix_ms(next.saturating_mul(1000));
+                ("OutsideWindow", format!("{outdated} outdated; the next maintenance window begins at {next}"))
+            }
+        }
+    }
 }
 
 /// The constraints on a rollout.
@@ -171,16 +203,7 @@ impl RolloutStep {
                      it. Clients cannot connect until it has restarted"
                 ),
             )),
-            Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Paused }) => {
-                Some(("Paused", format!("{outdated} outdated; reconciliation is paused")))
-            }
-            Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Maintenance }) => {
-                Some(("Maintenance", format!("{outdated} outdated; rolling updates are suspended during maintenance")))
-            }
-            Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Window { next } }) => {
-                let next = Timestamp::from_unix_ms(next.saturating_mul(1000));
-                Some(("OutsideWindow", format!("{outdated} outdated; the next maintenance window begins at {next}")))
-            }
+            Self::Hold(RolloutHold::Suspended { outdated, suspension }) => Some(suspension.text(outdated)),
             Self::Hold(RolloutHold::MinInSync { in_sync, min_in_sync }) => Some((
                 "RollHeld",
                 format!(

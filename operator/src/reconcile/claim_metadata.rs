@@ -22,7 +22,7 @@ pub async fn update(
         return None;
     }
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.namespace);
-    for claim in claims.iter().filter(|claim| is_data_claim(cluster, claim)) {
+    for claim in claims.iter().filter(|claim| ordinal(cluster, claim).is_some()) {
         let Some(patch) = patch(cluster, claim) else { continue };
         let name = claim.name_any();
         match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
@@ -37,11 +37,10 @@ pub async fn update(
     None
 }
 
-/// Includes the claims that a scale-down has retained.
-fn is_data_claim(cluster: &ValidatedCluster, claim: &PersistentVolumeClaim) -> bool {
+/// The ordinal of the replica whose claim this is, even if a scale-down has removed it. `None` for a deleted claim.
+pub(super) fn ordinal(cluster: &ValidatedCluster, claim: &PersistentVolumeClaim) -> Option<u8> {
     let prefix = Names::of(&cluster.name).claim(&format!("{}-", cluster.name));
-    let is_named = claim.name_any().strip_prefix(&prefix).is_some_and(|ordinal| ordinal.parse::<u8>().is_ok());
-    is_named && claim.metadata.deletion_timestamp.is_none()
+    claim.name_any().strip_prefix(&prefix)?.parse().ok().filter(|_| claim.metadata.deletion_timestamp.is_none())
 }
 
 fn patch(cluster: &ValidatedCluster, claim: &PersistentVolumeClaim) -> Option<Value> {

@@ -84,6 +84,7 @@ pub(super) fn summarize(deployment: &Deployment) -> Gateways {
     let status = deployment.status.clone().unwrap_or_default();
     let is_seen = status.observed_generation.is_some() && status.observed_generation == deployment.metadata.generation;
     let (pods, updated) = (status.replicas.unwrap_or(0), status.updated_replicas.unwrap_or(0));
+    let wanted: Option<i32> = deployment.spec.as_ref().and_then(|spec| spec.replicas);
     let condition = |kind: &str, value: &str| {
         let is_it = |condition: &&DeploymentCondition| condition.type_ == kind && condition.status == value;
         status.conditions.iter().flatten().find(is_it)?.message.clone()
@@ -91,7 +92,7 @@ pub(super) fn summarize(deployment: &Deployment) -> Gateways {
     Gateways {
         pods,
         ready: status.ready_replicas.unwrap_or(0),
-        is_updated: is_seen && updated == pods,
+        is_updated: is_seen && updated == pods && wanted.is_none_or(|wanted| pods <= wanted),
         image: pod_spec(deployment).and_then(container).and_then(|container| container.image.clone()),
         failure: condition("ReplicaFailure", "True").or_else(|| condition("Progressing", "False")).filter(|_| is_seen),
     }

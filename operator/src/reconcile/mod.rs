@@ -11,9 +11,11 @@ mod earlier;
 pub(crate) mod failures;
 mod gateways;
 mod grow;
+mod in_sync;
 pub(crate) mod ownership;
 mod recreate;
 mod restore;
+mod retention;
 pub(crate) mod shared;
 mod standby;
 pub(crate) mod triggers;
@@ -38,10 +40,22 @@ use crate::model::scale_down::{ScaleLimits, replicas_for_now, room_for};
 
 /// Requeue interval while pods are missing, to refresh the reason.
 const PODS_MISSING_AFTER: Duration = Duration::from_secs(10);
+/// Requeue interval while a claim or the default `minInSync` waits for the in-sync set, which is not watched here.
+const IN_SYNC_AFTER: Duration = Duration::from_secs(10);
 /// Requeue interval after a claim was marked as restored. Claims are not watched.
 const RESTORED_AFTER: Duration = Duration::from_secs(1);
 /// Requeue interval while a scale-down waits, in case the supervisor's notification is lost.
 const HELD_AFTER: Duration = Duration::from_secs(30);
+
+/// What the BrokerCluster says beyond its [`Target`].
+#[derive(Clone, Copy)]
+pub(crate) struct Origin {
+    /// Its own status has an epoch.
+    pub(crate) has_epoch: bool,
+    /// Its spec is valid. Otherwise the target is the last valid one.
+    pub(crate) is_valid: bool,
+    pub(crate) sets_min_in_sync: bool,
+}
 
 /// The result of a complete or partial reconciliation.
 pub(crate) struct Reconciled {
@@ -52,7 +66,6 @@ pub(crate) struct Reconciled {
 }
 
 /// Brings the cluster's objects to `target`. Calls `limits` after reading the live objects, so that its answer is fresh.
-/// `has_epoch` says whether the cluster's own status has an epoch.
 ///
 /// # Errors
 /// If too little is known to supervise the cluster, the pods of this name may belong to another cluster, or
@@ -60,17 +73,20 @@ pub(crate) struct Reconciled {
 pub(crate) async fn reconcile_objects(
     client: &Client,
     mut target: Target,
-    has_epoch: bool,
+    origin: Origin,
     verified: &VerifiedCredentials,
     limits: impl FnOnce() -> ScaleLimits,
 ) -> Result<Reconciled, ReconcileError> {
     let mut observed = dereference(client, &target.cluster).await?;
-    observed.has_epoch = has_epoch;
+    observed.has_epoch = origin.has_epoch;
     let is_new = observed.stateful_set.is_none();
     match &observed.stateful_set {
         Some(set) => check_stateful_set(&target.cluster, set)?,
         None if target.cluster.orders.paused => {}
-        None => leave_behind(client, &target.cluster).await?,
+        None => {
+            leave_behind(client, &target.cluster).await?;
+            retention::check_earlier(&target.cluster, &observed.claims)?;
+        }
     }
     if standby::has_own_data(&target.cluster, &observed) {
         return Err(ReconcileError::StandbyHasData);
@@ -78,7 +94,13 @@ pub(crate) async fn reconcile_objects(
     target.definitions = observed.definitions.as_deref().map(given_definitions);
     let wanted = target.pods;
     target.pods = pods_for_now(&target, &observed, limits());
-    let mut built = build(&target, &observed, verified, OffsetDateTime::now_utc())?;
+    // The supervisor keeps the spec's value, so the cluster is not ready before the brokers have it.
+    let mut for_now: Target = target.clone();
+    if !origin.sets_min_in_sync {
+        for_now.cluster.min_in_sync = in_sync::default_minimum(client, &target.cluster).await?;
+    }
+    let now = OffsetDateTime::now_utc();
+    let mut built = build(&for_now, &observed, verified, now)?;
     let mut errors: Vec<ReconcileError> = observed.missing.drain(..).map(ReconcileError::from).collect();
     errors.extend(observed.gateways.missing.take().map(ReconcileError::from));
     errors.extend(observed.backups.missing.take().map(ReconcileError::from));
@@ -87,6 +109,11 @@ pub(crate) async fn reconcile_objects(
         built.objects.iter().any(|it| it.mode == Mode::Patch && it.resource.kind == "PersistentVolumeClaim");
     let restoring = built.restoring.take();
     errors.extend(built.failures.drain(..).map(ReconcileError::from));
+    // A spec that cannot be applied may say `Retain`.
+    let claims = if origin.is_valid { &observed.claims[..] } else { &[] };
+    let retained = retention::update(client, &target.cluster, observed.stateful_set.as_ref(), claims).await;
+    let awaits_set: bool = matches!(retained, Ok(true)) || for_now.cluster.min_in_sync < target.cluster.min_in_sync;
+    errors.extend(retained.err().map(ReconcileError::from));
     let (mut applied, mut failed) = match target.cluster.orders.paused {
         true => (leave_alone(built, observed.stateful_set), Vec::new()),
         false => apply(client, &target.cluster, built, observed.stateful_set).await,
@@ -112,11 +139,19 @@ pub(crate) async fn reconcile_objects(
         _ if is_held => HELD_AFTER,
         _ if marks_claim && errors.is_empty() && !target.cluster.orders.paused => RESTORED_AFTER,
         _ if is_restoring => PODS_MISSING_AFTER,
+        _ if awaits_set => IN_SYNC_AFTER,
         (true, _) => PODS_MISSING_AFTER,
         (false, true) => GIVEN_AFTER,
         (false, false) => RESYNC_AFTER,
     };
+    let again_after = again_after.min(until_gateway_window(&target.cluster, now.unix_timestamp()));
     Ok(Reconciled { target, applied, failed: errors, again_after })
+}
+
+/// No event announces the start of an update window, at which the gateways' Deployment must be resumed.
+fn until_gateway_window(cluster: &ValidatedCluster, unix_now: i64) -> Duration {
+    let opens_at = cluster.gateway.as_ref().and(cluster.update_windows.closed_until(unix_now));
+    opens_at.map_or(Duration::MAX, |at| Duration::from_secs(at.abs_diff(unix_now)))
 }
 
 /// A group reads its first set's Secret once for all sets, and annotates them when it changes.

@@ -25,11 +25,19 @@ pub(crate) fn is_owned_or_adoptable(cluster: &ValidatedCluster, metadata: &Objec
 /// Whether the cluster or group exists and is not being deleted. Call it after reading an object that has no owner. The
 /// operator's cache may not show an orphaning deletion yet, and the garbage collector would delete an object that was adopted then.
 pub(crate) async fn may_adopt(client: &Client, cluster: &ValidatedCluster) -> Result<bool, kube::Error> {
+    Ok(live_metadata(client, cluster).await?.is_some())
+}
+
+/// Reads the cluster or group past the cache. `None` if it is gone or being deleted.
+pub(super) async fn live_metadata(
+    client: &Client,
+    cluster: &ValidatedCluster,
+) -> Result<Option<ObjectMeta>, kube::Error> {
     let resource = match cluster.first_set {
         Some(_) => ApiResource::erase::<BrokerGroup>(&()),
         None => ApiResource::erase::<BrokerCluster>(&()),
     };
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &cluster.namespace, &resource);
     let live = api.get_metadata_opt(cluster.name.as_str()).await?.map(|live| live.metadata);
-    Ok(live.is_some_and(|live| live.uid.as_ref() == Some(&cluster.uid) && live.deletion_timestamp.is_none()))
+    Ok(live.filter(|live| live.uid.as_ref() == Some(&cluster.uid) && live.deletion_timestamp.is_none()))
 }

@@ -103,7 +103,9 @@ async fn steps(
     }
     observed.pods = brokers_if_tls_changes(client, cluster, &observed).await?;
     let mut failures = Vec::new();
-    for object in group::for_clients(target, first_set, login.as_ref(), &observed, &mut failures)? {
+    for object in
+        group::for_clients(target, first_set, login.as_ref(), &observed, OffsetDateTime::now_utc(), &mut failures)?
+    {
         match apply_object(client, cluster, &object).await {
             Ok(live) => shared.gateways = read_gateways(&object, live).or(shared.gateways.take()),
             Err(error) => errors.push(error.into()),

@@ -140,6 +140,9 @@ fn available(snapshot: &Snapshot<'_>) -> Verdict {
         );
     }
     match snapshot.decision {
+        Some(Decision::Wait { reason, .. }) if may_serve_unseen(snapshot, reason) => {
+            verdict(Unknown, reason.kind(), reason.to_string())
+        }
         Some(Decision::Blocked { reason }) => verdict(False, reason.kind(), blocked_text(reason, snapshot.epoch)),
         Some(Decision::Wait { reason: WaitReason::PrimaryHealthy { primary }, .. }) => {
             verdict(False, "PrimaryStarting", format!("{} was elected and is not serving yet", primary.name))
@@ -155,16 +158,22 @@ fn available(snapshot: &Snapshot<'_>) -> Verdict {
     }
 }
 
+/// Whether only the operator may have lost the primary, as with a wrong certificate or NetworkPolicy.
+fn may_serve_unseen(snapshot: &Snapshot<'_>, reason: &WaitReason) -> bool {
+    let (WaitReason::StillHeard { primary, .. } | WaitReason::NotHeard { primary }) = reason else { return false };
+    snapshot.seen(primary.name.as_str()).is_some_and(|seen| seen.pod.as_ref().is_some_and(|pod| pod.ready))
+}
+
 fn durable(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     use ConditionStatus::{False, True, Unknown};
     let verdict = |status, reason: &str, message| Verdict::new("Durable", status, reason, message);
     let (Some(lease), Some(primary)) = (snapshot.lease(), snapshot.serving()) else {
-        let status = if available.status == Unknown { Unknown } else { False };
-        return verdict(status, "NoPrimary", "no primary is serving, so no messages are confirmed".into());
+        return match available.status {
+            Unknown => verdict(Unknown, "NoPrimary", "the operator cannot tell whether a primary is serving".into()),
+            _ => verdict(False, "NoPrimary", "no primary is serving, so no messages are confirmed".into()),
+        };
     };
-    // What the primary goes by: it may not have taken up yet what the spec says now.
-    let needed = primary.settings.as_ref().map_or(snapshot.cluster.min_in_sync.into(), |own| own.min_in_sync);
-    let (in_sync, needed) = (lease.in_sync().len(), usize::try_from(needed).unwrap_or(usize::MAX));
+    let (in_sync, needed) = (lease.in_sync().len(), usize::from(snapshot.min_in_sync()));
     if in_sync < needed {
         let message = format!(
             "{in_sync} in sync, minInSync is {needed}: publishers get no confirms until more replicas are in sync"

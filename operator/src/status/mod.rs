@@ -12,6 +12,7 @@ mod pods;
 mod recovery_tests;
 mod remote;
 mod shared_store;
+mod spec_checks;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -326,6 +327,12 @@ impl Snapshot<'_> {
     /// The primary by the Lease, if it is heard and says that it is.
     pub(crate) fn serving(&self) -> Option<&wire::Status> {
         self.observed.serving(self.lease()?, self.now)
+    }
+
+    /// The primary's value, which may not be the spec's yet.
+    pub(crate) fn min_in_sync(&self) -> u8 {
+        let settings = self.serving().and_then(|primary| primary.settings.as_ref());
+        settings.map_or(self.cluster.min_in_sync, |own| u8::try_from(own.min_in_sync).unwrap_or(u8::MAX))
     }
 
     fn in_set(&self, name: &str, seen: Option<&ObservedReplica>) -> bool {

@@ -1,5 +1,8 @@
 //! The conditions that GitOps tools and platform teams rely on.
 
+use understudy_crds::ConditionStatus;
+use understudy_election::Loss;
+
 use super::new_warnings;
 use super::tests::Case;
 use crate::model::node::{NodeFacts, Nodes};
@@ -84,4 +87,16 @@ fn a_cluster_without_a_spare_replica_is_warned_of_drains() {
     assert_eq!(told(&case, "DrainTolerated"), None);
     case.cluster.min_in_sync = 3;
     assert!(told(&case, "DrainTolerated").unwrap().starts_with("NoSpareReplica"));
+}
+
+#[test]
+fn brokers_that_only_the_operator_cannot_reach_are_not_reported_as_down() {
+    for loss in [Loss::Reset, Loss::Silent] {
+        let mut case = Case::new();
+        (0..3).for_each(|ordinal| case.scene.observed.handle_lost(&name(ordinal), loss, case.scene.now));
+        case.scene.after(2000);
+        for condition in &case.assess(None, 0).conditions[..3] {
+            assert_eq!(condition.status, ConditionStatus::Unknown, "{condition:?}");
+        }
+    }
 }

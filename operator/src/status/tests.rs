@@ -162,10 +162,10 @@ fn the_primary_is_lost() {
     let mut case = Case::new();
     case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
     case.check(expect![[r#"
-        Available False PrimaryStillHeard: orders-1 can still reach primary orders-0
-        Ready False PrimaryStillHeard: orders-1 can still reach primary orders-0
-        Durable False NoPrimary: no primary is serving, so no messages are confirmed
-        Progressing True PrimaryStillHeard: orders-1 can still reach primary orders-0
+        Available Unknown PrimaryStillHeard: orders-1 can still reach primary orders-0
+        Ready Unknown PrimaryStillHeard: orders-1 can still reach primary orders-0
+        Durable Unknown NoPrimary: the operator cannot tell whether a primary is serving
+        Progressing Unknown PrimaryStillHeard: orders-1 can still reach primary orders-0
         ControlPlaneReachable Unknown NoPrimary: no primary is serving, so Lease renewals cannot be checked
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Reconciling True PrimaryStillHeard: orders-1 can still reach primary orders-0

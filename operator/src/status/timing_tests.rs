@@ -27,7 +27,7 @@ fn a_condition_keeps_its_time_until_it_turns() {
     let first = case.assess(None, 1_000);
     case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
     let second = case.assess(Some(&first), 2_000);
-    assert_eq!(second.conditions[0].status, ConditionStatus::False);
+    assert_eq!(second.conditions[0].status, ConditionStatus::Unknown);
     for now in &second.conditions {
         let before = first.conditions.iter().find(|before| before.kind == now.kind);
         let at = if before.is_some_and(|before| before.status == now.status) { 1_000 } else { 2_000 };

@@ -2,12 +2,13 @@
 
 use understudy_crds::{BrokerClusterStatus, Condition, ConditionStatus};
 
-use super::{Snapshot, Verdict};
+use super::{Snapshot, Verdict, spec_checks};
 use crate::model::backups::BACKED_UP;
 
 const SPREAD: &str = "ReplicasSpread";
 const DRAIN: &str = "DrainTolerated";
 const LINKS: &str = "LinksResumed";
+const PLAUSIBLE: &str = "SpecPlausible";
 const REPLACED: &str = "BackupReplaced";
 
 pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus>) -> impl Iterator<Item = Verdict> {
@@ -20,6 +21,7 @@ pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus
         (REPLACED, replacement),
         (BACKED_UP, backup.and_then(|backup| backup.problem(&snapshot.cluster.name, before, snapshot.unix_now))),
         (LINKS, paused_links(snapshot)),
+        (PLAUSIBLE, spec_checks::find(snapshot.cluster)),
     ];
     findings.into_iter().filter_map(|(kind, finding)| {
         finding.map(|(reason, message)| Verdict::new(kind, ConditionStatus::False, reason, message))
@@ -32,7 +34,7 @@ pub(crate) fn new_warnings<'a>(
     after: &'a BrokerClusterStatus,
 ) -> impl Iterator<Item = &'a Condition> {
     let is_warning = |condition: &&Condition| {
-        [SPREAD, DRAIN, REPLACED, BACKED_UP, LINKS].contains(&condition.kind.as_str())
+        [SPREAD, DRAIN, REPLACED, BACKED_UP, LINKS, PLAUSIBLE].contains(&condition.kind.as_str())
             || (condition.kind == "Stalled"
                 && ["EndpointRefused", "PodStuckTerminating", "RestoreFailed", "WaitingForFencing"]
                     .contains(&&*condition.reason))

@@ -28,10 +28,10 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::Client;
+use kube::{Client, ResourceExt};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use understudy_crds::ValidatedCluster;
+use understudy_crds::{BrokerCluster, BrokerClusterStatus, ValidatedCluster};
 
 use self::events::{EventPublisher, reference};
 use self::observe::nodes;
@@ -48,6 +48,7 @@ struct Entry {
     pods_to_keep: watch::Receiver<Option<u8>>,
     may_stop: watch::Receiver<bool>,
     assignments: watch::Sender<Assignment>,
+    stored_status: watch::Sender<Option<BrokerClusterStatus>>,
     task: JoinHandle<()>,
 }
 
@@ -109,6 +110,7 @@ impl Supervisors {
             });
             return;
         }
+        let stored_status = watch::Sender::new(assignment.status.clone());
         let (assignments, receiver) = watch::channel(assignment);
         let (keep_sender, pods_to_keep) = watch::channel(None);
         let (stop_sender, may_stop) = watch::channel(false);
@@ -116,13 +118,16 @@ impl Supervisors {
             nodes: self.nodes.clone(),
             pods_to_keep: keep_sender,
             may_stop: stop_sender,
+            stored_status: stored_status.subscribe(),
             reconcile: self.reconcile.clone(),
         };
         let task = match self.is_standby {
             true => tokio::spawn(standby::run(self.client.clone(), receiver)),
             false => tokio::spawn(task::run(self.client.clone(), channels, receiver)),
         };
-        if let Some(before) = entries.insert(key, Entry { uid, pods_to_keep, may_stop, assignments, task }) {
+        if let Some(before) =
+            entries.insert(key, Entry { uid, pods_to_keep, may_stop, assignments, stored_status, task })
+        {
             before.task.abort();
         }
         self.export_count(entries.len());
@@ -143,6 +148,15 @@ impl Supervisors {
             (current.target, current.problem) = (target, Some(problem));
             changed
         });
+    }
+
+    /// Tells the cluster's supervisor which status the API server has, so that it can repair someone else's write.
+    pub(crate) fn note_stored(&self, cluster: &BrokerCluster) {
+        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entry = entries.get(&(cluster.namespace().unwrap_or_default(), cluster.name_any()));
+        if let Some(entry) = entry.filter(|entry| *entry.stored_status.borrow() != cluster.status) {
+            entry.stored_status.send_replace(cluster.status.clone());
+        }
     }
 
     /// Publishes a warning event for a cluster that has no supervisor.

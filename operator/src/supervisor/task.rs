@@ -11,6 +11,7 @@ use kube::Client;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep_until;
+use understudy_crds::BrokerClusterStatus;
 use understudy_election::Stored;
 use understudy_lease::LeaseError;
 
@@ -48,6 +49,7 @@ pub(super) struct Channels {
     pub(super) nodes: watch::Receiver<Nodes>,
     pub(super) pods_to_keep: watch::Sender<Option<u8>>,
     pub(super) may_stop: watch::Sender<bool>,
+    pub(super) stored_status: watch::Receiver<Option<BrokerClusterStatus>>,
     pub(super) reconcile: mpsc::Sender<ClusterKey>,
 }
 
@@ -111,7 +113,7 @@ impl Supervisor {
             rollout: Rollout::new(),
             replacement: Replacement::default(),
             role_label: RoleLabel::default(),
-            status: StatusWriter::new(&cx),
+            status: StatusWriter::new(&cx, channels.stored_status),
             cx,
         }
     }

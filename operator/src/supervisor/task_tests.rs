@@ -38,6 +38,7 @@ pub(super) struct Stage {
     pub(super) api: FakeApi,
     pub(super) task: Supervisor,
     may_stop: watch::Receiver<bool>,
+    stored_status: watch::Sender<Option<BrokerClusterStatus>>,
     reconciles: mpsc::Receiver<ClusterKey>,
 }
 
@@ -66,7 +67,9 @@ impl Stage {
         api.refuse(&Method::PUT, LEASE, 405, "the Lease is read-only");
         let (reconcile, reconciles) = mpsc::channel(8);
         let (stop_sender, may_stop) = watch::channel(false);
+        let stored_status = watch::Sender::new(None);
         let channels = Channels {
+            stored_status: stored_status.subscribe(),
             nodes: nodes::unwatched(),
             pods_to_keep: watch::channel(None).0,
             may_stop: stop_sender,
@@ -77,7 +80,7 @@ impl Stage {
         task.cx.started = Instant::now() - scene.now;
         task.observer.load(scene);
         task.adoption.handle_result(&task.cx, Ok(()));
-        let mut stage = Self { api, task, may_stop, reconciles };
+        let mut stage = Self { api, task, may_stop, stored_status, reconciles };
         for ordinal in 0..3 {
             let role_label = Some(if ordinal == 0 { "primary" } else { "backup" }.to_owned());
             stage.see_pod(
@@ -156,6 +159,32 @@ async fn the_status_waits_only_briefly_for_a_failover() {
     stage.after(1, &[1, 2]);
     stage.turn().await;
     assert_ne!(stage.task.status.written(), before.as_ref());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_that_may_differ_from_the_last_written_is_written_again_once() {
+    let mut stage = Stage::new(&json!({"understudy.dev/maintenance": "on"}), &json!({}));
+    let path = format!("{CLUSTER}/status");
+    let writes = async |stage: &mut Stage| {
+        stage.api.remove(&path);
+        stage.after(10, &[0, 1, 2]);
+        stage.turn().await;
+        stage.api.get(&path).is_some()
+    };
+    writes(&mut stage).await;
+    writes(&mut stage).await;
+    stage.stored_status.send_replace(stage.task.status.written().cloned());
+    assert!(!writes(&mut stage).await);
+
+    stage.stored_status.send_modify(|status| status.as_mut().unwrap().primary = Some("stale".into()));
+    assert_eq!([writes(&mut stage).await, writes(&mut stage).await], [true, false]);
+
+    stage.api.refuse(&Method::PATCH, &path, 504, "the write may have happened");
+    stage.task.cx.assignment.applied.workload.pods = 2;
+    writes(&mut stage).await;
+    stage.api.refuse_nothing();
+    stage.task.cx.assignment.applied.workload.pods = 3;
+    assert_eq!([writes(&mut stage).await, writes(&mut stage).await], [true, false]);
 }
 
 /// One reset between the primary and the only backup that is in sync, while `minInSync` holds the roll.

@@ -311,3 +311,18 @@ async fn objects_of_another_owner_are_neither_changed_nor_deleted() {
     assert_eq!(scene.reconcile(json!({})).await, "");
     assert_eq!([DEPLOYMENT, SERVICE].map(|path| scene.api.get(path)), before);
 }
+
+#[tokio::test]
+async fn running_gateways_are_not_replaced_during_maintenance_or_outside_a_window() {
+    // The scene's clock stands at midnight.
+    let window = |start| json!({"gateway": {}, "update": {"windows": [{"start": start, "duration": "60m"}]}});
+    for (maintenance, start, ready, is_paused) in
+        [("", "00:00", 2, false), ("", "03:00", 2, true), ("", "03:00", 0, false), ("on", "00:00", 0, true)]
+    {
+        let mut scene = Scene::running(json!({"gateway": {}})).await;
+        scene.annotations = json!({"understudy.dev/maintenance": maintenance});
+        scene.api.change(DEPLOYMENT, |live| live["status"] = json!({"replicas": 2, "readyReplicas": ready}));
+        assert_eq!(scene.reconcile(window(start)).await, "");
+        assert_eq!(scene.api.get(DEPLOYMENT).unwrap()["spec"]["paused"] == true, is_paused, "{start} {ready}");
+    }
+}

@@ -233,7 +233,7 @@ fn hibernation_takes_pods_away_and_no_volume() {
     let awake = set(&cluster);
     assert_eq!(
         (&awake["replicas"], &awake["persistentVolumeClaimRetentionPolicy"]["whenScaled"]),
-        (&3.into(), &"Delete".into())
+        (&3.into(), &"Retain".into())
     );
     cluster.metadata.annotations = Some([("understudy.dev/hibernation".to_owned(), "on".to_owned())].into());
     let asleep = set(&cluster);

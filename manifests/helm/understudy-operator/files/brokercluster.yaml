@@ -947,7 +947,7 @@ spec:
                     type: object
                   replicas:
                     default: 2
-                    description: 'Number of gateway pods. Default: `2`.'
+                    description: 'Number of gateway pods. An autoscaler or `kubectl scale` may run more. Default: `2`.'
                     format: int32
                     maximum: 100.0
                     minimum: 1.0
@@ -2294,7 +2294,7 @@ spec:
                 description: |-
                   Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
                   `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true.
-                  `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed` and
+                  `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed`, `SpecPlausible` and
                   `ScheduledBackupSucceeded` are present only while false.
                 items:
                   properties:

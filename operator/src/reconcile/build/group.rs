@@ -51,11 +51,12 @@ pub(crate) fn for_clients(
     first_set: &ValidatedCluster,
     login: Option<&Login>,
     observed: &Observed,
+    now: OffsetDateTime,
     failures: &mut Vec<BuildError>,
 ) -> Result<Vec<Prepared>, BuildError> {
     let shared = &target.cluster;
     let lacks_certificate = shared.clients.tls.is_some() && observed.client_tls_secret.is_none();
-    let mut objects = gateway::build(target, observed, lacks_certificate, failures)?;
+    let mut objects = gateway::build(target, observed, lacks_certificate, now, failures)?;
     objects.push(management_service(shared, first_set)?);
     if let Some((login, settings)) = login.zip(shared.gateway.as_ref()) {
         let ports = gateway::ports_for_now(shared, settings, observed);

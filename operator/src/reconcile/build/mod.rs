@@ -47,6 +47,7 @@ pub use credentials::{CredentialError, VerifiedCredentials};
 
 pub(crate) use endpoint_slice::{slice_labels, slice_ports};
 pub(crate) use gateway::uses_broker_tls;
+pub(crate) use settings::allows_single_copy;
 pub(crate) use volumes::volume_size;
 
 use crate::model::assignment::{Gateways, Problem};
@@ -219,7 +220,7 @@ pub fn build(
             Prepared { mode: Mode::Leave, ..absent::<StatefulSet>(names.stateful_set()) }
         }
     });
-    objects.extend(gateway::build(target, observed, pods_wait, &mut failures)?);
+    objects.extend(gateway::build(target, observed, pods_wait, now, &mut failures)?);
     objects.extend(backup::schedule::build(
         target,
         backup::schedule::Subject::Cluster,

@@ -20,11 +20,6 @@ use crate::reconcile::validate::Target;
 pub(super) fn build(target: &Target, observed: &Observed) -> Result<StatefulSet, BuildError> {
     let cluster = &target.cluster;
     let names = Names::of(&cluster.name);
-    // Hibernation takes all pods away, and no volume with them.
-    let when_scaled = match cluster.orders.hibernated {
-        true => WhatToDo::Retain,
-        false => cluster.retention.when_scaled,
-    };
     let mut labels = labels(&cluster.name);
     labels.extend(cluster.group.as_ref().map(|group| (GROUP_LABEL.to_owned(), group.name.to_string())));
     let pod = pod::build(target, &names, observed.platform);
@@ -37,9 +32,10 @@ pub(super) fn build(target: &Target, observed: &Observed) -> Result<StatefulSet,
             selector: selector(&cluster.name),
             pod_management_policy: Some("Parallel".into()),
             update_strategy: Some(StatefulSetUpdateStrategy { type_: Some("OnDelete".into()), rolling_update: None }),
+            // See `reconcile::retention`.
             persistent_volume_claim_retention_policy: Some(StatefulSetPersistentVolumeClaimRetentionPolicy {
-                when_deleted: Some(cluster.retention.when_deleted.as_str().into()),
-                when_scaled: Some(when_scaled.as_str().into()),
+                when_deleted: Some(WhatToDo::Retain.as_str().into()),
+                when_scaled: Some(WhatToDo::Retain.as_str().into()),
             }),
             revision_history_limit: Some(5),
             template,

@@ -5,6 +5,7 @@ mod gauges;
 
 use std::time::Duration;
 
+use tokio::sync::watch;
 use understudy_crds::BrokerClusterStatus;
 use understudy_election::Register;
 
@@ -23,10 +24,16 @@ pub(crate) const STARTUP_GRACE: Duration = Duration::from_secs(2);
 /// compete with the updates of the Lease and the EndpointSlice, for which clients wait.
 const FAILOVER_HEAD_START: Duration = Duration::from_millis(500);
 
+/// The time for a written status to come back through the watch.
+const ECHO_WITHIN: Duration = Duration::from_secs(5);
+
 pub(crate) struct Written(Box<BrokerClusterStatus>, Result<(), String>);
 
 pub(crate) struct StatusWriter {
     written: Option<BrokerClusterStatus>,
+    stored: watch::Receiver<Option<BrokerClusterStatus>>,
+    /// The API server may not have `written`: a failed write may have happened, or someone else has written.
+    is_in_doubt: bool,
     /// When the last write ended, successfully or not.
     attempted_at: Duration,
     /// When the pending change is due to be written.
@@ -37,10 +44,12 @@ pub(crate) struct StatusWriter {
 }
 
 impl StatusWriter {
-    pub(crate) fn new(cx: &Context) -> Self {
+    pub(crate) fn new(cx: &Context, stored: watch::Receiver<Option<BrokerClusterStatus>>) -> Self {
         let cluster = cx.cluster();
         Self {
             written: cx.assignment.status.clone(),
+            stored,
+            is_in_doubt: false,
             attempted_at: Duration::ZERO,
             due_at: Duration::ZERO,
             job: RetryingJob::default(),
@@ -49,7 +58,7 @@ impl StatusWriter {
         }
     }
 
-    /// The status that the API server has.
+    /// The status of the last successful write.
     pub(crate) fn written(&self) -> Option<&BrokerClusterStatus> {
         self.written.as_ref()
     }
@@ -76,14 +85,18 @@ impl StatusWriter {
     ) -> Option<impl Future<Output = Written> + use<>> {
         let (now, cluster) = (snapshot.now, cx.cluster());
         let status = status::assess(snapshot, self.written.as_ref(), &timestamp());
-        self.gauges.observe(&status, cluster.min_in_sync, &cx.assignment.applied.certificates_end);
+        self.gauges.observe(&status, snapshot.min_in_sync(), &cx.assignment.applied.certificates_end);
         for event in self.catch_ups.observe(now, &status.replica_statuses) {
             match event {
                 CatchUpEvent::Started { message } => cx.events.normal("CatchUpStarted", "CatchUp", message),
                 CatchUpEvent::Done { message } => cx.events.normal("CatchUpDone", "CatchUp", message),
             }
         }
-        let pause = match &self.written {
+        // Each stored value is compared once, because an older CRD or another field manager can keep it different.
+        if now >= self.attempted_at + ECHO_WITHIN && self.stored.has_changed().unwrap_or(false) {
+            self.is_in_doubt |= *self.stored.borrow_and_update() != self.written;
+        }
+        let pause = match self.written.as_ref().filter(|_| !self.is_in_doubt) {
             Some(written) => status::pause_before(written, &status)?,
             None => Duration::ZERO,
         };
@@ -107,6 +120,7 @@ impl StatusWriter {
     ) {
         self.job.finish();
         self.attempted_at = cx.now();
+        self.is_in_doubt = result.is_err();
         if let Err(error) = result {
             tracing::warn!(cluster = %cx.cluster().name, error, "failed to update the cluster's status; retrying");
             self.job.set_retry_at(self.attempted_at + CHANGES_EVERY);

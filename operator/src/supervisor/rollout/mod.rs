@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, DeleteParams, Preconditions};
-use understudy_crds::{Promotion, UpdateStrategy, ValidatedCluster};
+use understudy_crds::{Promotion, UpdateStrategy};
 use understudy_election::Register;
 use understudy_record::ReplicaName;
 
@@ -54,7 +54,7 @@ impl Rollout {
             replicas: cluster.replicas.into(),
             min_in_sync: min_in_sync(cx, observer),
             supervised: cluster.update == UpdateStrategy::Supervised,
-            suspension: suspension(cluster),
+            suspension: Suspension::of(cluster, unix_now()),
         };
         self.current = if cluster.orders.hibernated { RolloutStep::Done } else { rollout::next(&pods, rules) };
         (!cx.workload().is_behind).then(|| self.current.clone())
@@ -158,17 +158,6 @@ pub(super) fn min_in_sync(cx: &Context, observer: &Observer) -> usize {
     let wanted = u32::from(cx.cluster().min_in_sync);
     let settings = observer.serving(cx.now()).and_then(|primary| primary.settings.as_ref());
     usize::try_from(settings.map_or(wanted, |settings| settings.min_in_sync.max(wanted))).unwrap_or(usize::MAX)
-}
-
-fn suspension(cluster: &ValidatedCluster) -> Option<Suspension> {
-    if cluster.orders.paused {
-        return Some(Suspension::Paused);
-    }
-    if cluster.orders.maintenance {
-        return Some(Suspension::Maintenance);
-    }
-    let next = cluster.update_windows.closed_until(unix_now())?;
-    Some(Suspension::Window { next })
 }
 
 async fn delete_pod(api: &Api<Pod>, pod: &ReplicaName, uid: &str) -> Result<(), kube::Error> {

@@ -437,8 +437,8 @@ metadata:
     uid: u-1
 spec:
   persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Delete
-    whenScaled: Delete
+    whenDeleted: Retain
+    whenScaled: Retain
   podManagementPolicy: Parallel
   replicas: 5
   revisionHistoryLimit: 5

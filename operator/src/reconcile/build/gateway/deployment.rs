@@ -8,10 +8,12 @@ use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy,
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 use serde_json::json;
+use time::OffsetDateTime;
 use understudy_crds::GatewaySettings;
 
 use super::pod::{self, Image};
-use crate::model::names::{gateway_metadata, gateway_selector};
+use crate::model::names::{FIELD_MANAGER, gateway_metadata, gateway_selector};
+use crate::model::rollout::Suspension;
 use crate::reconcile::build::workload::Workload;
 use crate::reconcile::build::{BuildError, pull_policy};
 use crate::reconcile::covers::covers;
@@ -22,7 +24,12 @@ use crate::reconcile::validate::Target;
 /// Records on the Deployment that a gateway has been ready, so that an outage or hibernation does not release the image.
 const IMAGE_PINNED_ANNOTATION: &str = "understudy.dev/image-pinned";
 
-pub(super) fn build(target: &Target, gateway: &GatewaySettings, observed: &Observed) -> Result<Deployment, BuildError> {
+pub(super) fn build(
+    target: &Target,
+    gateway: &GatewaySettings,
+    observed: &Observed,
+    now: OffsetDateTime,
+) -> Result<Deployment, BuildError> {
     let cluster = &target.cluster;
     let existing = observed.gateways.deployment.as_ref();
     let pinned =
@@ -40,10 +47,19 @@ pub(super) fn build(target: &Target, gateway: &GatewaySettings, observed: &Obser
     let live = pinned.and_then(|live| live.spec.as_ref());
     let is_unchanged = live.is_some_and(|live| covers(&json!(live.template), &json!(without_zones)));
     let template = if is_unchanged { without_zones } else { template(true)? };
+    let suspension =
+        pinned.and_then(|live| Suspension::of_gateways(cluster, summarize(live).ready, now.unix_timestamp()));
+    let is_scaled_up: bool = existing.is_some_and(|live| autoscaled_replicas(live) > Some(gateway.replicas.into()));
     Ok(Deployment {
         metadata,
         spec: Some(DeploymentSpec {
-            replicas: Some(if cluster.orders.hibernated { 0 } else { gateway.replicas.into() }),
+            replicas: if cluster.orders.hibernated {
+                Some(0)
+            } else {
+                (!is_scaled_up).then_some(gateway.replicas.into())
+            },
+            // A paused Deployment still scales, and replaces lost pods.
+            paused: suspension.map(|_| true),
             selector: gateway_selector(&cluster.name),
             strategy: Some(DeploymentStrategy {
                 type_: Some("RollingUpdate".into()),
@@ -58,6 +74,17 @@ pub(super) fn build(target: &Target, gateway: &GatewaySettings, observed: &Obser
         }),
         status: None,
     })
+}
+
+/// The number of pods, if it was set through the `scale` subresource and not by the operator.
+fn autoscaled_replicas(live: &Deployment) -> Option<i32> {
+    let managers = || {
+        let all = live.managed_fields().iter();
+        all.filter(|entry| entry.fields_v1.as_ref().is_some_and(|fields| fields.0["f:spec"]["f:replicas"].is_object()))
+    };
+    let is_scaled: bool = managers().any(|entry| entry.subresource.as_deref() == Some("scale"))
+        && managers().all(|entry| entry.manager.as_deref() != Some(FIELD_MANAGER));
+    live.spec.as_ref()?.replicas.filter(|_| is_scaled)
 }
 
 fn image(target: &Target, gateway: &GatewaySettings, pinned: Option<&Deployment>) -> Image {

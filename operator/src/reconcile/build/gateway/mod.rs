@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use time::OffsetDateTime;
 use understudy_crds::{GatewaySettings, ValidatedCluster};
 
 use super::service::{self, CLIENT_PORTS, ClientPort};
@@ -22,6 +23,7 @@ pub(super) fn build(
     target: &Target,
     observed: &Observed,
     brokers_wait: bool,
+    now: OffsetDateTime,
     failures: &mut Vec<BuildError>,
 ) -> Result<Vec<Prepared>, BuildError> {
     let cluster = &target.cluster;
@@ -42,7 +44,7 @@ pub(super) fn build(
         false => absent::<NetworkPolicy>(name()),
     };
     let waits = !cluster.orders.hibernated && must_wait(cluster, observed, brokers_wait);
-    let deployment = match deployment::build(target, gateway, observed) {
+    let deployment = match deployment::build(target, gateway, observed, now) {
         Ok(deployment) => prepare(&deployment, if waits { Mode::Leave } else { Mode::Apply })?,
         Err(error) => {
             failures.push(error);
