@@ -177,6 +177,21 @@ impl Upstream {
         self.close();
     }
 
+    /// See [`Session::stop_deliveries`].
+    pub fn stop_deliveries(&mut self) {
+        self.session.stop_deliveries();
+    }
+
+    /// See [`Session::awaits_settlements`].
+    pub fn awaits_settlements(&self) -> bool {
+        self.session.awaits_settlements()
+    }
+
+    /// See [`Session::awaits_confirms`].
+    pub fn awaits_confirms(&self) -> bool {
+        self.session.awaits_confirms()
+    }
+
     /// The next event. This also does the pending work, so call it until `None` before [`Self::progress`].
     pub fn poll_event(&mut self) -> Option<UpstreamEvent> {
         loop {

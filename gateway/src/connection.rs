@@ -2,12 +2,13 @@
 //!
 //! Each round handles all pending events of both sides and then writes and reads each socket once, so one read's worth of
 //! messages leaves in one write. `requests` handles the client's events, `replies` the session's, `flow` decides what may be
-//! read, `objects` what may be opened, and `timeouts` holds the deadlines.
+//! read, `objects` what may be opened, `shutdown` closes it in a drain, and `timeouts` holds the deadlines.
 
 mod flow;
 mod objects;
 mod replies;
 mod requests;
+mod shutdown;
 mod timeouts;
 
 use std::future::poll_fn;
@@ -102,7 +103,11 @@ enum Step {
     Open,
     /// The client has sent `connection.close`, and the session is closing.
     Closing,
-    /// The gateway is shutting down, and the session is closing.
+    /// The gateway is shutting down. The client gets no more messages, and may settle those that it has.
+    Settling,
+    /// The client is no longer read, and gets its remaining confirms.
+    Confirming,
+    /// The last step of a shutdown: the session is closing.
     Draining,
     Ended,
 }
@@ -203,6 +208,9 @@ impl Connection {
             // Answering the handshake releases what the client has sent ahead, so either side can give the other work.
             self.handle_requests();
             while self.handle_replies() && self.handle_requests() {}
+            if self.continue_shutdown() {
+                continue;
+            }
             if self.is_abandoned || (self.protocol.is_closed() && !self.has_output()) {
                 return Poll::Ready(());
             }
@@ -275,7 +283,7 @@ impl Connection {
                 self.refusal = Some(Box::new(fault));
                 self.accept_login();
             }
-            Step::Opening | Step::Open | Step::Draining => {
+            Step::Opening | Step::Open | Step::Settling | Step::Confirming | Step::Draining => {
                 if self.step == Step::Opening {
                     self.shared.metrics.refused_connections.inc();
                 }

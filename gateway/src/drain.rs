@@ -19,13 +19,18 @@ impl Drain {
     }
 
     /// When one connection begins to close: at random, so that clients do not all reconnect together, and early enough
-    /// for its work to be confirmed.
+    /// for its work to be acknowledged and confirmed.
     pub(crate) fn pick_closing_time(&self) -> Instant {
-        let (first, last) = (self.stops_accepting_at(), self.began + self.timeout.mul_f64(0.8));
+        let (first, last) = (self.stops_accepting_at(), self.began + self.timeout.mul_f64(0.6));
         first + (last - first).mul_f64(rand::random())
     }
 
-    /// When connections are closed even if their work is not confirmed.
+    /// When sessions are closed even if acknowledgements or confirms are outstanding.
+    pub(crate) fn stops_waiting_at(&self) -> Instant {
+        self.began + self.timeout.mul_f64(0.85)
+    }
+
+    /// When connections are closed even if their work is not committed.
     pub(crate) fn forces_at(&self) -> Instant {
         self.began + self.timeout.mul_f64(0.95)
     }

@@ -19,6 +19,7 @@ use understudy_net::tls::{CertificateError, ClientCertificate};
 use understudy_sockets::SocketAccount;
 
 use crate::config::Config;
+use crate::description::describe;
 use crate::drain::Drain;
 use crate::http;
 use crate::listener::{Listener, MAX_NEWCOMERS};
@@ -117,6 +118,7 @@ fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
             understudy_net::listen::bind(address, dual_stack, MAX_NEWCOMERS as u32)
                 .map_err(|reason| StartError::Listen { address, flag, reason })
         };
+    let description: String = describe([listen, tls.as_ref().map(|tls| tls.listen)]);
     let metrics = Metrics::new()?;
     let sockets = Arc::new(Semaphore::new(limits.max_connections + MAX_NEWCOMERS));
     let mut listeners = Vec::new();
@@ -135,6 +137,7 @@ fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
     let shared = Arc::new(Shared {
         limits,
         proxies,
+        description,
         router: Router::start(brokers, if sets.is_empty() { None } else { Some(Box::new(sets)) }),
         buffers: MemoryAccount::new(limits.max_buffer_bytes),
         // The operator gives the buffers a quarter of the pod. With this, three eighths remain for turns and sockets.

@@ -9,6 +9,7 @@ mod arguments;
 mod broker_ca;
 mod config;
 mod connection;
+mod description;
 mod drain;
 mod gateway;
 mod http;

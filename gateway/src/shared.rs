@@ -16,6 +16,8 @@ use crate::metrics::Metrics;
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) proxies: Proxies,
+    /// The value of [`crate::description::PROPERTY`].
+    pub(crate) description: String,
     pub(crate) router: Router,
     /// Messages and requests, which `--max-buffer-bytes` limits.
     pub(crate) buffers: Arc<MemoryAccount>,

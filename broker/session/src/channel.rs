@@ -60,6 +60,11 @@ impl Channel {
         self.call.as_ref().is_some_and(|call| matches!(call.kind, CallKind::Close))
     }
 
+    pub(crate) fn awaits_settlements(&self) -> bool {
+        !self.deliveries.unacked.is_empty()
+            || self.transaction.iter().flatten().any(|command| matches!(command, Command::Settle { .. }))
+    }
+
     /// Whether `session.taken` may be sent. With an older broker, deliveries can overtake the answer to a get.
     pub(crate) fn may_report_taken(&self) -> bool {
         let may_cover_get = self.deliveries.has_skipped_tag && matches!(self.called(), Some(Method::BasicGet(_)));

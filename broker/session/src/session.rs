@@ -63,6 +63,8 @@ pub struct Session {
     generated_tags: u32,
     max_message_bytes: u64,
     is_blocked: bool,
+    /// Otherwise arriving messages are ignored, and the broker requeues them when the session ends.
+    takes_deliveries: bool,
     uses_extensions: bool,
     /// The descriptions of an AMQP 1.0 client and its links.
     identity: BTreeMap<Option<u32>, FieldTable>,
@@ -131,6 +133,7 @@ impl Session {
             generated_tags: 0,
             max_message_bytes: u64::MAX,
             is_blocked: false,
+            takes_deliveries: true,
             uses_extensions: false,
             identity: BTreeMap::new(),
             events: VecDeque::new(),
@@ -187,8 +190,25 @@ impl Session {
         }
     }
 
+    /// Prepares a close: no further message is passed on, but requests are still accepted. This includes the answer to a get,
+    /// because acknowledging its tag with `multiple` would cover the ignored deliveries.
+    pub fn stop_deliveries(&mut self) {
+        self.takes_deliveries = false;
+    }
+
+    /// Whether the client holds a message that it has not settled, or has settled only in an open transaction.
+    pub fn awaits_settlements(&self) -> bool {
+        self.channels.values().any(Channel::awaits_settlements)
+    }
+
+    /// Whether a request is not committed, or a confirm is owed.
+    pub fn awaits_confirms(&self) -> bool {
+        self.waiting.0 + self.in_flight.len() + self.unconfirmed.len() > 0
+    }
+
     /// Ends the session once everything submitted has taken effect. Messages that arrive from now on are requeued.
     pub fn close(&mut self) {
+        self.stop_deliveries();
         if self.closing == Closing::No {
             self.closing = Closing::Requested;
         }

@@ -8,6 +8,7 @@ use understudy_session::{Fault, Request};
 
 use super::flow::SESSION_BYTES;
 use super::{Connection, Step, fault};
+use crate::description;
 
 /// A client should wait for each answer. The updates of one that does not would pile up while the broker blocks it.
 const MAX_SECRET_UPDATES: u8 = 16;
@@ -91,7 +92,9 @@ impl Connection {
         let config = UpstreamConfig {
             user,
             password,
-            client_properties: client_properties.with(discovery::GATEWAY_PROPERTY, true),
+            client_properties: client_properties
+                .with(discovery::GATEWAY_PROPERTY, true)
+                .with(description::PROPERTY, self.shared.description.as_str()),
             session_timeout: limits.session_timeout,
             resume_timeout: limits.resume_timeout,
             resume: true,

@@ -28,8 +28,10 @@ pub(super) struct Deadlines {
     unsent_bytes: usize,
     probe: Option<Instant>,
     shrink: Option<Instant>,
-    /// When to close the session for a shutdown.
+    /// When to stop deliveries for a shutdown.
     drain: Option<Instant>,
+    /// When to close the session, whatever is outstanding.
+    close: Option<Instant>,
     /// When to stop waiting for that close.
     force: Option<Instant>,
 }
@@ -57,6 +59,7 @@ impl Deadlines {
 
     pub(super) fn begin_drain(&mut self, drain: Drain) {
         (self.drain, self.force) = (Some(drain.pick_closing_time()), Some(drain.forces_at()));
+        self.close = Some(drain.stops_waiting_at());
     }
 }
 
@@ -83,10 +86,10 @@ impl Connection {
             let is_stuck = unsent > 0 && !flow.reads_broker && !is_excused;
             keep_while(&mut self.deadlines.window, is_stuck, self.shared.limits.send_timeout);
         }
-        let Deadlines { handshake, send, window, probe, shrink, drain, force, .. } = self.deadlines;
+        let Deadlines { handshake, send, window, probe, shrink, drain, close, force, .. } = self.deadlines;
         let protocol = self.protocol.poll_timeout().map(|at| self.origin + at);
         let others = [protocol, self.buffer.shrinks_at(), self.to_broker.recheck_at(), self.to_client.recheck_at()];
-        [handshake, send, window, probe, shrink, drain, force].into_iter().chain(others).flatten().min()
+        [handshake, send, window, probe, shrink, drain, close, force].into_iter().chain(others).flatten().min()
     }
 
     pub(super) fn handle_timeout(&mut self, flow: Flow) {
@@ -144,16 +147,10 @@ impl Connection {
 
     fn handle_drain(&mut self, now: Instant) {
         if take_if_due(&mut self.deadlines.drain, now) {
-            // What has just been read is submitted before the close.
-            self.handle_requests();
-            match (self.step, &mut self.upstream) {
-                (Step::Open, Some(upstream)) => {
-                    self.step = Step::Draining;
-                    upstream.close_unasked();
-                }
-                (Step::Closing, _) => {}
-                _ => self.fail(fault(ReplyCode::ConnectionForced, SHUTTING_DOWN)),
-            }
+            self.begin_shutdown();
+        }
+        if take_if_due(&mut self.deadlines.close, now) {
+            self.close_for_shutdown();
         }
         if take_if_due(&mut self.deadlines.force, now) {
             let text = format!("{SHUTTING_DOWN}; unconfirmed work may not have taken effect");

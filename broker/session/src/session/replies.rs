@@ -107,7 +107,7 @@ impl Session {
 
     fn handle_delivery(&mut self, id: ChannelId, delivery: Delivery) {
         let channel = self.channels.get_mut(&id).filter(|channel| !channel.is_closing());
-        let Some(channel) = channel.filter(|_| self.closing == Closing::No) else { return };
+        let Some(channel) = channel.filter(|_| self.takes_deliveries) else { return };
         let Some((consumer, no_ack)) = channel.consumers.find(&delivery.consumer_tag) else {
             return self.fail_on_violation("a message for an unknown consumer");
         };
@@ -126,7 +126,7 @@ impl Session {
             return self.fail_on_violation("an unexpected basic.get-ok");
         };
         channel.call = None;
-        if self.closing == Closing::No {
+        if self.takes_deliveries {
             if channel.deliveries.add(message.delivery_tag, 0, no_ack).is_none() {
                 return self.fail_on_violation("a message without its identity");
             }

@@ -1,5 +1,7 @@
 //! What becomes of a session when its client or its gateway goes away.
 
+use std::time::{Duration, Instant};
+
 use rustix::process::Signal;
 use understudy_protocol::queue;
 
@@ -56,8 +58,8 @@ fn a_draining_gateway_accepts_connections_for_the_accept_delay() {
     let mut first = gateway.client().publishing_to("work");
     gateway.signal(Signal::TERM);
     await_true("the gateway is not ready", || !gateway.is_ready());
-    let default_has_passed = std::time::Instant::now() + std::time::Duration::from_millis(2_500);
-    while std::time::Instant::now() < default_has_passed {
+    let default_has_passed = Instant::now() + Duration::from_millis(2_500);
+    while Instant::now() < default_has_passed {
         first.publish_confirmed("work", "x").unwrap();
     }
     gateway.client().publishing_to("work").publish_confirmed("work", "x").unwrap();
@@ -88,4 +90,27 @@ fn a_drain_confirms_what_it_accepted_and_leaves_nothing_held() {
     assert!(confirmed > 0);
     assert_eq!(stored as usize, confirmed, "exactly the confirmed messages took effect");
     await_released(&broker);
+}
+
+#[test]
+fn a_drain_lets_a_busy_consumer_acknowledge_all_that_it_received() {
+    let broker = Single::start();
+    let gateway = Gateway::start(&[broker.amqp()], &[NEVER_EXPIRES, "--drain-timeout-ms=8000", "--accept-delay-ms=0"]);
+    let mut publisher = broker.client().publishing_to("work");
+    (0..2000).for_each(|number| publisher.publish("work", number.to_string()));
+    publisher.await_confirms().unwrap();
+    let mut consumer = gateway.client();
+    consumer.consume("work", 10).unwrap();
+    gateway.signal(Signal::TERM);
+
+    let mut processed = 0;
+    while let Some(delivery) = consumer.next_delivery(Instant::now() + Duration::from_secs(20)) {
+        assert_eq!(delivery.body.to_contiguous(), processed.to_string());
+        std::thread::sleep(Duration::from_millis(10)); // the consumer's work
+        consumer.ack(delivery.delivery_tag, true);
+        processed += 1;
+    }
+    assert_closed(&consumer.await_ended(), 320, "the gateway is shutting down");
+    broker.await_metric("sessions", 0);
+    assert_eq!(publisher.declare("work").unwrap().message_count, 2000 - processed);
 }
