@@ -12,7 +12,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' tools/commit)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-console bench-backup bench-standby bench-streams need clean made-up
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up shell down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-console bench-backup bench-standby bench-streams need clean made-up
 .PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery statistics-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check exports-check overload overload-quick upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
 
 help: ## List the targets
@@ -287,6 +287,7 @@ generate: need ## Regenerate the CRDs, the Helm chart's copies, and reference.md
 	UPDATE_EXPECT=1 tools/test-module reference::
 	UPDATE_EXPECT=1 $(TEST) --test it -- --quiet manifests::the_chart
 	UPDATE_EXPECT=1 $(TEST) --lib -- --quiet config::reference::
+	UPDATE_EXPECT=1 $(TEST) --bins -- --quiet gateway::policy::
 	$(METRIC_SCRAPES) $(TEST) --lib -- --quiet metrics::tests
 	$(METRIC_SCRAPES) UPDATE_EXPECT=1 tools/test-module monitoring::the_metric_reference
 
@@ -320,6 +321,9 @@ release: need ## Build understudy, understudy-broker, understudy-gateway and und
 
 up: need ## Start a local Kubernetes cluster with Understudy: kind if Docker is running, otherwise network namespaces
 	e2e/up
+
+shell: ## Open a shell in which kubectl and its understudy plugin reach the local Kubernetes cluster
+	@e2e/shell
 
 down: ## Delete the local Kubernetes cluster
 	e2e/down

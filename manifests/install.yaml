@@ -270,8 +270,24 @@ spec:
                   suits a cloud load balancer. Requires `clients.backupConnections: Relay`. Default: an internal Service.
                 nullable: true
                 properties:
+                  amqpNodePort:
+                    description: 'Node port for unencrypted AMQP, for the types `NodePort`
+                      and `LoadBalancer`. Default: chosen by Kubernetes.'
+                    format: int32
+                    maximum: 65535
+                    minimum: 1
+                    nullable: true
+                    type: integer
                   amqpPort:
                     description: 'Service port for unencrypted AMQP. Default: `5672`.'
+                    format: int32
+                    maximum: 65535
+                    minimum: 1
+                    nullable: true
+                    type: integer
+                  amqpsNodePort:
+                    description: 'Node port for AMQP over TLS, for the types `NodePort`
+                      and `LoadBalancer`. Default: chosen by Kubernetes.'
                     format: int32
                     maximum: 65535
                     minimum: 1
@@ -368,6 +384,10 @@ spec:
                   rule: '!has(self.ipFamilies) || self.ipFamilies.size() < 2 || (self.ipFamilies[0]
                     != self.ipFamilies[1] && has(self.ipFamilyPolicy) && self.ipFamilyPolicy
                     != ''SingleStack'')'
+                - message: 'node ports apply only to NodePort and LoadBalancer Services:
+                    change type or remove them'
+                  rule: (!has(self.amqpNodePort) && !has(self.amqpsNodePort)) || (has(self.type)
+                    && self.type != 'ClusterIP')
               backup:
                 description: 'Writes backups to an object store on a schedule, with
                   the CronJob `NAME-backup`. Default: no backups.'
@@ -969,6 +989,27 @@ spec:
                 required:
                 - configMapName
                 type: object
+              disruptionBudget:
+                description: 'The PodDisruptionBudget of the brokers. Default: one
+                  eviction at a time, or no budget with one replica.'
+                nullable: true
+                properties:
+                  enabled:
+                    description: |-
+                      Whether the operator creates the budget. Turn it off to provide your own, because Kubernetes evicts no pod that two
+                      budgets select. Default: `true`.
+                    nullable: true
+                    type: boolean
+                  maxUnavailable:
+                    description: |-
+                      Pods that may be evicted at once. `0` blocks node drains. For brokers, a value above 1 is limited to `replicas` minus
+                      `minInSync`. Default: `1`.
+                    format: int32
+                    maximum: 100
+                    minimum: 0
+                    nullable: true
+                    type: integer
+                type: object
               durability:
                 default: Fsync
                 description: |-
@@ -1110,6 +1151,27 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  disruptionBudget:
+                    description: 'The PodDisruptionBudget of the gateways. Default:
+                      one eviction at a time.'
+                    nullable: true
+                    properties:
+                      enabled:
+                        description: |-
+                          Whether the operator creates the budget. Turn it off to provide your own, because Kubernetes evicts no pod that two
+                          budgets select. Default: `true`.
+                        nullable: true
+                        type: boolean
+                      maxUnavailable:
+                        description: |-
+                          Pods that may be evicted at once. `0` blocks node drains. For brokers, a value above 1 is limited to `replicas` minus
+                          `minInSync`. Default: `1`.
+                        format: int32
+                        maximum: 100
+                        minimum: 0
+                        nullable: true
+                        type: integer
+                    type: object
                   drainTimeout:
                     description: |-
                       Time that a terminating gateway has to close its clients' connections gracefully. The pod's termination grace
@@ -1279,9 +1341,25 @@ spec:
                       type: ClusterIP
                     description: Settings of the Service `NAME-gateway`.
                     properties:
+                      amqpNodePort:
+                        description: 'Node port for unencrypted AMQP, for the types
+                          `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.'
+                        format: int32
+                        maximum: 65535
+                        minimum: 1
+                        nullable: true
+                        type: integer
                       amqpPort:
                         description: 'Service port for unencrypted AMQP. Default:
                           `5672`.'
+                        format: int32
+                        maximum: 65535
+                        minimum: 1
+                        nullable: true
+                        type: integer
+                      amqpsNodePort:
+                        description: 'Node port for AMQP over TLS, for the types `NodePort`
+                          and `LoadBalancer`. Default: chosen by Kubernetes.'
                         format: int32
                         maximum: 65535
                         minimum: 1
@@ -1379,6 +1457,10 @@ spec:
                       rule: '!has(self.ipFamilies) || self.ipFamilies.size() < 2 ||
                         (self.ipFamilies[0] != self.ipFamilies[1] && has(self.ipFamilyPolicy)
                         && self.ipFamilyPolicy != ''SingleStack'')'
+                    - message: 'node ports apply only to NodePort and LoadBalancer
+                        Services: change type or remove them'
+                      rule: (!has(self.amqpNodePort) && !has(self.amqpsNodePort))
+                        || (has(self.type) && self.type != 'ClusterIP')
                   sessionTimeout:
                     description: |-
                       Time for which the primary keeps a client's session after losing its gateway. If a gateway dies, its clients'
@@ -1885,7 +1967,8 @@ spec:
               replicaOf:
                 description: |-
                   Makes a new cluster a standby of another one. One pod follows the source and serves no clients; `replicas`
-                  applies after the promotion. `kubectl understudy promote` removes this field. Default: not a standby.
+                  applies after the promotion. Set its field `promote`, or run `kubectl understudy promote`.
+                  Default: not a standby.
                 nullable: true
                 properties:
                   addresses:
@@ -1898,6 +1981,17 @@ spec:
                     maxItems: 16
                     minItems: 1
                     type: array
+                  promote:
+                    description: |-
+                      Promotes the standby, which cannot be undone; `replicaOf` is then ignored. `Planned` waits until the source is sealed
+                      and the standby has its whole log. `Emergency` does not wait, and loses the messages that the standby lacks. Default:
+                      the standby keeps following.
+                    enum:
+                    - Planned
+                    - Emergency
+                    - null
+                    nullable: true
+                    type: string
                   queues:
                     description: |-
                       Copy only the messages of queues whose name matches this regular expression. Other queues exist on the standby,
@@ -2221,8 +2315,24 @@ spec:
                   Settings of the Service that routes to the primary and has the cluster's name. For a cloud load balancer, use
                   `anyService` instead.
                 properties:
+                  amqpNodePort:
+                    description: 'Node port for unencrypted AMQP, for the types `NodePort`
+                      and `LoadBalancer`. Default: chosen by Kubernetes.'
+                    format: int32
+                    maximum: 65535
+                    minimum: 1
+                    nullable: true
+                    type: integer
                   amqpPort:
                     description: 'Service port for unencrypted AMQP. Default: `5672`.'
+                    format: int32
+                    maximum: 65535
+                    minimum: 1
+                    nullable: true
+                    type: integer
+                  amqpsNodePort:
+                    description: 'Node port for AMQP over TLS, for the types `NodePort`
+                      and `LoadBalancer`. Default: chosen by Kubernetes.'
                     format: int32
                     maximum: 65535
                     minimum: 1
@@ -2319,6 +2429,56 @@ spec:
                   rule: '!has(self.ipFamilies) || self.ipFamilies.size() < 2 || (self.ipFamilies[0]
                     != self.ipFamilies[1] && has(self.ipFamilyPolicy) && self.ipFamilyPolicy
                     != ''SingleStack'')'
+                - message: 'node ports apply only to NodePort and LoadBalancer Services:
+                    change type or remove them'
+                  rule: (!has(self.amqpNodePort) && !has(self.amqpsNodePort)) || (has(self.type)
+                    && self.type != 'ClusterIP')
+              sidecars:
+                description: |-
+                  Prepares namespaces for sidecar gateways. A pod there with the label `understudy.dev/gateway: NAME.NAMESPACE` gets a
+                  gateway at `localhost:5672`, and keeps its connections while other nodes are drained. Default: no namespaces.
+                nullable: true
+                properties:
+                  brokerCa:
+                    description: 'CA certificates with which sidecars verify the brokers.
+                      Default: as for `gateway.brokerCa`.'
+                    nullable: true
+                    properties:
+                      key:
+                        default: ca.crt
+                        description: 'Key in the Secret that holds the CA certificates.
+                          Default: `ca.crt`.'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secretName:
+                        description: Name of the Secret, in the cluster's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - secretName
+                    type: object
+                  brokerServerName:
+                    description: 'Name that sidecars expect in the brokers'' certificate.
+                      Default: as for `gateway.brokerServerName`.'
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  namespaces:
+                    description: |-
+                      Namespaces in which the operator keeps the Secret `NAME.NAMESPACE-sidecar`, with the brokers' addresses and CA. It
+                      holds no credentials. List the cluster's own namespace too if applications run there.
+                    items:
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 256
+                    type: array
+                required:
+                - namespaces
+                type: object
               standbyAccess:
                 description: |-
                   Accepts remote standbys at the Service `NAME-replication`, port 7673. They need a copy of the Secret
@@ -2326,6 +2486,14 @@ spec:
                   Adding or removing the field starts a rolling update. Default: no standbys are accepted.
                 nullable: true
                 properties:
+                  nodePort:
+                    description: 'Node port of that Service, for the types `NodePort`
+                      and `LoadBalancer`. Default: chosen by Kubernetes.'
+                    format: int32
+                    maximum: 65535
+                    minimum: 1
+                    nullable: true
+                    type: integer
                   serviceAnnotations:
                     additionalProperties:
                       type: string
@@ -2475,6 +2643,11 @@ spec:
                     nullable: true
                     type: array
                 type: object
+                x-kubernetes-validations:
+                - message: 'node ports apply only to NodePort and LoadBalancer Services:
+                    change serviceType or remove them'
+                  rule: (!has(self.nodePort)) || (has(self.serviceType) && self.serviceType
+                    != 'ClusterIP')
               storage:
                 default:
                   retention:
@@ -2491,6 +2664,12 @@ spec:
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
+                  replaceVolumes:
+                    description: |-
+                      Lets the operator delete claims that have another StorageClass or a larger size than the spec, one replica at a time and
+                      only while all others are in sync. Each replica then resyncs onto a new volume. Needs three replicas, and one more than
+                      `minInSync`. Default: `false`.
+                    type: boolean
                   retention:
                     default:
                       whenDeleted: Retain
@@ -2520,24 +2699,21 @@ spec:
                   size:
                     default: 8Gi
                     description: |-
-                      Size of each replica's volume in bytes. It can be increased if the StorageClass allows volume expansion. Volumes
-                      cannot shrink, but after a failed expansion you can lower the value to `status.volumeSize`. Default: `8Gi`.
+                      Size of each replica's volume in bytes. It can be increased if the StorageClass allows volume expansion. After a
+                      failed expansion you can lower it to `status.volumeSize`; a smaller value needs `replaceVolumes`. Default: `8Gi`.
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
                   storageClassName:
-                    description: 'StorageClass of the volumes. Default: the Kubernetes
-                      cluster''s default StorageClass.'
+                    description: |-
+                      StorageClass of new volumes. Existing ones change only with `replaceVolumes`.
+                      Default: the Kubernetes cluster's default StorageClass.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'storage.storageClassName cannot be changed, because the
-                    volumes already exist: create a new cluster to use another StorageClass'
-                  rule: has(self.storageClassName) == has(oldSelf.storageClassName)
-                    && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                 - message: 'storage.freeWatermark must be at most half of storage.size,
                     or publishers would be blocked too early: lower freeWatermark
                     or raise size'
@@ -2551,11 +2727,39 @@ spec:
                   allowedNamespaces:
                     description: |-
                       Other namespaces whose topology resources may refer to this cluster, or `*` for all. Anyone who can create those
-                      resources there can create users and permissions in this cluster. Default: only the cluster's own namespace.
+                      resources there can create users and permissions in every virtual host, unless `tenants` confines the namespace.
+                      Default: only the cluster's own namespace.
                     items:
                       maxLength: 63
                       pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
                       type: string
+                    maxItems: 256
+                    type: array
+                  tenants:
+                    description: |-
+                      Other namespaces whose topology resources may refer to this cluster, each confined to named virtual hosts. An entry
+                      takes precedence over `allowedNamespaces`. Default: none.
+                    items:
+                      properties:
+                        namespace:
+                          description: Name of the namespace. The cluster's own namespace
+                            is never confined.
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        vhosts:
+                          description: Exact names of the virtual hosts that its resources
+                            may create and use.
+                          items:
+                            maxLength: 255
+                            minLength: 1
+                            type: string
+                          maxItems: 256
+                          type: array
+                      required:
+                      - namespace
+                      - vhosts
+                      type: object
                     maxItems: 256
                     type: array
                 type: object
@@ -3221,7 +3425,7 @@ spec:
                 type: string
               volumeSize:
                 description: |-
-                  Size that every replica's volume has reached or is being expanded to. `spec.storage.size` can be lowered to this
+                  Size that every replica's volume has reached. `spec.storage.size` can be lowered to this
                   value.
                 maxLength: 32
                 pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -3238,15 +3442,18 @@ spec:
           rule: self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - fieldPath: .spec.storage.size
           message: 'storage.size can only grow, because volumes cannot shrink: use
-            at least the previous size, or status.volumeSize after a failed expansion'
-          rule: quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size)))
+            at least the previous size, or status.volumeSize after a failed expansion,
+            or set storage.replaceVolumes'
+          rule: (has(self.spec.storage.replaceVolumes) && self.spec.storage.replaceVolumes)
+            || quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size)))
             >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.status.volumeSize)))
             >= 0)
         - fieldPath: .spec.replicaOf
           message: 'replicaOf cannot be added to a cluster that has its own data:
             remove the field, or create the standby as a new cluster with empty volumes'
-          rule: '!has(self.spec.replicaOf) || has(oldSelf.spec.replicaOf) || !has(oldSelf.status)
-            || !has(oldSelf.status.epoch)'
+          rule: (has(self.spec.replicaOf) && has(self.spec.replicaOf.promote)) ||
+            !has(self.spec.replicaOf) || has(oldSelf.spec.replicaOf) || !has(oldSelf.status)
+            || !has(oldSelf.status.epoch)
     served: true
     storage: true
     subresources:
@@ -3454,6 +3661,19 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  disruptionBudget:
+                    nullable: true
+                    properties:
+                      enabled:
+                        nullable: true
+                        type: boolean
+                      maxUnavailable:
+                        format: int32
+                        maximum: 100
+                        minimum: 0
+                        nullable: true
+                        type: integer
+                    type: object
                   drainTimeout:
                     maxLength: 10
                     nullable: true
@@ -3569,7 +3789,19 @@ spec:
                     default:
                       type: ClusterIP
                     properties:
+                      amqpNodePort:
+                        format: int32
+                        maximum: 65535
+                        minimum: 1
+                        nullable: true
+                        type: integer
                       amqpPort:
+                        format: int32
+                        maximum: 65535
+                        minimum: 1
+                        nullable: true
+                        type: integer
+                      amqpsNodePort:
                         format: int32
                         maximum: 65535
                         minimum: 1
@@ -3646,6 +3878,10 @@ spec:
                       rule: '!has(self.ipFamilies) || self.ipFamilies.size() < 2 ||
                         (self.ipFamilies[0] != self.ipFamilies[1] && has(self.ipFamilyPolicy)
                         && self.ipFamilyPolicy != ''SingleStack'')'
+                    - message: 'node ports apply only to NodePort and LoadBalancer
+                        Services: change type or remove them'
+                      rule: (!has(self.amqpNodePort) && !has(self.amqpsNodePort))
+                        || (has(self.type) && self.type != 'ClusterIP')
                   sessionTimeout:
                     maxLength: 10
                     nullable: true
@@ -3790,6 +4026,52 @@ spec:
                 maximum: 64
                 minimum: 0
                 type: integer
+              sidecars:
+                description: |-
+                  Prepares namespaces for sidecar gateways. A pod there with the label `understudy.dev/gateway: NAME.NAMESPACE` gets a
+                  gateway at `localhost:5672`, and keeps its connections while other nodes are drained. Default: no namespaces.
+                nullable: true
+                properties:
+                  brokerCa:
+                    description: 'CA certificates with which sidecars verify the brokers.
+                      Default: as for `gateway.brokerCa`.'
+                    nullable: true
+                    properties:
+                      key:
+                        default: ca.crt
+                        description: 'Key in the Secret that holds the CA certificates.
+                          Default: `ca.crt`.'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secretName:
+                        description: Name of the Secret, in the cluster's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - secretName
+                    type: object
+                  brokerServerName:
+                    description: 'Name that sidecars expect in the brokers'' certificate.
+                      Default: as for `gateway.brokerServerName`.'
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  namespaces:
+                    description: |-
+                      Namespaces in which the operator keeps the Secret `NAME.NAMESPACE-sidecar`, with the brokers' addresses and CA. It
+                      holds no credentials. List the cluster's own namespace too if applications run there.
+                    items:
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 256
+                    type: array
+                required:
+                - namespaces
+                type: object
               spreadPrimaries:
                 default: true
                 description: 'Switch primaries over, one at a time, until they are
@@ -4344,6 +4626,19 @@ spec:
                         type: string
                     required:
                     - configMapName
+                    type: object
+                  disruptionBudget:
+                    nullable: true
+                    properties:
+                      enabled:
+                        nullable: true
+                        type: boolean
+                      maxUnavailable:
+                        format: int32
+                        maximum: 100
+                        minimum: 0
+                        nullable: true
+                        type: integer
                     type: object
                   durability:
                     default: Fsync
@@ -5452,6 +5747,8 @@ spec:
                         maxLength: 32
                         pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
+                      replaceVolumes:
+                        type: boolean
                       retention:
                         default:
                           whenDeleted: Retain
@@ -5482,12 +5779,6 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: 'storage.storageClassName cannot be changed, because
-                        the volumes already exist: create a new cluster to use another
-                        StorageClass'
-                      rule: has(self.storageClassName) == has(oldSelf.storageClassName)
-                        && (!has(self.storageClassName) || self.storageClassName ==
-                        oldSelf.storageClassName)
                     - message: 'storage.freeWatermark must be at most half of storage.size,
                         or publishers would be blocked too early: lower freeWatermark
                         or raise size'
@@ -5501,6 +5792,26 @@ spec:
                           maxLength: 63
                           pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
                           type: string
+                        maxItems: 256
+                        type: array
+                      tenants:
+                        items:
+                          properties:
+                            namespace:
+                              maxLength: 63
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                              type: string
+                            vhosts:
+                              items:
+                                maxLength: 255
+                                minLength: 1
+                                type: string
+                              maxItems: 256
+                              type: array
+                          required:
+                          - namespace
+                          - vhosts
+                          type: object
                         maxItems: 256
                         type: array
                     type: object
@@ -8559,6 +8870,7 @@ rules:
   verbs:
   - get
   - list
+  - watch
   - create
   - patch
   - delete

@@ -25,7 +25,7 @@ use understudy_text::escape;
 
 use arguments::{Arguments, Command};
 use commands::admin::management::{self, Kind};
-use commands::{admin, completion, demo, dev, logs, overrides, perf, report, status, switchover};
+use commands::{admin, completion, demo, dev, gateway, logs, overrides, perf, report, status, switchover};
 
 fn main() -> ExitCode {
     let version = option_env!("UNDERSTUDY_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION"));
@@ -59,6 +59,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Exchange(command) => runtime.block_on(management::topology::exchange(command)),
         Command::Binding(command) => runtime.block_on(management::topology::binding(command)),
         Command::Connection(command) => runtime.block_on(management::clients::connection(command)),
+        Command::Gateway(command) => runtime.block_on(gateway::run(command)),
         Command::Channel(options) => runtime.block_on(management::list(Kind::Channels, options)),
         Command::Session(options) => runtime.block_on(management::list(Kind::Sessions, options)),
         Command::Node(command) => runtime.block_on(management::node(command)),

@@ -6,11 +6,15 @@
 //! The API server refuses most mistakes already, by the schema and CEL rules of `yaml/brokercluster.yaml` (generated from
 //! these types; a test fails if it is stale); the parse repeats them, because an old object may predate a rule.
 //!
+//! The released types are exhaustive, so fields added after 0.2.0 are in their successor, [`extended::Extended`].
+//!
 //! What this crate does not do: it speaks to no API server and knows no other Kubernetes object.
 
 mod amount;
+pub mod extended;
 pub mod group;
 mod recovery_status;
+pub mod sidecar;
 mod spec;
 mod status;
 pub mod topology;

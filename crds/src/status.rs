@@ -29,7 +29,7 @@ pub struct BrokerClusterStatus {
     /// Label selector of the broker pods. Used by the scale subresource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// Size that every replica's volume has reached or is being expanded to. `spec.storage.size` can be lowered to this
+    /// Size that every replica's volume has reached. `spec.storage.size` can be lowered to this
     /// value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_size: Option<Amount>,
@@ -55,7 +55,8 @@ pub struct BrokerClusterStatus {
     pub replica_statuses: Vec<ReplicaStatus>,
     /// Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
     /// `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true.
-    /// `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed`, `SpecPlausible` and
+    /// `VolumesGrown`, `VolumesMatch`, `SidecarsConfigured`,
+    /// `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed`, `SpecPlausible` and
     /// `ScheduledBackupSucceeded` are present only while false.
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]

@@ -190,6 +190,19 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  disruptionBudget:
+                    nullable: true
+                    properties:
+                      enabled:
+                        nullable: true
+                        type: boolean
+                      maxUnavailable:
+                        format: int32
+                        maximum: 100.0
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                    type: object
                   drainTimeout:
                     maxLength: 10
                     nullable: true
@@ -303,7 +316,19 @@ spec:
                     default:
                       type: ClusterIP
                     properties:
+                      amqpNodePort:
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
                       amqpPort:
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      amqpsNodePort:
                         format: int32
                         maximum: 65535.0
                         minimum: 1.0
@@ -371,6 +396,8 @@ spec:
                       rule: '!(has(self.loadBalancerClass) || has(self.loadBalancerSourceRanges)) || (has(self.type) && self.type == ''LoadBalancer'')'
                     - message: service.ipFamilies can have two entries only if they differ and ipFamilyPolicy is PreferDualStack or RequireDualStack
                       rule: '!has(self.ipFamilies) || self.ipFamilies.size() < 2 || (self.ipFamilies[0] != self.ipFamilies[1] && has(self.ipFamilyPolicy) && self.ipFamilyPolicy != ''SingleStack'')'
+                    - message: 'node ports apply only to NodePort and LoadBalancer Services: change type or remove them'
+                      rule: (!has(self.amqpNodePort) && !has(self.amqpsNodePort)) || (has(self.type) && self.type != 'ClusterIP')
                   sessionTimeout:
                     maxLength: 10
                     nullable: true
@@ -512,6 +539,49 @@ spec:
                 maximum: 64.0
                 minimum: 0.0
                 type: integer
+              sidecars:
+                description: |-
+                  Prepares namespaces for sidecar gateways. A pod there with the label `understudy.dev/gateway: NAME.NAMESPACE` gets a
+                  gateway at `localhost:5672`, and keeps its connections while other nodes are drained. Default: no namespaces.
+                nullable: true
+                properties:
+                  brokerCa:
+                    description: 'CA certificates with which sidecars verify the brokers. Default: as for `gateway.brokerCa`.'
+                    nullable: true
+                    properties:
+                      key:
+                        default: ca.crt
+                        description: 'Key in the Secret that holds the CA certificates. Default: `ca.crt`.'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secretName:
+                        description: Name of the Secret, in the cluster's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - secretName
+                    type: object
+                  brokerServerName:
+                    description: 'Name that sidecars expect in the brokers'' certificate. Default: as for `gateway.brokerServerName`.'
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  namespaces:
+                    description: |-
+                      Namespaces in which the operator keeps the Secret `NAME.NAMESPACE-sidecar`, with the brokers' addresses and CA. It
+                      holds no credentials. List the cluster's own namespace too if applications run there.
+                    items:
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 256
+                    type: array
+                required:
+                - namespaces
+                type: object
               spreadPrimaries:
                 default: true
                 description: 'Switch primaries over, one at a time, until they are spread evenly over the nodes. Default: `true`.'
@@ -1031,6 +1101,19 @@ spec:
                         type: string
                     required:
                     - configMapName
+                    type: object
+                  disruptionBudget:
+                    nullable: true
+                    properties:
+                      enabled:
+                        nullable: true
+                        type: boolean
+                      maxUnavailable:
+                        format: int32
+                        maximum: 100.0
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
                     type: object
                   durability:
                     default: Fsync
@@ -2074,6 +2157,8 @@ spec:
                         maxLength: 32
                         pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
+                      replaceVolumes:
+                        type: boolean
                       retention:
                         default:
                           whenDeleted: Retain
@@ -2104,8 +2189,6 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: 'storage.storageClassName cannot be changed, because the volumes already exist: create a new cluster to use another StorageClass'
-                      rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                     - message: 'storage.freeWatermark must be at most half of storage.size, or publishers would be blocked too early: lower freeWatermark or raise size'
                       rule: '!has(self.freeWatermark) || quantity(string(self.freeWatermark)).add(quantity(string(self.freeWatermark))).compareTo(quantity(string(self.size))) <= 0'
                   topology:
@@ -2116,6 +2199,26 @@ spec:
                           maxLength: 63
                           pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
                           type: string
+                        maxItems: 256
+                        type: array
+                      tenants:
+                        items:
+                          properties:
+                            namespace:
+                              maxLength: 63
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                              type: string
+                            vhosts:
+                              items:
+                                maxLength: 255
+                                minLength: 1
+                                type: string
+                              maxItems: 256
+                              type: array
+                          required:
+                          - namespace
+                          - vhosts
+                          type: object
                         maxItems: 256
                         type: array
                     type: object

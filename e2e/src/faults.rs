@@ -230,6 +230,14 @@ impl Drop for StoppedProcess {
     }
 }
 
+/// The path of a running pod's network namespace.
+///
+/// # Errors
+/// If its first container does not run.
+pub fn pod_network(namespace: &str, pod: &str) -> Result<String> {
+    Ok(format!("/proc/{}/ns/net", drive("pid", &[namespace, pod])?))
+}
+
 pub(crate) fn broker_pid(cluster: &Cluster, pod: &str) -> Result<Pid> {
     let text = drive("pid", &[&cluster.namespace, pod, "broker"])?;
     text.parse().ok().and_then(Pid::from_raw).with_context(|| format!("{text:?} is no process"))

@@ -24,7 +24,7 @@ mod wait;
 
 pub use audit::{AuditMark, Written};
 pub use cluster::Cluster;
-pub use faults::{Cordon, Outage, StoppedProcess, ensure_node_counts_as_ready, kill_process, node_of};
+pub use faults::{Cordon, Outage, StoppedProcess, ensure_node_counts_as_ready, kill_process, node_of, pod_network};
 pub use identity::Account;
 pub use inside::{InsideAccount, InsideClient, InsideState};
 pub use lives::Lives;

@@ -13,50 +13,38 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable
 from pathlib import Path
 
 import brokers
-from ledger import DEFECTS
 from program import COMMANDS, WORKLOADS, Client
+from workloads import POLL_SECONDS, TIMEOUT_SECONDS, RunError, Workloads, print_ledgers
 
 FAULTS = ("kill", "freeze", "switchover")
-# Far above any failover, and below the heartbeat timeouts, so that a stall is reported as a stall.
-TIMEOUT_SECONDS = 30
-POLL_SECONDS = 0.02
 # The longest random delay before a fault, and before a frozen broker continues.
 MAX_DELAY_SECONDS = 0.5
-
-
-class RunError(Exception):
-    pass
 
 
 class Run:
     def __init__(self, cluster: brokers.Understudy, clients: list[Client], seed: int) -> None:
         self._cluster = cluster
         self._clients = clients
+        self._workloads = Workloads(clients)
         self._random = random.Random(seed)
         self._pauses: dict[str, list[float]] = {fault: [] for fault in FAULTS}
 
     def inject_faults(self, count: int) -> None:
         self._cluster.await_in_sync()
-        self._await_progress()
+        self._workloads.await_progress()
         # Shuffled rounds, so that a short run has every kind.
         schedule = [fault for _ in range(count) for fault in self._random.sample(FAULTS, len(FAULTS))][:count]
         for number, fault in enumerate(schedule, 1):
             time.sleep(self._random.uniform(0, MAX_DELAY_SECONDS))
             print(f"{number}/{count} {fault} of {self._cluster.primary}", flush=True)
-            self._take_longest_pause()
+            self._workloads.take_longest_pause()
             self._inject(fault)
             self._cluster.await_in_sync()
-            self._await_progress()
-            self._pauses[fault].append(self._take_longest_pause())
-
-    def drain(self) -> None:
-        for client in self._clients:
-            client.stop_producing()
-        self._await("did not complete its messages", Client.is_drained)
+            self._workloads.await_progress()
+            self._pauses[fault].append(self._workloads.take_longest_pause())
 
     def check_queues(self) -> None:
         """A lost acknowledgement leaves its message behind, and a session that did not end leaves its reply queue."""
@@ -101,54 +89,10 @@ class Run:
             self._cluster.await_epoch_after(epoch)
             # Usually the clients must recover while the old primary is frozen. Otherwise it wakes during their resume.
             if self._random.random() < 0.75:
-                self._await_progress()
+                self._workloads.await_progress()
                 time.sleep(self._random.uniform(0, MAX_DELAY_SECONDS))
         finally:
             os.kill(pid, signal.SIGCONT)
-
-    def _await_progress(self) -> None:
-        """Waits until every workload has completed a message beyond those that it has started so far."""
-        started = {}
-        for client in self._clients:
-            with client.lock:
-                started[client] = {workload: ledger.started() for workload, ledger in client.ledgers.items()}
-        self._await("made no progress", lambda client, name: client.ledgers[name].completed() > started[client][name])
-
-    def _await(self, complaint: str, condition: Callable[[Client, str], bool]) -> None:
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        while True:
-            waiting = []
-            for client in self._clients:
-                if client.error():
-                    raise RunError("a client failed")
-                with client.lock:
-                    waiting += [f"{client.name} {name}" for name in client.ledgers if not condition(client, name)]
-            if not waiting:
-                return
-            if time.monotonic() > deadline:
-                raise RunError(f"{complaint} in {TIMEOUT_SECONDS} s: {', '.join(waiting)}")
-            time.sleep(POLL_SECONDS)
-
-    def _take_longest_pause(self) -> float:
-        pauses = []
-        for client in self._clients:
-            with client.lock:
-                pauses += [ledger.take_longest_pause() for ledger in client.ledgers.values()]
-        return max(pauses)
-
-
-def print_ledgers(clients: list[Client]) -> list[str]:
-    """Prints the counts and returns the defects. The clients must have exited."""
-    problems = []
-    print(f"\n{'client':<11} {'workload':<11} {'completed':>9} " + " ".join(DEFECTS))
-    for client in clients:
-        for workload, ledger in client.ledgers.items():
-            defects = ledger.defects()
-            counts = " ".join(f"{defects[kind]:>{len(kind)}}" for kind in DEFECTS)
-            note = f"  ({client.rollbacks} rollbacks)" if workload == "tx" else ""
-            print(f"{client.name:<11} {workload:<11} {ledger.completed():>9} {counts}{note}")
-            problems += [f"{client.name} {workload}: {example}" for example in ledger.examples()]
-    return problems
 
 
 def play(cluster: brokers.Understudy, arguments: argparse.Namespace) -> list[str]:
@@ -165,7 +109,7 @@ def play(cluster: brokers.Understudy, arguments: argparse.Namespace) -> list[str
         run = Run(cluster, clients, arguments.seed)
         try:
             run.inject_faults(arguments.faults)
-            run.drain()
+            Workloads(clients).drain()
             for client in clients:
                 client.close(TIMEOUT_SECONDS)
             run.check_queues()

@@ -116,11 +116,11 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, watch, create, patch, delete]
-  # `delete`: only for spec.failover.replaceLostBackups and spec.storage.retention.whenScaled.
+  # `delete`: only for spec.failover.replaceLostBackups, spec.storage.replaceVolumes and spec.storage.retention.whenScaled.
   # `get` and `create`: only for spec.restore and spec.mode.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    verbs: [get, list, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   # To report why a pod could not be created.
   - apiGroups: [""]
     resources: [events]

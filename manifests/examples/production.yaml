@@ -26,6 +26,8 @@ spec:
     # Block publishers while the primary or an in-sync backup has less free space than this. Consumers continue.
     freeWatermark: 2Gi
     # Retain or Delete the volumes when the cluster is deleted or scaled down.
+    # If true, a change of the StorageClass or a smaller size replaces the volumes, one at a time.
+    replaceVolumes: false
     retention:
       whenDeleted: Retain
       whenScaled: Retain
@@ -114,6 +116,14 @@ spec:
     loadBalancerSourceRanges: [10.0.0.0/8]
     amqpPort: 5672
     amqpsPort: 5671
+    amqpNodePort: 30672
+    amqpsNodePort: 30671
+  disruptionBudget:
+    enabled: true
+    maxUnavailable: 1
+  # Pods in these namespaces get their own gateway with the label understudy.dev/gateway: payments.NAMESPACE.
+  sidecars:
+    namespaces: [checkout]
   clients:
     # Relay: backups proxy client connections to the primary. Refuse: they close them.
     backupConnections: Relay
@@ -227,6 +237,9 @@ spec:
   topology:
     # Other namespaces whose Vhost, User, Queue and similar resources may refer to this cluster.
     allowedNamespaces: [checkout]
+    # These namespaces may manage only the named virtual hosts.
+    tenants:
+      - { namespace: billing, vhosts: [billing] }
 
   # Advanced settings, shown with their defaults.
   broker:
@@ -333,6 +346,7 @@ spec:
   # Accept remote standbys, such as the one in standby.yaml. See docs/standby.md.
   standbyAccess:
     serviceType: LoadBalancer
+    nodePort: 30673
     serviceAnnotations:
       networking.gke.io/load-balancer-type: Internal
     standbysFrom:

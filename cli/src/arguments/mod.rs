@@ -7,6 +7,7 @@ use clap::{Parser, Subcommand};
 mod administration;
 mod clients;
 mod find;
+mod gateway;
 mod group;
 mod kubernetes;
 mod links;
@@ -20,6 +21,7 @@ mod transactions;
 pub(crate) use administration::*;
 pub(crate) use clients::*;
 pub(crate) use find::*;
+pub(crate) use gateway::*;
 pub(crate) use group::*;
 pub(crate) use kubernetes::*;
 pub(crate) use links::*;
@@ -86,6 +88,9 @@ pub(crate) enum Command {
     /// List, show and close client connections
     #[command(subcommand)]
     Connection(ConnectionCommand),
+    /// Add sidecar gateways to applications, and show which clients a node drain would disconnect
+    #[command(subcommand)]
+    Gateway(GatewayCommand),
     /// List channels
     Channel(ListOnlyOptions),
     /// List the sessions of clients that survive a failover

@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod completion;
 pub(crate) mod demo;
 pub(crate) mod dev;
+pub(crate) mod gateway;
 pub(crate) mod logs;
 pub(crate) mod overrides;
 pub(crate) mod perf;

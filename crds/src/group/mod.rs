@@ -144,6 +144,7 @@ pub struct PlacementRule {
 pub fn definition() -> Value {
     let mut crd = json!(BrokerGroup::crd());
     let schema = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    crate::extended::schema::add_to_group(&mut schema["properties"]["spec"]);
     visit(schema, &|field| field.retain(|key, value| key != "nullable" || *value != false));
     // These two keep their types, defaults and rules. The BrokerCluster CRD describes their fields.
     for name in ["template", "gateway"] {

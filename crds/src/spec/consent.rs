@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct TopologyAccess {
     /// Other namespaces whose topology resources may refer to this cluster, or `*` for all. Anyone who can create those
-    /// resources there can create users and permissions in this cluster. Default: only the cluster's own namespace.
+    /// resources there can create users and permissions in every virtual host, unless `tenants` confines the namespace.
+    /// Default: only the cluster's own namespace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(regex(pattern = r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$"), length(max = 63)))]
     pub allowed_namespaces: Vec<String>,

@@ -109,7 +109,7 @@ pub use tokens::{OidcTokens, ServiceAccountTokens, Tokens};
     // Here, where the status is seen: a size that no volume has got can be taken back.
     validation = Rule::new(
         "quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.status.volumeSize))) >= 0)"
-    ).message("storage.size can only grow, because volumes cannot shrink: use at least the previous size, or status.volumeSize after a failed expansion").field_path(".spec.storage.size"),
+    ).message("storage.size can only grow, because volumes cannot shrink: use at least the previous size, or status.volumeSize after a failed expansion, or set storage.replaceVolumes").field_path(".spec.storage.size"),
     // A cluster that never had a primary may get the field back after it was removed by mistake.
     validation = Rule::new(
         "!has(self.spec.replicaOf) || has(oldSelf.spec.replicaOf) || !has(oldSelf.status) || !has(oldSelf.status.epoch)"
@@ -258,7 +258,8 @@ pub struct BrokerClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// Makes a new cluster a standby of another one. One pod follows the source and serves no clients; `replicas`
-    /// applies after the promotion. `kubectl understudy promote` removes this field. Default: not a standby.
+    /// applies after the promotion. Set its field `promote`, or run `kubectl understudy promote`.
+    /// Default: not a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_of: Option<ReplicaOf>,
     /// Accepts remote standbys at the Service `NAME-replication`, port 7673. They need a copy of the Secret

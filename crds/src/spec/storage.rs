@@ -13,18 +13,16 @@ use crate::amount::Amount;
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new(
-        "has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)"
-    ).message("storage.storageClassName cannot be changed, because the volumes already exist: create a new cluster to use another StorageClass"),
-    validation = Rule::new(
         "!has(self.freeWatermark) || quantity(string(self.freeWatermark)).add(quantity(string(self.freeWatermark))).compareTo(quantity(string(self.size))) <= 0"
     ).message("storage.freeWatermark must be at most half of storage.size, or publishers would be blocked too early: lower freeWatermark or raise size")
 )]
 pub struct Storage {
-    /// Size of each replica's volume in bytes. It can be increased if the StorageClass allows volume expansion. Volumes
-    /// cannot shrink, but after a failed expansion you can lower the value to `status.volumeSize`. Default: `8Gi`.
+    /// Size of each replica's volume in bytes. It can be increased if the StorageClass allows volume expansion. After a
+    /// failed expansion you can lower it to `status.volumeSize`; a smaller value needs `replaceVolumes`. Default: `8Gi`.
     #[serde(default = "default_size")]
     pub size: Amount,
-    /// StorageClass of the volumes. Default: the Kubernetes cluster's default StorageClass.
+    /// StorageClass of new volumes. Existing ones change only with `replaceVolumes`.
+    /// Default: the Kubernetes cluster's default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,

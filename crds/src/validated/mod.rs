@@ -26,10 +26,11 @@ use k8s_openapi::api::core::v1::Affinity;
 use kube::ResourceExt;
 
 use crate::amount::Amount;
+use crate::extended::Sidecars;
 use crate::spec::{
-    Backup, BrokerCluster, ClusterMode, CommonMetadata, ConfigMapKeyRef, Durability, GroupMembership, PodMonitor,
-    PodTemplate, Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore, Retention, Scheduling, Service,
-    SnapshotSource, UpdateStrategy,
+    Backup, BrokerCluster, ClusterMode, CommonMetadata, ConfigMapKeyRef, Durability, Gateway, GroupMembership,
+    PodMonitor, PodTemplate, Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore, Retention, Scheduling,
+    Service, SnapshotSource, UpdateStrategy,
 };
 
 pub use broker::BrokerOptions;
@@ -309,6 +310,21 @@ impl ValidatedCluster {
     /// Whether topology resources in `namespace` may refer to this cluster. Its own namespace always may.
     pub fn allows_topology_from(&self, namespace: &str) -> bool {
         namespace == self.namespace || self.topology_namespaces.iter().any(|it| it == "*" || it == namespace)
+    }
+
+    /// The settings of sidecars: those of the shared gateways or their defaults, with the overrides in `given`.
+    ///
+    /// # Errors
+    /// If the brokers accept no login that can pass a gateway.
+    pub fn sidecar_gateway(&self, given: &Sidecars) -> Result<GatewaySettings, InvalidCluster> {
+        let (broker_ca, broker_server_name) = (given.broker_ca.clone(), given.broker_server_name.clone());
+        let own = gateway::parse(&Gateway { broker_ca, broker_server_name, ..Gateway::default() }, &self.clients)?;
+        let Some(shared) = self.gateway.clone() else { return Ok(own) };
+        Ok(GatewaySettings {
+            broker_ca: own.broker_ca.or(shared.broker_ca),
+            broker_server_name: own.broker_server_name.or(shared.broker_server_name),
+            ..shared
+        })
     }
 
     /// The pods' names, in order.

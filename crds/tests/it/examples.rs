@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use kube::CustomResourceExt;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
-use understudy_crds::{BrokerCluster, ValidatedCluster};
+use understudy_crds::{BrokerCluster, ValidatedCluster, extended};
 
 /// Fields that exclude one that the production example has, that the operator sets, or that suit only a cluster made
 /// from another one.
-const LEFT_OUT: [&str; 8] = [
+const LEFT_OUT: [&str; 9] = [
     "clients.tls.secretName",
     "group.catalog",
     "group.name",
     "replicaOf.addresses",
+    "replicaOf.promote",
     "replicaOf.queues",
     "replicaOf.tlsSecretName",
     "replicaOf.vhosts",
@@ -23,7 +23,9 @@ const LEFT_OUT: [&str; 8] = [
 ];
 
 /// Pairs of fields of one type. The example needs to show each inner field under only one of the two.
-const SAME_TYPE: [(&str, &str); 7] = [
+const SAME_TYPE: [(&str, &str); 9] = [
+    ("gateway.disruptionBudget.", "disruptionBudget."),
+    ("sidecars.broker", "gateway.broker"),
     ("restore.access.", "backup.access."),
     ("backup.access.podTemplate.", "podTemplate."),
     ("standbyAccess.standbysFrom.", "networkPolicies.clientsFrom."),
@@ -42,7 +44,7 @@ fn documents(text: &str) -> Vec<Value> {
 }
 
 fn spec_schema() -> Value {
-    let crd = serde_json::to_value(BrokerCluster::crd()).unwrap();
+    let crd = extended::definition();
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"].clone()
 }
 

@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use expect_test::expect_file;
-use kube::CustomResourceExt;
 use serde_json::Value;
-use understudy_crds::{BrokerCluster, group};
+use understudy_crds::{extended, group};
 
 const HEAD: &str = "<!-- Generated from crds/src by `make generate`; do not edit. -->
 
@@ -50,7 +49,7 @@ API version `understudy.dev/v1alpha1`, short name `ubg`. Here `NAME` stands for 
 
 #[test]
 fn the_reference_is_current() {
-    let (cluster, mut group) = (serde_json::to_value(BrokerCluster::crd()).unwrap(), group::definition());
+    let (cluster, mut group) = (extended::definition(), group::definition());
     let cluster = &cluster["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     let group = &mut group["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     // The template's description says how it differs from the spec of a BrokerCluster.

@@ -1,12 +1,14 @@
 //! The generated schema is the committed one. `UPDATE_EXPECT=1 cargo test -p understudy-crds` writes it anew.
 
 use expect_test::expect_file;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;
-use understudy_crds::BrokerCluster;
+use understudy_crds::{BrokerCluster, extended};
 
 /// The derived CRD, in the form in which the API server stores it.
 fn published() -> serde_yaml::Value {
-    let mut crd = serde_yaml::to_value(BrokerCluster::crd()).unwrap();
+    let crd: CustomResourceDefinition = serde_json::from_value(extended::definition()).unwrap();
+    let mut crd = serde_yaml::to_value(crd).unwrap();
     remove_false_nullable(&mut crd);
     crd
 }
@@ -45,7 +47,7 @@ fn the_committed_schema_is_current() {
 /// Client-side `kubectl apply` copies the object into an annotation, and annotations are limited to 256 KiB.
 #[test]
 fn the_crd_fits_in_an_annotation() {
-    let bytes = serde_json::to_vec(&BrokerCluster::crd()).unwrap().len();
+    let bytes = serde_json::to_vec(&extended::definition()).unwrap().len();
     assert!(bytes < 256 << 10, "{bytes} bytes");
 }
 
@@ -68,7 +70,7 @@ fn every_integer_of_the_spec_has_its_bounds() {
             }
         }
     }
-    let crd = serde_json::to_value(BrokerCluster::crd()).unwrap();
+    let crd = extended::definition();
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     let mut found = 0;
     walk("spec", &schema["properties"]["spec"], &mut found);
@@ -88,7 +90,7 @@ fn no_list_item_of_a_spec_has_a_default() {
         schema.get("items").into_iter().for_each(|items| walk(&format!("{path}[]"), items, found));
     }
     let mut crds = understudy_crds::topology::definitions();
-    crds.extend([serde_json::to_value(BrokerCluster::crd()).unwrap(), understudy_crds::group::definition()]);
+    crds.extend([extended::definition(), understudy_crds::group::definition()]);
     let mut found = Vec::new();
     for crd in crds {
         let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
@@ -115,7 +117,7 @@ fn every_field_has_a_type_and_a_description() {
             }
         }
     }
-    let crd = serde_json::to_value(BrokerCluster::crd()).unwrap();
+    let crd = extended::definition();
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     assert!(schema["properties"]["spec"]["properties"]["replicas"]["default"] == 3, "{schema}");
     walk("", schema);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
-use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use understudy_crds::{BrokerCluster, BrokerGroup, BrokerGroupStatus, ConditionStatus, HIBERNATION_ANNOTATION};
@@ -184,7 +184,7 @@ pub(crate) fn small_group(sets: u8) -> Value {
     json!({ "sets": sets, "template": small(), "gateway": { "replicas": 1, "resources": small()["resources"] } })
 }
 
-fn cluster(space: &Space, name: &str) -> Cluster {
+pub(crate) fn cluster(space: &Space, name: &str) -> Cluster {
     Cluster { client: space.client.clone(), namespace: space.namespace.clone(), name: name.to_owned() }
 }
 
@@ -199,8 +199,10 @@ pub(crate) struct Group(Cluster);
 impl Group {
     pub(crate) async fn create(space: &Space, spec: Value) -> Result<Self> {
         let group = Self(cluster(space, NAME));
-        let object = BrokerGroup::new(NAME, serde_json::from_value(spec)?);
-        group.0.api::<BrokerGroup>().create(&PostParams::default(), &object).await?;
+        let object = json!({
+            "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerGroup", "metadata": { "name": NAME }, "spec": spec,
+        });
+        crate::topology::create(&group.0, std::iter::once(object)).await?;
         Ok(group)
     }
 

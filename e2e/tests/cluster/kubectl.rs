@@ -1,11 +1,12 @@
 //! `kubectl understudy`: what it shows is so, what it orders happens, what it is told to collect is there and holds no secret.
 
-use std::process::Output;
+use std::process::{Output, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use serde_json::Value;
+use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use understudy_crds::{BrokerCluster, FENCED_ANNOTATION, MAINTENANCE_ANNOTATION};
 use understudy_e2e::{Cluster, Load, eventually, with_temp_ns};
@@ -143,10 +144,25 @@ pub(crate) async fn succeeds(cluster: &Cluster, words: &[&str]) -> Result<String
     Ok(text(&output.stdout))
 }
 
+/// Runs kubectl itself. The words of `line` are separated by spaces.
+pub(crate) async fn kubectl(cluster: &Cluster, line: &str) -> Result<String> {
+    kubectl_with(cluster, line, "").await
+}
+
+pub(crate) async fn kubectl_with(cluster: &Cluster, line: &str, input: &str) -> Result<String> {
+    let mut command = Command::new("kubectl");
+    command.args(["--namespace", &cluster.namespace]).args(line.split_whitespace()).kill_on_drop(true);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    child.stdin.take().context("no stdin")?.write_all(input.as_bytes()).await?;
+    let output = tokio::time::timeout(PATIENCE * 5, child.wait_with_output()).await.context(line.to_owned())??;
+    ensure!(output.status.success(), "kubectl {line}: {}", text(&output.stderr));
+    Ok(text(&output.stdout))
+}
+
 async fn understudy(cluster: &Cluster, words: &[&str]) -> Result<Output> {
     let program = std::env::var_os(CLI_VARIABLE).with_context(|| format!("{CLI_VARIABLE} names no executable"))?;
     let mut command = Command::new(program);
-    command.args(words).args(["--namespace", &cluster.namespace]).stdin(std::process::Stdio::null());
+    command.args(words).args(["--namespace", &cluster.namespace]).stdin(Stdio::null());
     Ok(command.output().await?)
 }
 

@@ -10,6 +10,7 @@ mod backup;
 mod certificates;
 mod clock_skew;
 mod dns;
+mod every_object;
 mod everything;
 mod gateway;
 mod group;
@@ -25,6 +26,7 @@ mod manifests;
 mod mistakes;
 mod network;
 mod network_policy;
+mod node_pool;
 mod operator_away;
 mod orders;
 mod platform;
@@ -34,9 +36,12 @@ mod released;
 mod rights;
 mod rolling;
 mod scaling;
+mod settings;
 mod shared_store;
+mod sidecar;
 mod standby;
 mod stopped;
+mod storage;
 mod switchover;
 mod tampering;
 mod topology;
@@ -49,7 +54,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use understudy_crds::BrokerClusterStatus;
-use understudy_e2e::{Aftermath, Cluster};
+use understudy_e2e::{Aftermath, Cluster, Space, with_temp_ns};
 
 /// Three brokers that leave the machine's two cores to each other.
 fn small() -> Value {
@@ -60,6 +65,18 @@ fn small() -> Value {
         // Half the default: tests wait for it to run out.
         "failover": { "leaseDuration": "5s" },
     })
+}
+
+/// Also gives the test a namespace for applications, as a handle without a BrokerCluster.
+async fn with_two_ns<F>(name: &'static str, other: &'static str, test: impl FnOnce(Space, Cluster) -> F)
+where
+    F: Future<Output = Result<()>>,
+{
+    with_temp_ns(other, |applications| async move {
+        Box::pin(with_temp_ns(name, |space| test(space, group::cluster(&applications, "none")))).await;
+        Ok(())
+    })
+    .await;
 }
 
 /// Everything is as the spec says, the primary another one, and the client's account shows that it worked.

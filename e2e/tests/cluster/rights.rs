@@ -96,7 +96,7 @@ const OPERATOR: Rights = &[
     ("", "secrets", "get list watch create patch delete", &[]),
     ("", "pods", "list watch delete patch", &[]),
     ("", "configmaps", "get list watch create patch delete", &[]),
-    ("", "persistentvolumeclaims", "get list create patch delete", &[]),
+    ("", "persistentvolumeclaims", "get list watch create patch delete", &[]),
     ("", "events", "list", &[]),
     ("events.k8s.io", "events", "create patch", &[]),
     ("policy", "poddisruptionbudgets", "get list watch create patch delete", &[]),

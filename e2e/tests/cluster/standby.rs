@@ -51,6 +51,35 @@ async fn a_standby_is_promoted_and_fails_back() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn a_standby_is_promoted_by_its_manifest_and_stays_so() {
+    with_temp_ns("standby_git", |space| async move {
+        let mut spec = small();
+        (spec["replicas"], spec["standbyAccess"]) = (json!(1), json!({}));
+        let home = space.ready_cluster(spec).await?;
+        let load = Load::start_backlog(&home.target().await?, "work").await?;
+        let away = create_standby(&space, "away", &home).await?;
+        away.patch(json!({ "replicaOf": { "promote": "Planned" } })).await?;
+        condition(&away, "Ready", "PromotionPending", "understudy seal").await?;
+        load.confirms(RATE, PATIENCE).await?;
+        let published = load.stop_publishing().await?;
+        succeeds(&home, &["seal", "--cluster", "orders", "--yes"]).await?;
+        ensure!(away.ready().await?.in_sync_replicas == 3, "the promoted cluster has no backups");
+
+        // Even reverting the commit changes nothing.
+        let pods = away.pod_uids().await?;
+        away.patch(json!({ "replicaOf": { "promote": null } })).await?;
+        ensure!(away.ready().await?.in_sync_replicas == 3 && away.pod_uids().await? == pods, "the revert took effect");
+
+        let back = create_standby(&space, "back", &away).await?;
+        back.patch(json!({ "replicas": 1, "replicaOf": { "promote": "Emergency" } })).await?;
+        condition(&back, "Available", "PrimaryServing", "").await?;
+        published.finish_at(&back.target().await?).await.map(drop)
+    })
+    .await;
+}
+
 /// Returns once the standby follows.
 async fn create_standby(space: &Space, name: &str, source: &Cluster) -> Result<Cluster> {
     let mut copy = Secret::default();

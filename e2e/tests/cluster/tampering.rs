@@ -7,10 +7,13 @@ use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::{Resource, ResourceExt};
-use serde_json::json;
+use serde_json::{Value, json};
 use understudy_crds::{BrokerCluster, RECONCILE_ANNOTATION};
 use understudy_e2e::{Cluster, Load, OperatorPause, RATE, eventually, with_temp_ns};
+use understudy_loadgen::{Ledger, Publisher, PublisherPlan, QueuePlan};
 
+use crate::gateway::{undisturbed, with_gateways};
+use crate::kubectl::{kubectl, succeeds};
 use crate::mistakes::condition;
 use crate::{PATIENCE, small};
 
@@ -124,8 +127,56 @@ async fn gateways_can_be_scaled_above_the_spec_but_not_below() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn a_recreated_service_account_replaces_every_pod_with_one_pause() {
+    for (name, durability) in [("account", "Fsync"), ("account_replicated", "Replicated")] {
+        with_temp_ns(name, |space| async move {
+            let mut spec = with_gateways(1);
+            spec["durability"] = json!(durability);
+            let cluster = space.ready_cluster(spec).await?;
+            let load = Load::start_patient(&cluster.gateway_target().await?, "work").await?;
+            let (before, epoch) = (cluster.pod_uids().await?, cluster.epoch().await?);
+            kubectl(&cluster, "delete serviceaccount orders-broker").await?;
+            cluster.ready_after(epoch).await?;
+            condition(&cluster, "ControlPlaneReachable", "LeaseRenewed", "").await?;
+            let after = cluster.pod_uids().await?;
+            ensure!(after.iter().all(|(pod, uid)| before.get(pod) != Some(uid)), "a pod has its old token: {after:?}");
+            ensure!(cluster.epoch().await? == epoch + 1, "there was more than one election");
+            println!("{name}: longest pause {:?}", undisturbed(load).await?.longest_silence);
+            Ok(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn a_broker_keeps_to_a_memory_limit_that_was_lowered_in_place() {
+    with_temp_ns("resized", |space| async move {
+        let mut spec = small();
+        (spec["replicas"], spec["resources"]["limits"]) = (json!(1), json!({ "memory": "2Gi" }));
+        let cluster = space.ready_cluster(spec).await?;
+        let before = cluster.lives().await?;
+        let patch = json!({ "spec": { "containers": [{ "name": "broker", "resources": { "limits": { "memory": "350Mi" } } }] } });
+        kubectl(&cluster, &format!("patch pod orders-0 --subresource resize -p {patch}")).await?;
+        eventually("the broker to see the limit", PATIENCE, async || {
+            let nodes: Value = serde_json::from_str(&succeeds(&cluster, &["node", "list", "-c", "orders", "--json"]).await?)?;
+            ensure!(nodes[0]["mem_limit"].as_u64().is_some_and(|bytes| bytes <= 350 << 20), "{nodes}");
+            Ok(())
+        })
+        .await?;
+        let plan = PublisherPlan { message_bytes: 500 << 10, window: 10, silence_limit: PATIENCE, ..PublisherPlan::default() };
+        let publisher = Publisher::start(&Ledger::new(), cluster.target().await?, QueuePlan::durable("large"), plan);
+        ensure!(publisher.wait_confirmed(1000, PATIENCE * 2).await, "{} were confirmed", publisher.confirmed());
+        ensure!(publisher.stop(PATIENCE).await.reconnects == 0 && cluster.lives().await? == before, "the broker restarted");
+        Ok(())
+    })
+    .await;
+}
+
 /// The UIDs of the claims that are not being deleted.
-async fn claims(cluster: &Cluster) -> Result<BTreeMap<String, Option<String>>> {
+pub(crate) async fn claims(cluster: &Cluster) -> Result<BTreeMap<String, Option<String>>> {
     let claims = cluster.api::<PersistentVolumeClaim>().list(&ListParams::default()).await?;
     Ok(claims
         .iter()

@@ -19,7 +19,8 @@ use tokio::net::TcpStream;
 use understudy_e2e::{Cluster, Load, eventually, kill_process, with_temp_ns};
 use understudy_loadgen::Target;
 
-use crate::{PATIENCE, small};
+use crate::kubectl::kubectl;
+use crate::{PATIENCE, small, with_two_ns};
 
 const APPLICATION: &str = include_str!("../../../manifests/examples/application.yaml");
 const GROUP_VERSION: &str = "understudy.dev/v1alpha1";
@@ -159,6 +160,60 @@ fn limits_and_links() -> Vec<(&'static str, &'static str, Value)> {
     ]
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn a_user_that_returns_without_its_resource_is_reported() {
+    with_temp_ns("user_returns", |space| async move {
+        let cluster = space.ready_cluster(small()).await?;
+        for name in ["gone", "kept"] {
+            create(&cluster, std::iter::once(resource("User", name, json!({ "name": name })))).await?;
+            await_ready(&cluster, "User", name).await?;
+        }
+        kubectl(&cluster, "delete brokercluster orders --cascade=foreground").await?;
+        kubectl(&cluster, "delete users.understudy.dev gone").await?;
+        space.ready_cluster(small()).await?;
+        eventually("a warning", PATIENCE, async || {
+            let events = cluster.events().await?;
+            ensure!(
+                events.iter().any(|it| it.starts_with("UsersWithoutResource") && it.ends_with(": gone")),
+                "{events:?}"
+            );
+            Ok(())
+        })
+        .await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn a_tenant_loses_what_it_granted_itself_outside_its_virtual_hosts() {
+    with_two_ns("landlord", "tenant", |space, tenant| async move {
+        let mut spec = small();
+        (spec["replicas"], spec["topology"]) = (json!(1), json!({ "allowedNamespaces": ["*"] }));
+        let cluster = space.ready_cluster(spec).await?;
+        let grant =
+            |vhost| json!({ "vhost": vhost, "userReference": { "name": "web" }, "permissions": { "read": ".*" } });
+        let own = ("Vhost", "own", json!({ "name": "own" }));
+        for (kind, name, spec) in
+            [own, ("User", "web", json!({})), ("Permission", "own", grant("own")), ("Permission", "root", grant("/"))]
+        {
+            let mut object = resource(kind, name, spec);
+            object["spec"]["clusterReference"]["namespace"] = json!(cluster.namespace);
+            create(&tenant, std::iter::once(object)).await?;
+            await_ready(&tenant, kind, name).await?;
+        }
+        let path = |vhost| format!("permissions/{vhost}/{}.web", tenant.namespace);
+        await_status(&cluster, &path("%2F"), 200).await?;
+        cluster
+            .patch(json!({ "topology": { "tenants": [{ "namespace": tenant.namespace, "vhosts": ["own"] }] } }))
+            .await?;
+        await_status(&cluster, &path("%2F"), 404).await?;
+        await_status(&cluster, &path("own"), 200).await
+    })
+    .await;
+}
+
 fn resource(kind: &str, name: &str, mut spec: Value) -> Value {
     spec["clusterReference"] = json!({ "name": "orders" });
     json!({ "apiVersion": GROUP_VERSION, "kind": kind, "metadata": { "name": name }, "spec": spec })
@@ -199,7 +254,7 @@ fn api(cluster: &Cluster, api_version: &str, kind: &str) -> Api<DynamicObject> {
     Api::namespaced_with(cluster.client.clone(), &cluster.namespace, &resource)
 }
 
-async fn create(cluster: &Cluster, documents: impl Iterator<Item = Value>) -> Result<()> {
+pub(crate) async fn create(cluster: &Cluster, documents: impl Iterator<Item = Value>) -> Result<()> {
     for document in documents {
         let object: DynamicObject = serde_json::from_value(document)?;
         let types = object.types.as_ref().context("a document has no kind")?;

@@ -62,7 +62,7 @@ async fn roles_are_handed_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
 async fn nodes_are_drained() {
-    repeat("twenty_drained", Route::Direct, Rounds::new("node drained", Goal::Switchover), drain).await;
+    repeat("twenty_drained", Route::Direct, Rounds::new("primary evicted", Goal::Switchover), drain).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,7 +80,7 @@ async fn through_a_gateway_pods_are_deleted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
 async fn through_a_gateway_nodes_are_drained() {
-    repeat("twenty_gateway_drained", Route::Gateway, Rounds::through_gateway("gateway: drained"), drain).await;
+    repeat("twenty_gateway_drained", Route::Gateway, Rounds::through_gateway("gateway: evicted"), drain).await;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -24,6 +24,13 @@ flowSchema:
   # operator and the BrokerClusters. Empty means all.
   namespaces: []
 
+sidecarInjection:
+  # Add a gateway to pods with the label understudy.dev/gateway. Has no effect if `namespaced` is true, or if the cluster does
+  # not serve MutatingAdmissionPolicies.
+  enabled: true
+  # Image of new sidecars. Empty means `brokerImage`.
+  image: ""
+
 # Number of operator pods. One is the leader and the others stand by.
 replicas: 2
 

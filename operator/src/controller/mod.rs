@@ -6,7 +6,9 @@
 //! If the spec becomes invalid, the supervisor keeps the last valid one and follows the current annotations. Failures
 //! reach the status as a [`Problem`](crate::status::Problem).
 
+mod orphans;
 mod reports;
+mod sidecars;
 pub(crate) mod standby;
 
 use std::sync::Arc;
@@ -19,15 +21,16 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
-use understudy_crds::{BrokerCluster, Timestamp};
+use understudy_crds::Timestamp;
 
 use crate::clients::Clients;
 use crate::config::Config;
 use crate::model::assignment::{Assignment, ClusterKey};
+use crate::model::stored::{StoredCluster, in_effect};
 use crate::reconcile::build::VerifiedCredentials;
 use crate::reconcile::failures::{Complaints, Failures, RESYNC_AFTER, ReconcileError};
 use crate::reconcile::validate::{Defaults, go_on, validate};
-use crate::reconcile::{Origin, Reconciled, reconcile_objects, triggers};
+use crate::reconcile::{Origin, Reconciled, ownership, reconcile_objects, triggers};
 use crate::supervisor::Supervisors;
 use crate::{group, status, topology};
 
@@ -42,7 +45,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// One that this build cannot decode hides no other.
-type Stored = DeserializeGuard<BrokerCluster>;
+type Stored = DeserializeGuard<StoredCluster>;
 
 struct Context {
     client: Client,
@@ -95,6 +98,8 @@ pub(crate) async fn run(
         () = topology::run(client.clone(), config, clusters.clone(), assigned) => {}
         () = group::run(client, namespace, context.defaults.clone(), sets) => {}
         () = reports::run(&context, &clusters, &recipients) => {}
+        () = sidecars::clean_up(&context.client, namespace, &clusters) => {}
+        () = orphans::run(&context, &clusters, &recipients) => {}
         () = sweep(&context, &clusters) => {}
     }
 }
@@ -155,7 +160,7 @@ async fn reconcile(cluster: Arc<Stored>, context: Arc<Context>) -> Result<Action
 async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> {
     let object = cluster.meta();
     let valid = match &cluster.0 {
-        Ok(cluster) => validate(cluster, &context.defaults).map_err(ReconcileError::from),
+        Ok(cluster) => validate(&in_effect(cluster), &context.defaults).map_err(ReconcileError::from),
         Err(error) => Err(ReconcileError::Unreadable(Box::new(error.clone()))),
     };
     let mut status = cluster.0.as_ref().ok().and_then(|cluster| status::own(object, cluster.status.clone()));
@@ -174,14 +179,18 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
     let limits = || context.supervisors.scale_limits(&target.cluster);
     let has_epoch = status.as_ref().is_some_and(|status| status.epoch.is_some());
     let sets_min_in_sync: bool = cluster.0.as_ref().is_ok_and(|cluster| cluster.spec.min_in_sync.is_some());
-    let origin = Origin { has_epoch, is_valid, sets_min_in_sync };
+    let additions = cluster.0.as_ref().ok().map(|cluster| &cluster.additions);
+    let group = ownership::controller(object).filter(|owner| owner.kind == "BrokerGroup");
+    let origin = Origin { additions, group, has_epoch, is_valid, sets_min_in_sync };
     let reconciled = reconcile_objects(&context.client, target.clone(), origin, &context.verified, limits);
     let reconciled = tokio::time::timeout(context.deadline, reconciled).await;
     match reconciled.unwrap_or(Err(ReconcileError::TimedOut(context.deadline))) {
-        Ok(Reconciled { target, applied, failed, again_after }) => {
+        Ok(Reconciled { target, applied, directives, failed, again_after }) => {
             errors.extend(failed);
             let failures = Failures::of(errors, again_after);
-            context.supervisors.assign(Assignment { target, applied, problem: failures.problem(), status });
+            context
+                .supervisors
+                .assign_with(Assignment { target, applied, problem: failures.problem(), status }, directives);
             match failures.is_empty() {
                 true => Ok(Action::requeue(again_after)),
                 false => Err(failures),

@@ -15,6 +15,7 @@ use crate::clients::Clients;
 use crate::config::Config;
 use crate::model::assignment::{Applied, Assignment, Target, TlsMaterial, Workload};
 use crate::model::names::Names;
+use crate::model::stored::in_effect;
 use crate::reconcile::failures::RESYNC_AFTER;
 use crate::reconcile::triggers;
 use crate::reconcile::validate::{go_on, validate};
@@ -43,7 +44,7 @@ pub(crate) async fn run(Clients { retrying: client, direct }: Clients, config: &
 
 pub(super) async fn assign(cluster: Arc<Stored>, context: Arc<Context>) -> Result<Action, kube::Error> {
     let (object, last) = (cluster.meta(), last_assigned(cluster.meta(), &context));
-    let valid = cluster.0.as_ref().ok().and_then(|cluster| validate(cluster, &context.defaults).ok());
+    let valid = cluster.0.as_ref().ok().and_then(|cluster| validate(&in_effect(cluster), &context.defaults).ok());
     let target = valid.or_else(|| Some(go_on(last.clone()?.target, object)));
     let Some(target) = target.filter(|_| object.deletion_timestamp.is_none()) else {
         return Ok(Action::await_change());

@@ -205,7 +205,7 @@ async fn one_that_cannot_be_decoded_hides_no_other() {
             .unwrap();
         let [unreadable, read] = list.items.as_slice() else { panic!("{list:?}") };
         assert_eq!((unreadable.meta().uid.as_deref(), unreadable.0.is_err()), (Some("u-0"), true));
-        assert_eq!(read.0.as_ref().unwrap(), &serde_json::from_value::<BrokerCluster>(good.clone()).unwrap());
+        assert_eq!(read.0.as_ref().unwrap(), &serde_json::from_value::<StoredCluster>(good.clone()).unwrap());
     }
 }
 

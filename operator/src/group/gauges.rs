@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use kube::ResourceExt;
 use kube::runtime::reflector::Store;
-use understudy_crds::{BrokerGroup, ConditionStatus};
+use understudy_crds::ConditionStatus;
 
 use super::Stored;
 use crate::metrics::{GROUP_CONDITION, Sample, Series, last_backup};
+use crate::model::stored::StoredGroup;
 
 /// Shorter than usual scrape intervals.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -21,7 +22,7 @@ pub(super) async fn export(groups: Store<Stored>) {
     }
 }
 
-fn samples(group: &BrokerGroup) -> Vec<Sample> {
+fn samples(group: &StoredGroup) -> Vec<Sample> {
     let Some(status) = &group.status else { return Vec::new() };
     let (namespace, name) = (group.namespace().unwrap_or_default(), group.name_any());
     let conditions = status.conditions.iter().map(|condition| {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use k8s_openapi::jiff;
 use kube::{Client, ResourceExt};
+use understudy_crds::extended::Extended;
 use understudy_crds::group::ValidatedGroup;
-use understudy_crds::{BrokerCluster, BrokerGroup, BrokerGroupStatus, ClusterName, ValidatedCluster};
+use understudy_crds::{BrokerGroup, BrokerGroupStatus, ClusterName, ValidatedCluster};
 use understudy_group::GroupSpec;
 
 use super::access::ClusterAccess;
@@ -18,12 +19,14 @@ use super::sets::Sets;
 use super::spreading::{self, Spreading};
 use super::{joining, status};
 use crate::model::assignment::{Problem, Target};
-use crate::model::backups::Backups;
+use crate::model::backups::{BACKED_UP, Backups};
+use crate::model::stored::{StoredCluster, StoredGroup};
 use crate::reconcile::build::group::template_hash;
 use crate::reconcile::failures::GIVEN_AFTER;
 use crate::reconcile::shared::{self, Shared};
 use crate::reconcile::validate::Defaults;
-use crate::status::gateways;
+use crate::status::warnings::{NOT_PUBLISHED, PLAUSIBLE, SIDECARS};
+use crate::status::{gateways, spec_checks};
 
 pub(super) struct Context {
     client: Client,
@@ -63,7 +66,7 @@ impl Context {
 }
 
 /// Returns the time until the next pass. Fails only if the status cannot be written.
-pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp) -> kube::Result<Duration> {
+pub(super) async fn run(cx: &Context, group: &StoredGroup, now: jiff::Timestamp) -> kube::Result<Duration> {
     let (name, namespace) = (group.name_any(), group.namespace().unwrap_or_default());
     let before = group.status.clone().unwrap_or_default();
     let mut next = BrokerGroupStatus { observed_generation: group.metadata.generation, ..before.clone() };
@@ -81,20 +84,26 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
             }
             Err(problem) => problem,
         };
-        status::set_conditions(&mut next, &[problem], &Spreading::Unknown, None, now);
+        status::set_conditions(&mut next, &[problem], &Spreading::Unknown, &[], now);
         return status::write(&cx.client, group, next, now).await;
     };
 
-    let spec = spec.map(|spec| spec.with_first_set(catalog.clone()));
+    let spec = spec.map(|spec| Extended::new(spec.with_first_set(catalog.clone()), group.additions.clone()));
     let first_set = FirstSet::new(&*cx.clusters, (namespace, catalog.to_string()), &name);
     let map = first_set.read_map().await;
     let (valid, known) = (spec.as_ref().ok(), map.as_ref().ok());
-    let members =
-        Observed { name: &name, catalog: &catalog, spec: valid, status: &before, clusters: &clusters, map: known }
-            .members();
+    let members = Observed {
+        name: &name,
+        catalog: &catalog,
+        spec: valid.map(|it| &it.base),
+        status: &before,
+        clusters: &clusters,
+        map: known,
+    }
+    .members();
     let mut problems = Vec::from_iter(spec.as_ref().err().cloned());
     let mut spreading = Spreading::Unknown;
-    let mut gateway_problem = None;
+    let (mut gateway_problem, mut sidecar_problem) = (None, None);
     // Without a new reading, the last one still shows a failure.
     let mut backups = before.backup.clone().map(|status| Backups { status, overdue_at: None });
     if valid.is_some_and(|spec| spec.shared.orders.paused) {
@@ -104,6 +113,7 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
         let rollout = Rollout::plan(&members, &template_hash(spec));
         let recent = pass.apply(group, known.is_some().then_some(&first_set), &rollout).await;
         backups.clone_from(&recent.shared.backup);
+        sidecar_problem = recent.shared.sidecar_problem.clone().map(|text| (NOT_PUBLISHED, text));
         spreading = pass.spread().await;
         next.gateway = gateways::describe(&spec.shared, recent.shared.gateways.as_ref());
         let waits = gateways::waits_for(&spec.shared, recent.shared.gateways.as_ref(), now.as_second());
@@ -124,12 +134,16 @@ pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp)
     let failed_backup =
         valid.zip(backups.as_ref()).and_then(|(spec, it)| it.problem(&spec.shared.name, earlier, now.as_second()));
     next.backup = backups.map(|backups| backups.status);
-    status::set_conditions(&mut next, &problems, &spreading, failed_backup, now);
+    let mistake = valid.and_then(|spec| spec_checks::find(&spec.shared)).map(|(reason, text)| {
+        (reason, if text.starts_with("spec.gateway") { text } else { text.replacen("spec.", "spec.template.", 1) })
+    });
+    let warnings = [(BACKED_UP, failed_backup), (SIDECARS, sidecar_problem), (PLAUSIBLE, mistake)];
+    status::set_conditions(&mut next, &problems, &spreading, &warnings, now);
     status::write(&cx.client, group, next, now).await
 }
 
 /// The choice is final, so a cluster in `spec.join` is chosen only once it exists and fits.
-fn choose_first_set(spec: &ValidatedGroup, clusters: &[BrokerCluster]) -> Result<ClusterName, Problem> {
+fn choose_first_set(spec: &ValidatedGroup, clusters: &[StoredCluster]) -> Result<ClusterName, Problem> {
     // A restore from a Kubernetes backup drops the status, but the sets still name their first set.
     let memberships = clusters.iter().filter_map(|cluster| cluster.spec.group.as_ref());
     let mut recorded = memberships.filter(|group| group.name == spec.shared.name.as_str());
@@ -150,7 +164,7 @@ fn invalid(message: String) -> Problem {
 /// The steps that change something.
 struct Pass<'a, 'p> {
     cx: &'a Context,
-    spec: &'a ValidatedGroup,
+    spec: &'a Extended<ValidatedGroup>,
     catalog: &'a ClusterName,
     members: &'a [Member<'a>],
     now: jiff::Timestamp,
@@ -188,7 +202,15 @@ impl<'a> Pass<'a, '_> {
         let image = cluster.image.clone().unwrap_or_else(|| self.cx.defaults.broker_image.clone());
         let target = Target { cluster, image, pods: 0, definitions: None, operator_namespace: None };
         let joined = Vec::from_iter(self.members.iter().filter(|it| !it.is_owned).filter_map(|it| it.cluster));
-        Box::pin(shared::reconcile(&self.cx.client, &target, first_set.as_ref(), &joined, backed_up)).await
+        Box::pin(shared::reconcile(
+            &self.cx.client,
+            &target,
+            &self.spec.additions,
+            first_set.as_ref(),
+            &joined,
+            backed_up,
+        ))
+        .await
     }
 
     /// Reports settings that have no effect. They block nothing.

@@ -4,8 +4,9 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
+use understudy_crds::extended::Extended;
 use understudy_crds::group::{SetState, ValidatedGroup};
-use understudy_crds::{BrokerCluster, ClusterName, SWITCHOVER_ANNOTATION};
+use understudy_crds::{BrokerCluster, ClusterName, SWITCHOVER_ANNOTATION, WhatToDo};
 
 use super::joining;
 use super::members::{Member, is_forming, is_initial};
@@ -20,7 +21,7 @@ use crate::reconcile::shared::Shared;
 
 pub(super) struct Sets<'a> {
     client: &'a Client,
-    group: &'a ValidatedGroup,
+    group: &'a Extended<ValidatedGroup>,
     catalog: &'a ClusterName,
     members: &'a [Member<'a>],
 }
@@ -28,7 +29,7 @@ pub(super) struct Sets<'a> {
 impl<'a> Sets<'a> {
     pub(super) fn new(
         client: &'a Client,
-        group: &'a ValidatedGroup,
+        group: &'a Extended<ValidatedGroup>,
         catalog: &'a ClusterName,
         members: &'a [Member<'a>],
     ) -> Self {
@@ -62,6 +63,9 @@ impl<'a> Sets<'a> {
             self.patch(cluster, json!({"metadata": {"annotations": annotations}, "spec": {"group": null}})).await?;
             tracing::info!(%group, %set, "released a cluster from the group");
         } else if cluster.metadata.deletion_timestamp.is_none() {
+            if cluster.spec.storage.retention.when_deleted == WhatToDo::Delete {
+                self.delete_claims(set).await.map_err(|error| failed("delete the volumes of", set.as_str(), error))?;
+            }
             let only_this = Preconditions { uid: cluster.uid(), resource_version: None };
             match self.api().delete(set.as_str(), &DeleteParams::background().preconditions(only_this)).await {
                 Ok(_) => tracing::info!(%group, %set, "deleted a drained set"),
@@ -70,6 +74,22 @@ impl<'a> Sets<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The group is their second owner, so they would outlive the set.
+    async fn delete_claims(&self, set: &ClusterName) -> kube::Result<()> {
+        let api: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &self.group.shared.namespace);
+        for claim in api.list(&ListParams::default().labels(&selector_text(set))).await? {
+            if self.owns(&claim) {
+                let as_read = Preconditions { uid: claim.uid(), resource_version: claim.resource_version() };
+                api.delete(&claim.name_any(), &DeleteParams::default().preconditions(as_read)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn owns(&self, claim: &PersistentVolumeClaim) -> bool {
+        claim.owner_references().iter().any(|owner| owner.uid == self.group.shared.uid)
     }
 
     /// Asks the set's supervisor to make `pod` the primary.
@@ -110,10 +130,9 @@ impl<'a> Sets<'a> {
         if claims.is_empty() || self.api().get_metadata_opt(name.as_str()).await.map_err(unread)?.is_some() {
             return Ok(());
         }
-        if claims
-            .iter()
-            .all(|claim| claim.metadata.deletion_timestamp.is_some() || !claim.owner_references().is_empty())
-        {
+        if claims.iter().all(|claim| {
+            claim.metadata.deletion_timestamp.is_some() || !(claim.owner_references().is_empty() || self.owns(claim))
+        }) {
             let message = format!("waiting for the volumes of an earlier {name} to be deleted");
             return Err(Problem { reason: "SetsPending", message });
         }

@@ -15,7 +15,6 @@ use understudy_group::{self as map, GroupStatus};
 use super::members::Member;
 use super::spreading::Spreading;
 use crate::model::assignment::Problem;
-use crate::model::backups::BACKED_UP;
 use crate::status::to_i64;
 use crate::topology::printable;
 
@@ -149,7 +148,7 @@ pub(super) fn set_conditions(
     status: &mut BrokerGroupStatus,
     problems: &[Problem],
     spreading: &Spreading<'_>,
-    failed_backup: Option<(&str, String)>,
+    warnings: &[(&str, Option<(&str, String)>)],
     now: jiff::Timestamp,
 ) {
     use ConditionStatus::{False, True, Unknown};
@@ -181,7 +180,9 @@ pub(super) fn set_conditions(
         }
     };
     conditions.push(condition("PrimariesSpread", value, reason, message));
-    conditions.extend(failed_backup.map(|(reason, message)| condition(BACKED_UP, False, reason, &message)));
+    for (kind, finding) in warnings {
+        conditions.extend(finding.as_ref().map(|(reason, message)| condition(kind, False, reason, message)));
+    }
     status.conditions = conditions;
 }
 
@@ -225,7 +226,7 @@ pub(super) async fn write_unreadable(
 ) -> kube::Result<Duration> {
     let message = format!("this operator cannot parse the BrokerGroup; correct it or upgrade the operator: {error}");
     let mut status = BrokerGroupStatus { observed_generation: metadata.generation, ..BrokerGroupStatus::default() };
-    set_conditions(&mut status, &[Problem { reason: "InvalidSpec", message }], &Spreading::Unknown, None, now);
+    set_conditions(&mut status, &[Problem { reason: "InvalidSpec", message }], &Spreading::Unknown, &[], now);
     patch(client, metadata, json!({"observedGeneration": metadata.generation, "conditions": status.conditions}))
         .await?;
     Ok(crate::reconcile::failures::RESYNC_AFTER)

@@ -9,6 +9,7 @@ use kube::ResourceExt;
 use understudy_crds::{Amount, BrokerClusterStatus, ValidatedCluster};
 
 use super::backups::Backups;
+use super::names::Names;
 
 /// Namespace and name of a BrokerCluster.
 pub type ClusterKey = (String, String);
@@ -83,6 +84,12 @@ pub struct Workload {
     pub backup: Option<Backups>,
     /// Why the StatefulSet waits for `spec.restore`.
     pub restoring: Option<Problem>,
+}
+
+impl Workload {
+    pub(crate) fn claim_of(&self, cluster: &ValidatedCluster, pod: &str) -> Option<&Claim> {
+        self.claims.get(&Names::of(&cluster.name).claim(pod))
+    }
 }
 
 /// A PersistentVolumeClaim as the API server returned it.

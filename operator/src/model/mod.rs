@@ -2,6 +2,7 @@
 
 pub(crate) mod assignment;
 pub(crate) mod backups;
+pub(crate) mod directives;
 pub mod names;
 pub(crate) mod node;
 pub(crate) mod observed;
@@ -11,6 +12,8 @@ pub(crate) mod rollout;
 pub(crate) mod scale_down;
 pub(crate) mod settings;
 pub(crate) mod slices;
+pub(crate) mod stored;
+pub(crate) mod volume_change;
 
 #[cfg(test)]
 mod observed_tests;

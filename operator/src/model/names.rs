@@ -9,7 +9,7 @@ use understudy_crds::{BrokerCluster, BrokerGroup, ClusterName, ValidatedCluster}
 
 pub const FIELD_MANAGER: &str = "understudy-operator";
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
-const NAME_LABEL: &str = "app.kubernetes.io/name";
+pub(crate) const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 /// On the EndpointSlice: the epoch of the primary whose address it holds. Never goes down.
 pub const EPOCH_ANNOTATION: &str = "understudy.dev/epoch";

@@ -36,6 +36,8 @@ pub(crate) struct PodFacts {
     /// Waiting will not end the trouble.
     pub(crate) hopeless: bool,
     pub(crate) unschedulable: bool,
+    /// In seconds since 1970.
+    pub(crate) created: Option<i64>,
     /// When the pod was created or its readiness last changed, in seconds since 1970.
     pub(crate) readiness_since: i64,
     /// The end of a deleted pod's grace period, in seconds since 1970.
@@ -70,6 +72,7 @@ impl PodFacts {
             readiness_since: readiness_since
                 .or(pod.metadata.creation_timestamp.as_ref())
                 .map_or(0, |at| at.0.as_second()),
+            created: pod.metadata.creation_timestamp.as_ref().map(|at| at.0.as_second()),
             deletion_due: pod.metadata.deletion_timestamp.as_ref().map(|at| at.0.as_second()),
             uid: pod.metadata.uid.clone().unwrap_or_default(),
             ip: status.pod_ip.clone().filter(|ip| !ip.is_empty()),

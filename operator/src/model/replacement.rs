@@ -109,10 +109,15 @@ pub(crate) fn next(replicas: &[Replica], rules: Rules) -> Option<Plan> {
 
 /// The plan for a pod that runs with a deleted claim. It may be in the in-sync set, because it leaves the set when it stops.
 pub(crate) fn finish(replicas: &[Replica], pod: ReplicaName, node: String, is_primary: bool, rules: Rules) -> Plan {
+    let step = step_for_running(replicas, &pod, is_primary, rules);
+    Plan { pod, node, has_returned: true, step }
+}
+
+/// Whether the volume of a pod that is not lost may go now.
+pub(super) fn step_for_running(replicas: &[Replica], pod: &ReplicaName, is_primary: bool, rules: Rules) -> Step {
     // Even if it becomes the primary before it stops, and its predecessor leaves, there is another copy.
     let rules = Rules { min_in_sync: rules.min_in_sync.max(2), ..rules };
-    let step = step(replicas, &pod, is_primary.then_some(Obstacle::Primary), true, rules);
-    Plan { pod, node, has_returned: true, step }
+    step(replicas, pod, is_primary.then_some(Obstacle::Primary), true, rules)
 }
 
 /// `unfit` is an obstacle in the state of `pod` itself.
@@ -159,17 +164,22 @@ impl fmt::Display for Plan {
             Step::Replace => return f.write_str(": deleting its pod and volume"),
             Step::Blocked(obstacle) => obstacle,
         };
-        f.write_str(" and is not replaced ")?;
-        match obstacle {
-            Obstacle::Suspended(state) => write!(f, "while the cluster is {state}"),
-            Obstacle::InLease => f.write_str("while it is in the in-sync set"),
-            Obstacle::NotConfirming => f.write_str("while no primary confirms messages"),
-            Obstacle::TooFewCopies { active, min_in_sync } => {
+        write!(f, " and is not replaced {obstacle}")
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Suspended(state) => write!(f, "while the cluster is {state}"),
+            Self::InLease => f.write_str("while it is in the in-sync set"),
+            Self::NotConfirming => f.write_str("while no primary confirms messages"),
+            Self::TooFewCopies { active, min_in_sync } => {
                 write!(f, "while {active} other replicas are in sync and {min_in_sync} are required")
             }
-            Obstacle::Other(other) => write!(f, "until {other} is in sync"),
-            Obstacle::Primary => f.write_str("while it is the primary: run kubectl understudy switchover"),
-            Obstacle::Failed(error) => write!(f, "because the last attempt failed: {error}"),
+            Self::Other(other) => write!(f, "until {other} is in sync"),
+            Self::Primary => f.write_str("while it is the primary: run kubectl understudy switchover"),
+            Self::Failed(error) => write!(f, "because the last attempt failed: {error}"),
         }
     }
 }

@@ -58,6 +58,8 @@ pub(crate) enum RolloutWait {
     NotInSync(Vec<ReplicaName>),
     NotReady(Vec<ReplicaName>),
     NoPrimary,
+    /// The primary could not remove a replaced backup from the in-sync set.
+    LeaseAccess,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +70,8 @@ pub(crate) enum RolloutHold {
     AwaitsSwitchover { primary: ReplicaName },
     /// The only replica is outdated, and restarts are manual.
     AwaitsRestart { pod: ReplicaName },
+    /// Replacing the pod would destroy its volume, and no other replica is in sync.
+    LastVolume { pod: ReplicaName },
     /// An annotation or the maintenance windows forbid a rollout now.
     Suspended { outdated: usize, suspension: Suspension },
 }
@@ -203,6 +207,12 @@ impl RolloutStep {
                      it. Clients cannot connect until it has restarted"
                 ),
             )),
+            Self::Hold(RolloutHold::LastVolume { pod }) => Some((
+                "RollHeld",
+                format!(
+                    "replacing {pod} would destroy the last copy of the data, because its claim is deleted: add replicas"
+                ),
+            )),
             Self::Hold(RolloutHold::Suspended { outdated, suspension }) => Some(suspension.text(outdated)),
             Self::Hold(RolloutHold::MinInSync { in_sync, min_in_sync }) => Some((
                 "RollHeld",
@@ -222,6 +232,9 @@ impl fmt::Display for RolloutWait {
             Self::PodsAbsent(names) => write!(f, "{} to be created", list(names)),
             Self::NotInSync(names) => write!(f, "{} to be in sync", list(names)),
             Self::NotReady(names) => write!(f, "the Ready condition of {}", list(names)),
+            Self::LeaseAccess => f.write_str(
+                "the primary to renew its Lease; if this update repairs its access, delete the pods manually",
+            ),
             Self::NoPrimary => f.write_str("a primary"),
         }
     }

@@ -17,24 +17,32 @@ mod recreate;
 mod restore;
 mod retention;
 pub(crate) mod shared;
+pub(crate) mod sidecars;
 mod standby;
 pub(crate) mod triggers;
 pub mod validate;
+mod volumes;
 
 use std::time::Duration;
 
-use kube::{Client, ResourceExt};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::{Api, Client, ResourceExt};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use understudy_crds::ValidatedCluster;
+use understudy_crds::extended::Additions;
 
 use self::apply::{ApplyError, apply, check_stateful_set, leave_alone};
-use self::build::{Mode, VerifiedCredentials, build};
-use self::dereference::{Observed, dereference};
+use self::build::{BuildError, Built, Mode, VerifiedCredentials, build};
+use self::dereference::{DereferenceError, Observed, dereference};
 use self::earlier::leave_behind;
 use self::failures::{GIVEN_AFTER, RESYNC_AFTER, ReconcileError};
+use self::volumes::Claims;
 use crate::model::assignment::{Applied, Claim, GivenDefinitions, Target};
 use crate::model::backups::Backups;
+use crate::model::directives::Directives;
 use crate::model::names::Names;
 use crate::model::scale_down::{ScaleLimits, replicas_for_now, room_for};
 
@@ -42,14 +50,18 @@ use crate::model::scale_down::{ScaleLimits, replicas_for_now, room_for};
 const PODS_MISSING_AFTER: Duration = Duration::from_secs(10);
 /// Requeue interval while a claim or the default `minInSync` waits for the in-sync set, which is not watched here.
 const IN_SYNC_AFTER: Duration = Duration::from_secs(10);
-/// Requeue interval after a claim was marked as restored. Claims are not watched.
+/// Requeue interval after a claim was marked as restored.
 const RESTORED_AFTER: Duration = Duration::from_secs(1);
 /// Requeue interval while a scale-down waits, in case the supervisor's notification is lost.
 const HELD_AFTER: Duration = Duration::from_secs(30);
 
 /// What the BrokerCluster says beyond its [`Target`].
 #[derive(Clone, Copy)]
-pub(crate) struct Origin {
+pub(crate) struct Origin<'a> {
+    /// `None` if the spec cannot be decoded.
+    pub(crate) additions: Option<&'a Additions>,
+    /// The BrokerGroup that has created it.
+    pub(crate) group: Option<&'a OwnerReference>,
     /// Its own status has an epoch.
     pub(crate) has_epoch: bool,
     /// Its spec is valid. Otherwise the target is the last valid one.
@@ -61,6 +73,7 @@ pub(crate) struct Origin {
 pub(crate) struct Reconciled {
     pub(crate) target: Target,
     pub(crate) applied: Applied,
+    pub(crate) directives: Directives,
     pub(crate) failed: Vec<ReconcileError>,
     pub(crate) again_after: Duration,
 }
@@ -73,7 +86,7 @@ pub(crate) struct Reconciled {
 pub(crate) async fn reconcile_objects(
     client: &Client,
     mut target: Target,
-    origin: Origin,
+    origin: Origin<'_>,
     verified: &VerifiedCredentials,
     limits: impl FnOnce() -> ScaleLimits,
 ) -> Result<Reconciled, ReconcileError> {
@@ -101,6 +114,8 @@ pub(crate) async fn reconcile_objects(
     }
     let now = OffsetDateTime::now_utc();
     let mut built = build(&for_now, &observed, verified, now)?;
+    add_settings(&mut built, &target.cluster, origin, &observed)?;
+    let is_rotating: bool = build::ca_rotation::is_under_way(&built.objects);
     let mut errors: Vec<ReconcileError> = observed.missing.drain(..).map(ReconcileError::from).collect();
     errors.extend(observed.gateways.missing.take().map(ReconcileError::from));
     errors.extend(observed.backups.missing.take().map(ReconcileError::from));
@@ -111,12 +126,13 @@ pub(crate) async fn reconcile_objects(
     errors.extend(built.failures.drain(..).map(ReconcileError::from));
     // A spec that cannot be applied may say `Retain`.
     let claims = if origin.is_valid { &observed.claims[..] } else { &[] };
-    let retained = retention::update(client, &target.cluster, observed.stateful_set.as_ref(), claims).await;
+    let retained =
+        retention::update(client, &target.cluster, origin.group, observed.stateful_set.as_ref(), claims).await;
     let awaits_set: bool = matches!(retained, Ok(true)) || for_now.cluster.min_in_sync < target.cluster.min_in_sync;
     errors.extend(retained.err().map(ReconcileError::from));
     let (mut applied, mut failed) = match target.cluster.orders.paused {
-        true => (leave_alone(built, observed.stateful_set), Vec::new()),
-        false => apply(client, &target.cluster, built, observed.stateful_set).await,
+        true => (leave_alone(built, observed.stateful_set.clone()), Vec::new()),
+        false => apply(client, &target.cluster, built, observed.stateful_set.clone()).await,
     };
     // The object may belong to another cluster of this name, if this one was read from a stale cache.
     if let Some(taken) = failed.iter().position(|error| is_new && matches!(error, ApplyError::Taken { .. })) {
@@ -124,9 +140,18 @@ pub(crate) async fn reconcile_objects(
     }
     errors.extend(failed.into_iter().map(ReconcileError::from));
     errors.extend(claim_metadata::update(client, &target.cluster, &observed.claims).await.map(ReconcileError::from));
+    let directives: Directives = Box::pin(direct(client, &target.cluster, origin, &observed, &mut errors)).await;
+    let requested = applied.workload.volume_size.take();
+    applied.workload.volume_size =
+        requested.and_then(|it| Claims::of(&target.cluster, &observed.claims).reached_size(it));
     let is_held = target.pods > wanted;
     let volumes_wait = applied.workload.growth_refused.is_some() || applied.workload.resizing.is_some();
-    let uses_given = polls_user_secret(&target.cluster) || target.cluster.definitions.is_some() || volumes_wait;
+    let uses_given = polls_user_secret(&target.cluster)
+        || target.cluster.definitions.is_some()
+        || volumes_wait
+        || is_rotating
+        || directives.sidecar_problem.is_some()
+        || polls_sidecar_ca(&target.cluster, origin);
     let missing = applied.workload.pods < i32::from(target.pods);
     let service = observed.failover_service.and_then(|service| service.spec);
     applied.workload.ip_families = service.and_then(|spec| spec.ip_families).unwrap_or_default();
@@ -145,7 +170,59 @@ pub(crate) async fn reconcile_objects(
         (false, false) => RESYNC_AFTER,
     };
     let again_after = again_after.min(until_gateway_window(&target.cluster, now.unix_timestamp()));
-    Ok(Reconciled { target, applied, failed: errors, again_after })
+    Ok(Reconciled { target, applied, directives, failed: errors, again_after })
+}
+
+/// Applies the spec fields that [`build`] does not know.
+fn add_settings(
+    built: &mut Built,
+    cluster: &ValidatedCluster,
+    origin: Origin<'_>,
+    observed: &Observed,
+) -> Result<(), BuildError> {
+    let Some(additions) = origin.additions else { return Ok(()) };
+    if additions.storage.replace_volumes {
+        Claims::of(cluster, &observed.claims).skip_expansion(built);
+    }
+    build::additions::apply(&mut built.objects, cluster, additions)
+}
+
+/// The steps that follow [`apply`]. Nothing irreversible is directed while the spec is invalid.
+async fn direct(
+    client: &Client,
+    cluster: &ValidatedCluster,
+    origin: Origin<'_>,
+    observed: &Observed,
+    errors: &mut Vec<ReconcileError>,
+) -> Directives {
+    let (valid, names) = (origin.additions.filter(|_| origin.is_valid), Names::of(&cluster.name));
+    let mut unread =
+        |what, source: kube::Error| errors.push(DereferenceError::Read { what, source: source.into() }.into());
+    let account =
+        Api::<ServiceAccount>::namespaced(client.clone(), &cluster.namespace).get_opt(&names.broker_account()).await;
+    let account = account.map_err(|error| unread("the ServiceAccount", error)).unwrap_or_default();
+    let claims = Claims::of(cluster, &observed.claims);
+    let mut volumes = claims.compare(None, valid.is_some_and(|it| it.storage.replace_volumes));
+    if !volumes.mismatches.is_empty() {
+        let set =
+            Api::<StatefulSet>::namespaced(client.clone(), &cluster.namespace).get_opt(&names.stateful_set()).await;
+        let set = set.map_err(|error| unread("the StatefulSet", error)).unwrap_or_default();
+        volumes = claims.compare(set.as_ref(), volumes.may_replace);
+        errors.extend(claims.replace_unbound(client, &volumes).await.err().map(ReconcileError::from));
+    }
+    let sidecars = origin.additions.and_then(|it| it.sidecars.as_ref());
+    Directives {
+        promote: cluster.replica_of.as_ref().and(valid).and_then(|it| it.replica_of.promote),
+        volumes,
+        account_created: account.and_then(|it| it.creation_timestamp()).map(|at| at.0.as_second()),
+        sidecar_problem: sidecars::publish(client, cluster, sidecars, observed).await.err(),
+    }
+}
+
+/// Only the operator's own certificates are watched.
+fn polls_sidecar_ca(cluster: &ValidatedCluster, origin: Origin<'_>) -> bool {
+    let is_given: bool = cluster.clients.tls.iter().any(|tls| tls.secret_name.is_some() || tls.issuer.is_some());
+    is_given && origin.additions.is_some_and(|it| it.sidecars.is_some())
 }
 
 /// No event announces the start of an update window, at which the gateways' Deployment must be resumed.
@@ -169,8 +246,9 @@ fn pods_for_now(target: &Target, observed: &Observed, limits: ScaleLimits) -> u8
         None => room_for(observed.pods.iter().filter_map(|pod| pod.metadata.name.as_deref())),
     };
     if cluster.orders.hibernated {
-        // The supervisor notifies the brokers first.
-        let may_stop = observed.pods.is_empty() || limits.may_stop;
+        // The supervisor notifies the brokers first. A deleted claim lasts only as long as its pod.
+        let keeps_volumes: bool = observed.claims.iter().all(|claim| claim.metadata.deletion_timestamp.is_none());
+        let may_stop = observed.pods.is_empty() || (limits.may_stop && keeps_volumes);
         return if may_stop { target.pods } else { existing };
     }
     if cluster.replica_of.is_some() {

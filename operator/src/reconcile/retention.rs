@@ -1,7 +1,8 @@
 //! Applies `spec.storage.retention` to the brokers' claims.
 //!
 //! A StatefulSet's own policy would delete them whenever anyone deletes or scales the StatefulSet. Instead, the BrokerCluster
-//! owns the claims that go with it, and the operator deletes those that its own scale-down has left.
+//! owns the claims that go with it, and the operator deletes those that its own scale-down has left. The claims of
+//! a group's set have the group as a second owner, because the group recreates a set that someone else deletes.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -32,17 +33,18 @@ pub(super) fn check_earlier(cluster: &ValidatedCluster, claims: &[PersistentVolu
     })
 }
 
-/// Call it before `set` is scaled. Returns whether to call it again soon, because claims are not watched.
+/// Call it before `set` is scaled. Returns whether to call it again soon, because the in-sync set is not watched.
 pub(super) async fn update(
     client: &Client,
     cluster: &ValidatedCluster,
+    group: Option<&OwnerReference>,
     set: Option<&StatefulSet>,
     claims: &[PersistentVolumeClaim],
 ) -> Result<bool, ApplyError> {
     let mut is_pending = false;
     for claim in claims.iter().filter(|claim| !cluster.orders.paused && earlier_owner(cluster, claim).is_none()) {
         let Some(ordinal) = ordinal(cluster, claim) else { continue };
-        let retention = Retention { cluster, set, claim, ordinal };
+        let retention = Retention { cluster, group, set, claim, ordinal };
         let (verb, result) = match retention.patch() {
             Some(patch) => ("patch", retention.send(client, &patch).await),
             None if retention.is_surplus() => ("delete", retention.delete_if_unused(client).await),
@@ -68,6 +70,7 @@ fn earlier_owner<'a>(cluster: &ValidatedCluster, claim: &'a PersistentVolumeClai
 
 struct Retention<'a> {
     cluster: &'a ValidatedCluster,
+    group: Option<&'a OwnerReference>,
     set: Option<&'a StatefulSet>,
     claim: &'a PersistentVolumeClaim,
     ordinal: u8,
@@ -90,16 +93,18 @@ impl Retention<'_> {
     /// Up to 0.2.0, the StatefulSet or a pod owned the claim. Other owners stay.
     fn owners(&self) -> Vec<OwnerReference> {
         let is_set = |it: &OwnerReference| self.set.is_some_and(|set| set.metadata.uid.as_ref() == Some(&it.uid));
-        let is_cluster = |it: &OwnerReference| it.uid == self.cluster.uid;
         let is_pod = |it: &OwnerReference| it.kind == "Pod" && it.name == self.pod();
         let mut owners: Vec<OwnerReference> = self.claim.owner_references().to_vec();
         // A claim that this cluster has never mounted may hold the retained messages of an earlier one.
         let is_used: bool = self.is_in_set() || owners.iter().any(is_set) || self.is_hibernated();
         let goes: bool = self.cluster.retention.when_deleted == WhatToDo::Delete;
-        owners.retain(|it| !is_set(it) && !is_pod(it) && (goes || !is_cluster(it)));
-        if goes && is_used && !owners.iter().any(is_cluster) {
-            // The StatefulSet controller warns of a claim that has another controller.
-            owners.push(OwnerReference { controller: None, block_owner_deletion: None, ..owner(self.cluster) });
+        owners.retain(|it| !is_set(it) && !is_pod(it));
+        for own in [owner(self.cluster)].into_iter().chain(self.group.cloned()) {
+            owners.retain(|it| goes || it.uid != own.uid);
+            if goes && is_used && owners.iter().all(|it| it.uid != own.uid) {
+                // The StatefulSet controller warns of a claim that has another controller.
+                owners.push(OwnerReference { controller: None, block_owner_deletion: None, ..own });
+            }
         }
         owners
     }

@@ -7,18 +7,20 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ListParams};
 use kube::{Client, Resource, ResourceExt};
 use time::OffsetDateTime;
-use understudy_crds::{BrokerCluster, ClusterName, ValidatedCluster};
+use understudy_crds::extended::Additions;
+use understudy_crds::{ClusterName, ValidatedCluster};
 
 use super::apply::apply_object;
-use super::backups;
 use super::build::credentials::Login;
-use super::build::{Prepared, group, uses_broker_tls};
+use super::build::{Prepared, additions, group, uses_broker_tls};
 use super::dereference::{DereferenceError, Observed, Platform, platform};
 use super::failures::{Failures, RESYNC_AFTER, ReconcileError};
 use super::gateways::{self, summarize};
+use super::{backups, sidecars};
 use crate::model::assignment::{Gateways, Problem, Target};
 use crate::model::backups::Backups;
 use crate::model::names::{GROUP_LABEL, Names, client_tls_secret};
+use crate::model::stored::StoredCluster;
 
 /// The state of the shared objects after they were applied.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) gateways: Option<Gateways>,
     pub(crate) backup: Option<Backups>,
     pub(crate) problem: Option<Problem>,
+    pub(crate) sidecar_problem: Option<String>,
 }
 
 /// `target` stands for the group, with its `spec.backup`. `joined` are the clusters that it does not own, and `backed_up`
@@ -39,12 +42,13 @@ pub(crate) struct Shared {
 pub(crate) async fn reconcile(
     client: &Client,
     target: &Target,
+    given: &Additions,
     first_set: Option<&ValidatedCluster>,
-    joined: &[&BrokerCluster],
+    joined: &[&StoredCluster],
     backed_up: &[ClusterName],
 ) -> Shared {
     let (mut shared, mut errors) = (Shared::default(), Vec::new());
-    if let Err(error) = steps(client, target, first_set, joined, &mut shared, &mut errors).await {
+    if let Err(error) = steps(client, target, given, first_set, joined, &mut shared, &mut errors).await {
         errors.push(error);
     }
     match schedule_backups(client, target, backed_up, &mut errors).await {
@@ -77,8 +81,9 @@ async fn schedule_backups(
 async fn steps(
     client: &Client,
     target: &Target,
+    given: &Additions,
     first_set: Option<&ValidatedCluster>,
-    joined: &[&BrokerCluster],
+    joined: &[&StoredCluster],
     shared: &mut Shared,
     errors: &mut Vec<ReconcileError>,
 ) -> Result<(), ReconcileError> {
@@ -103,9 +108,11 @@ async fn steps(
     }
     observed.pods = brokers_if_tls_changes(client, cluster, &observed).await?;
     let mut failures = Vec::new();
-    for object in
-        group::for_clients(target, first_set, login.as_ref(), &observed, OffsetDateTime::now_utc(), &mut failures)?
-    {
+    let mut objects =
+        group::for_clients(target, first_set, login.as_ref(), &observed, OffsetDateTime::now_utc(), &mut failures)?;
+    additions::apply(&mut objects, cluster, given)?;
+    shared.sidecar_problem = sidecars::publish(client, cluster, given.sidecars.as_ref(), &observed).await.err();
+    for object in objects {
         match apply_object(client, cluster, &object).await {
             Ok(live) => shared.gateways = read_gateways(&object, live).or(shared.gateways.take()),
             Err(error) => errors.push(error.into()),

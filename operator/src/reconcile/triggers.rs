@@ -10,7 +10,7 @@ use futures::stream::poll_fn;
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -19,12 +19,13 @@ use kube::api::{Api, PartialObjectMeta};
 use kube::runtime::reflector::{self, ObjectRef};
 use kube::runtime::utils::Backoff;
 use kube::runtime::{Controller, PredicateConfig, WatchStreamExt, watcher};
-use kube::{Client, Resource};
+use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
+use super::sidecars;
 use crate::model::assignment::ClusterKey;
-use crate::model::names::{FIELD_MANAGER, MANAGED_BY_LABEL};
+use crate::model::names::{FIELD_MANAGER, INSTANCE_LABEL, MANAGED_BY_LABEL, NAME_LABEL};
 use crate::watch_retry::{retried, watch_config};
 
 /// `changed`: clusters that the supervisor wants to be looked at.
@@ -41,6 +42,13 @@ where
         .map(|(namespace, name)| ObjectRef::<K>::new(&name).within(&namespace));
     for_specs_and_secrets(client, namespace)
         .reconcile_on(changed)
+        .watches_stream(labelled::<Secret>(client, namespace, sidecars::SETTINGS_LABEL), |secret| {
+            sidecars::target(&secret.name_any()).map(|(namespace, name)| ObjectRef::new(&name).within(&namespace))
+        })
+        .watches_stream(
+            labelled::<PersistentVolumeClaim>(client, namespace, &format!("{NAME_LABEL}=understudy")),
+            |claim| Some(ObjectRef::new(claim.labels().get(INSTANCE_LABEL)?).within(&claim.namespace()?)),
+        )
         .owns_stream(owned::<StatefulSet>(client, namespace))
         .owns_stream(owned::<Deployment>(client, namespace))
         .owns_stream(owned::<CronJob>(client, namespace))
@@ -72,6 +80,8 @@ where
 {
     let (clusters, writer) = reflector::store();
     let watched = retried(watcher(api::<K>(client, namespace), watch_config()))
+        // They are larger than the rest of the object.
+        .modify(|object| object.meta_mut().managed_fields = None)
         .reflect(writer)
         .applied_objects()
         .predicate_filter(what_counts::<K>, PredicateConfig::default());
@@ -99,7 +109,19 @@ where
     K: Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>,
     K: Clone + DeserializeOwned + Debug + Send + 'static,
 {
-    let ours = watch_config().labels(&format!("{MANAGED_BY_LABEL}={FIELD_MANAGER}"));
+    labelled(client, namespace, &format!("{MANAGED_BY_LABEL}={FIELD_MANAGER}"))
+}
+
+fn labelled<K>(
+    client: &Client,
+    namespace: Option<&str>,
+    selector: &str,
+) -> impl Stream<Item = watcher::Result<PartialObjectMeta<K>>> + Send + use<K>
+where
+    K: Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>,
+    K: Clone + DeserializeOwned + Debug + Send + 'static,
+{
+    let ours = watch_config().labels(selector);
     retried(watcher(api::<PartialObjectMeta<K>>(client, namespace), ours)).touched_objects()
 }
 
@@ -152,7 +174,7 @@ mod tests {
             loop {
                 let watches =
                     Vec::from_iter(api.requests().into_iter().filter(|request| request.contains("watch=true")));
-                if watches.len() == 14 {
+                if watches.len() == 16 {
                     return watches;
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;

@@ -5,12 +5,13 @@ use understudy_election::{Decision, Register, WaitReason};
 
 use crate::model::scale_down::HeldFor;
 use crate::model::settings::{difference as settings_difference, wanted as wanted_settings};
+use crate::model::volume_change::{self, VolumeStep};
 
 use super::shared_store::{WAITING_FOR_FENCING, waiting_for_fencing};
-use super::{RESOURCES_AVAILABLE, Snapshot, Verdict, blocked_text, gateways, pods, remote, role, warnings};
+use super::{RESOURCES_AVAILABLE, Snapshot, Verdict, blocked_text, gateways, pods, remote, role, volumes, warnings};
 
 /// Reasons for which somebody has to do something: waiting helps nobody.
-const NEEDS_A_PERSON: [&str; 26] = [
+const NEEDS_A_PERSON: [&str; 28] = [
     "ApplyFailed",
     "AwaitsPromotion",
     "AwaitsRestart",
@@ -37,6 +38,8 @@ const NEEDS_A_PERSON: [&str; 26] = [
     "StandbyPromoted",
     "VolumeNotExclusive",
     WAITING_FOR_FENCING,
+    volume_change::HELD,
+    volumes::CLAIM_DELETED,
 ];
 
 /// In the order in which people read them. `Reconciling` and `Stalled` are there while they are true, as kstatus has it.
@@ -197,6 +200,9 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     if snapshot.workload.restoring.is_some() || available.reason == WAITING_FOR_FENCING {
         return verdict(False, &available.reason, available.message.clone());
     }
+    if let Some((reason, message)) = volumes::deleted(snapshot).or_else(|| snapshot.operation.clone()) {
+        return verdict(False, reason, message);
+    }
     if cluster.orders.hibernated {
         return match snapshot.workload.pods {
             0 => verdict(True, "Hibernated", "the cluster is hibernated and has no pods".into()),
@@ -255,6 +261,9 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
             "Rolling",
             "waiting for the StatefulSet controller to observe the latest pod template".into(),
         );
+    }
+    if let Some((reason, message)) = snapshot.volume_change.map(VolumeStep::text) {
+        return verdict(False, reason, message);
     }
     let is_slow = |name: &String| snapshot.serving().is_some_and(|primary| primary.slow_backups.contains(name));
     let outside: Vec<String> = names

@@ -12,12 +12,13 @@ mod pods;
 mod recovery_tests;
 mod remote;
 mod shared_store;
-mod spec_checks;
+pub(crate) mod spec_checks;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod timing_tests;
-mod warnings;
+mod volumes;
+pub(crate) mod warnings;
 
 use std::time::Duration;
 
@@ -34,12 +35,14 @@ use understudy_proto as wire;
 use understudy_record::ReplicaName;
 
 use crate::model::assignment::Workload;
+use crate::model::directives::Directives;
 use crate::model::names::{FIELD_MANAGER, selector_text};
 use crate::model::node::Nodes;
 use crate::model::observed::{ObservedReplica, ObservedState};
 use crate::model::replacement::Plan;
 use crate::model::rollout::RolloutStep;
 use crate::model::scale_down::HeldFor;
+use crate::model::volume_change::VolumeStep;
 
 pub use crate::model::assignment::Problem;
 pub(crate) use warnings::new_warnings;
@@ -82,6 +85,10 @@ pub(crate) struct Snapshot<'a> {
     pub(crate) nodes: &'a Nodes,
     pub(crate) unrouted: Option<&'a Unrouted>,
     pub(crate) replacement: Option<&'a Plan>,
+    pub(crate) directives: &'a Directives,
+    /// Reason and message of a promotion or repair that is under way.
+    pub(crate) operation: Option<(&'static str, String)>,
+    pub(crate) volume_change: Option<&'a VolumeStep>,
 }
 
 /// Why the failover Service does not lead to the primary, as `Available` reports it.

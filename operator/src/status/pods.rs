@@ -1,6 +1,6 @@
 //! What keeps a cluster from being ready, as far as its pods show it. Each function returns a reason and a message. Pure.
 
-use super::Snapshot;
+use super::{Snapshot, volumes};
 use crate::model::pod::PodFacts;
 use crate::model::replacement::Step;
 use crate::model::rollout::{RolloutStep, RolloutWait};
@@ -61,7 +61,9 @@ pub(super) fn terminating_note(snapshot: &Snapshot<'_>) -> String {
 /// The container of a deleted pod is meant to exit.
 fn troubled<'a>(snapshot: &'a Snapshot<'_>) -> impl Iterator<Item = (String, &'a PodFacts)> {
     let living = pods(snapshot).filter(|(_, pod)| !pod.deleting);
-    living.filter_map(|(name, pod)| Some((format!("{name}: {}", pod.trouble.as_ref()?), pod)))
+    living.filter_map(|(name, pod)| {
+        Some((format!("{name}: {}{}", pod.trouble.as_ref()?, volumes::unbound_note(snapshot, &name)), pod))
+    })
 }
 
 fn pods<'a>(snapshot: &'a Snapshot<'_>) -> impl Iterator<Item = (String, &'a PodFacts)> {

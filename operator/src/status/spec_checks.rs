@@ -12,7 +12,7 @@ const MIN_BYTES: u64 = 1 << 20;
 const MAX_CORES: u64 = 100;
 
 /// A reason and a message for the first mistake.
-pub(super) fn find(cluster: &ValidatedCluster) -> Option<(&'static str, String)> {
+pub(crate) fn find(cluster: &ValidatedCluster) -> Option<(&'static str, String)> {
     implausible_value(cluster).map(|text| ("ImplausibleValue", text)).or_else(|| {
         let path: String = unknown_field(cluster)?;
         Some((

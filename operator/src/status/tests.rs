@@ -70,6 +70,9 @@ impl Case {
             nodes: &self.nodes,
             unrouted: None,
             replacement: None,
+            directives: &Default::default(),
+            operation: None,
+            volume_change: None,
         };
         assess(&snapshot, previous, &Timestamp::from_unix_ms(at_ms))
     }

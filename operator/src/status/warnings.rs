@@ -2,13 +2,16 @@
 
 use understudy_crds::{BrokerClusterStatus, Condition, ConditionStatus};
 
-use super::{Snapshot, Verdict, spec_checks};
+use super::{Snapshot, Verdict, spec_checks, volumes};
 use crate::model::backups::BACKED_UP;
 
 const SPREAD: &str = "ReplicasSpread";
 const DRAIN: &str = "DrainTolerated";
 const LINKS: &str = "LinksResumed";
-const PLAUSIBLE: &str = "SpecPlausible";
+pub(crate) const SIDECARS: &str = "SidecarsConfigured";
+pub(crate) const NOT_PUBLISHED: &str = "SettingsNotPublished";
+const VOLUMES: &str = "VolumesMatch";
+pub(crate) const PLAUSIBLE: &str = "SpecPlausible";
 const REPLACED: &str = "BackupReplaced";
 
 pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus>) -> impl Iterator<Item = Verdict> {
@@ -22,6 +25,8 @@ pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus
         (BACKED_UP, backup.and_then(|backup| backup.problem(&snapshot.cluster.name, before, snapshot.unix_now))),
         (LINKS, paused_links(snapshot)),
         (PLAUSIBLE, spec_checks::find(snapshot.cluster)),
+        (VOLUMES, volumes::mismatch(snapshot)),
+        (SIDECARS, snapshot.directives.sidecar_problem.clone().map(|text| (NOT_PUBLISHED, text))),
     ];
     findings.into_iter().filter_map(|(kind, finding)| {
         finding.map(|(reason, message)| Verdict::new(kind, ConditionStatus::False, reason, message))
@@ -34,10 +39,16 @@ pub(crate) fn new_warnings<'a>(
     after: &'a BrokerClusterStatus,
 ) -> impl Iterator<Item = &'a Condition> {
     let is_warning = |condition: &&Condition| {
-        [SPREAD, DRAIN, REPLACED, BACKED_UP, LINKS, PLAUSIBLE].contains(&condition.kind.as_str())
+        [SPREAD, DRAIN, REPLACED, BACKED_UP, LINKS, PLAUSIBLE, VOLUMES, SIDECARS].contains(&condition.kind.as_str())
             || (condition.kind == "Stalled"
-                && ["EndpointRefused", "PodStuckTerminating", "RestoreFailed", "WaitingForFencing"]
-                    .contains(&&*condition.reason))
+                && [
+                    volumes::CLAIM_DELETED,
+                    "EndpointRefused",
+                    "PodStuckTerminating",
+                    "RestoreFailed",
+                    "WaitingForFencing",
+                ]
+                .contains(&&*condition.reason))
     };
     after.conditions.iter().filter(is_warning).filter(move |condition| {
         let mut known = before.into_iter().flat_map(|status| &status.conditions);

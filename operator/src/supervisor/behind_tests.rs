@@ -31,6 +31,7 @@ fn task(is_behind: bool) -> Supervisor {
     };
     let client = Client::new(service_fn(|_| pending::<Result<http::Response<Body>, std::io::Error>>()), "default");
     let channels = Channels {
+        directives: watch::channel(Default::default()).1,
         stored_status: watch::channel(None).1,
         nodes: nodes::unwatched(),
         pods_to_keep: watch::channel(None).0,

@@ -12,11 +12,13 @@ use understudy_record::ReplicaName;
 
 use super::events::{EventPublisher, reference};
 use crate::model::assignment::{Assignment, ClusterKey, Workload};
+use crate::model::directives::Directives;
 use crate::model::names::Names;
 
 pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) assignment: Assignment,
+    pub(crate) directives: Directives,
     pub(crate) events: EventPublisher,
     /// The origin of the supervisor's clock. Components measure all times from it.
     pub(crate) started: Instant,
@@ -33,7 +35,7 @@ impl Context {
             ..ObjectMeta::default()
         };
         let events = EventPublisher::new(client.clone(), reference(&metadata));
-        Self { client, assignment, events, started: Instant::now(), reconcile }
+        Self { client, assignment, directives: Directives::default(), events, started: Instant::now(), reconcile }
     }
 
     pub(crate) fn now(&self) -> Duration {

@@ -25,6 +25,10 @@ impl RetryingJob {
         starts
     }
 
+    pub(crate) fn is_in_flight(&self) -> bool {
+        self.in_flight
+    }
+
     pub(crate) fn finish(&mut self) {
         self.in_flight = false;
     }

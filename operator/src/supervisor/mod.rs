@@ -5,6 +5,7 @@
 //! `task` holds the event loop. The other modules are its components: each owns its state, takes its inputs as
 //! arguments, and returns slow API requests as futures for the loop to spawn.
 
+mod account;
 mod context;
 mod definitions;
 mod election;
@@ -13,6 +14,7 @@ mod fencing;
 mod hibernation;
 mod job;
 mod observe;
+mod promotion;
 mod replacement;
 mod reporting;
 mod role_label;
@@ -23,6 +25,8 @@ mod settings;
 mod standby;
 mod switchover;
 mod task;
+mod volume_change;
+mod volume_deletion;
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -37,6 +41,7 @@ use self::events::{EventPublisher, reference};
 use self::observe::nodes;
 pub(crate) use self::observe::peer::{Address, endpoint};
 use crate::model::assignment::{Assignment, ClusterKey, Problem, Target};
+use crate::model::directives::Directives;
 use crate::model::node::Nodes;
 use crate::model::scale_down::ScaleLimits;
 
@@ -48,6 +53,8 @@ struct Entry {
     pods_to_keep: watch::Receiver<Option<u8>>,
     may_stop: watch::Receiver<bool>,
     assignments: watch::Sender<Assignment>,
+    /// Set before `assignments`, whose change makes the supervisor read both.
+    directives: watch::Sender<Directives>,
     stored_status: watch::Sender<Option<BrokerClusterStatus>>,
     task: JoinHandle<()>,
 }
@@ -97,12 +104,18 @@ impl Supervisors {
 
     /// Starts the cluster's supervisor or updates its assignment. A different UID means a different cluster.
     pub fn assign(&self, assignment: Assignment) {
+        self.assign_with(assignment, Directives::default());
+    }
+
+    pub(crate) fn assign_with(&self, assignment: Assignment, directives: Directives) {
         let cluster = &assignment.target.cluster;
         let (key, uid) = ((cluster.namespace.clone(), cluster.name.to_string()), cluster.uid.clone());
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = entries.get(&key).filter(|entry| entry.uid == uid && !entry.task.is_finished()) {
+            let before: Directives = entry.directives.send_replace(directives.clone());
             entry.assignments.send_if_modified(|current| {
-                let same = current.target == assignment.target
+                let same = before == directives
+                    && current.target == assignment.target
                     && current.applied == assignment.applied
                     && current.problem == assignment.problem;
                 *current = assignment;
@@ -112,12 +125,14 @@ impl Supervisors {
         }
         let stored_status = watch::Sender::new(assignment.status.clone());
         let (assignments, receiver) = watch::channel(assignment);
+        let directives = watch::Sender::new(directives);
         let (keep_sender, pods_to_keep) = watch::channel(None);
         let (stop_sender, may_stop) = watch::channel(false);
         let channels = task::Channels {
             nodes: self.nodes.clone(),
             pods_to_keep: keep_sender,
             may_stop: stop_sender,
+            directives: directives.subscribe(),
             stored_status: stored_status.subscribe(),
             reconcile: self.reconcile.clone(),
         };
@@ -126,7 +141,7 @@ impl Supervisors {
             false => tokio::spawn(task::run(self.client.clone(), channels, receiver)),
         };
         if let Some(before) =
-            entries.insert(key, Entry { uid, pods_to_keep, may_stop, assignments, stored_status, task })
+            entries.insert(key, Entry { uid, pods_to_keep, may_stop, assignments, directives, stored_status, task })
         {
             before.task.abort();
         }
@@ -139,6 +154,8 @@ impl Supervisors {
         let key = (target.cluster.namespace.clone(), target.cluster.name.to_string());
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(entry) = entries.get(&key).filter(|entry| entry.uid == target.cluster.uid) else { return };
+        // The current spec may have withdrawn it.
+        entry.directives.send_modify(|directives| directives.promote = None);
         entry.assignments.send_if_modified(|current| {
             // The failed reconciliation has determined neither of these.
             let (definitions, pods) = (current.target.definitions.clone(), current.target.pods);
@@ -159,7 +176,7 @@ impl Supervisors {
         }
     }
 
-    /// Publishes a warning event for a cluster that has no supervisor.
+    /// Publishes a warning event without going through a supervisor.
     pub fn announce(&self, cluster: &ObjectMeta, problem: &Problem) {
         let events = EventPublisher::new(self.client.clone(), reference(cluster));
         events.warning(problem.reason, "Reconcile", problem.message.clone());

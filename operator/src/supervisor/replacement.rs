@@ -1,27 +1,18 @@
 //! Replaces lost backups. The rules are in [`crate::model::replacement`].
-//!
-//! The claim is deleted before the pod, so that no new pod can mount the old volume. Kubernetes keeps the claim while the pod
-//! exists. If the operator exits between the two deletions, the next one sees the terminating claim and continues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::api::{Api, DeleteParams, Preconditions};
 use understudy_election::Lease;
-use understudy_lease::{KubernetesLease, LeaseStore};
 use understudy_record::ReplicaName;
 
 use super::context::{Context, unix_now};
-use super::job::{API_TIMEOUT, RetryingJob, with_timeout};
+use super::job::RetryingJob;
 use super::observe::Observer;
 use super::rollout::min_in_sync;
-use crate::model::names::Names;
+use super::volume_deletion::{Deletion, RETRY_AFTER};
 use crate::model::pod::PodFacts;
 use crate::model::replacement::{self, Lost, Obstacle, Plan, Replica, Rules, Step};
-
-/// A missing right or a webhook can refuse a deletion for a long time.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Replaced {
     plan: Plan,
@@ -63,21 +54,10 @@ impl Replacement {
         if let Some(error) = &self.failure {
             plan.step = Step::Blocked(Obstacle::Failed(error.clone()));
         }
-        let (cluster, names) = (cx.cluster(), Names::of(&cx.cluster().name));
-        let claim = names.claim(due.pod.as_str());
-        let deletion = Deletion {
-            store: KubernetesLease::new(cx.client.clone(), &cluster.namespace, &names.lease(), API_TIMEOUT),
-            decided_on: observer.lease()?.clone(),
-            claims: cx.api(),
-            claim_uid: cx.workload().claims.get(&claim)?.uid.clone(),
-            claim,
-            pods: cx.api(),
-            pod_uid: observer.pods().get(&due.pod)?.uid.clone(),
-            is_forced: observer.pods().get(&due.pod)?.node.is_some() && !due.has_returned,
-        };
+        let deletion = Deletion::new(cx, observer, &due.pod, !due.has_returned)?;
         self.job.try_start(cx.now()).then_some(async move {
             let result = deletion.run(&due.pod).await;
-            Replaced { plan: due, pod_uid: deletion.pod_uid, result }
+            Replaced { plan: due, pod_uid: deletion.into_pod_uid(), result }
         })
     }
 
@@ -141,7 +121,7 @@ impl Replacement {
     /// The node of a replica that came back between the deletion of its claim and that of its pod.
     fn returned_on(&self, cx: &Context, observer: &Observer, name: &ReplicaName) -> Option<String> {
         let pod = observer.pods().get(name).filter(|pod| self.is_staying(pod))?;
-        let claim = cx.workload().claims.get(&Names::of(&cx.cluster().name).claim(name.as_str()))?;
+        let claim = cx.workload().claim_of(cx.cluster(), name.as_str())?;
         pod.node.clone().filter(|_| claim.is_deleting)
     }
 
@@ -160,7 +140,7 @@ impl Replacement {
         if follows || observer.state().replica(name)?.live_status(now).is_some() {
             return None;
         }
-        let claim = cx.workload().claims.get(&Names::of(&cx.cluster().name).claim(name.as_str()))?;
+        let claim = cx.workload().claim_of(cx.cluster(), name.as_str())?;
         let last_node = self.last_nodes.get(name).map(String::as_str);
         let node = replacement::lost_node(pod, claim, last_node, &observer.nodes(), unix_now())?;
         let since = self.lost_since.get(name).filter(|(uid, _)| *uid == pod.uid).map_or(now, |(_, since)| *since);
@@ -169,7 +149,7 @@ impl Replacement {
     }
 }
 
-fn suspension(cx: &Context) -> Option<&'static str> {
+pub(super) fn suspension(cx: &Context) -> Option<&'static str> {
     let orders = &cx.cluster().orders;
     let states = [
         (orders.paused, "paused"),
@@ -182,44 +162,7 @@ fn suspension(cx: &Context) -> Option<&'static str> {
     states.into_iter().find_map(|(holds, state)| holds.then_some(state))
 }
 
-fn is_listed(lease: &Lease, name: &ReplicaName) -> bool {
+pub(super) fn is_listed(lease: &Lease, name: &ReplicaName) -> bool {
     lease.holder().is_some_and(|holder| holder.name == *name)
         || lease.in_sync().iter().any(|member| member.name == *name)
-}
-
-struct Deletion {
-    store: KubernetesLease,
-    decided_on: Lease,
-    claims: Api<PersistentVolumeClaim>,
-    claim: String,
-    claim_uid: String,
-    pods: Api<Pod>,
-    pod_uid: String,
-    /// No kubelet will confirm the end of a pod on a lost node. A pending pod may just have been scheduled elsewhere.
-    is_forced: bool,
-}
-
-impl Deletion {
-    async fn run(&self, pod: &ReplicaName) -> Result<(), String> {
-        // The watch may lag, so the Lease is read again.
-        let stored = self.store.read().await.map_err(|error| error.to_string())?;
-        let is_same =
-            |lease: &Lease| lease.epoch() == self.decided_on.epoch() && lease.in_sync() == self.decided_on.in_sync();
-        if !stored.lease().is_some_and(is_same) {
-            return Err("the primary or the in-sync set has changed".into());
-        }
-        let only = |uid: &String| {
-            DeleteParams::default().preconditions(Preconditions { uid: Some(uid.clone()), resource_version: None })
-        };
-        with_timeout(API_TIMEOUT, self.claims.delete(&self.claim, &only(&self.claim_uid))).await?;
-        let params = if self.is_forced { only(&self.pod_uid).grace_period(0) } else { only(&self.pod_uid) };
-        let delete_pod = async {
-            match self.pods.delete(pod.as_str(), &params).await {
-                // The pod is gone, or its name belongs to a new one.
-                Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
-                result => result.map(drop),
-            }
-        };
-        with_timeout(API_TIMEOUT, delete_pod).await
-    }
 }

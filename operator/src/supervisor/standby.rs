@@ -125,12 +125,15 @@ impl Standby {
         let lease = self.observer.lease()?;
         let term = (lease.epoch(), lease.holder()?.clone());
         if self.observer.serving(now).is_some() {
-            self.served = Some(term.clone());
+            // If the Lease expires under a serving primary, the active operator may restart it and await its return. Backups
+            // that can write the Lease need no help then.
+            self.served = (!self.observer.is_lease_overdue(now)).then(|| term.clone());
         }
         if self.served.as_ref() != Some(&term) || cluster.forced_primary.is_some() {
             return None;
         }
-        let overrides = Overrides { forced: None, named: None, suspended: false, recovery_suspended: true };
+        let overrides =
+            Overrides { forced: None, named: None, awaited: None, suspended: false, recovery_suspended: true };
         Some(decide(now, &view(&self.cx, &self.observer, overrides, term.0.0, now)))
     }
 

@@ -15,6 +15,7 @@ use understudy_crds::BrokerClusterStatus;
 use understudy_election::Stored;
 use understudy_lease::LeaseError;
 
+use super::account::{AccountRepair, is_lease_access_in_doubt};
 use super::context::{Context, unix_now};
 use super::definitions::Definitions;
 use super::election::adoption::LeaseAdoption;
@@ -25,6 +26,7 @@ use super::hibernation::Hibernation;
 use super::observe::peer::{PeerEvent, PeerEventKind};
 use super::observe::peers::Peers;
 use super::observe::{Observer, watch_pods};
+use super::promotion::StandbyPromotion;
 use super::replacement::{Replaced, Replacement};
 use super::reporting::{STARTUP_GRACE, StatusWriter, Written};
 use super::role_label::RoleLabel;
@@ -34,9 +36,12 @@ use super::scale_down::ScaleDown;
 use super::settings::SettingsRefresh;
 use super::switchover::Switchover;
 use super::switchover::annotation::Removed;
+use super::volume_change::{VolumeChange, VolumeReplaced};
 use crate::model::assignment::{Assignment, ClusterKey};
+use crate::model::directives::Directives;
 use crate::model::node::Nodes;
 use crate::model::rollout::RolloutStep;
+use crate::model::volume_change::VolumeStep;
 use crate::status::Snapshot;
 
 /// The longest time between two turns.
@@ -49,6 +54,7 @@ pub(super) struct Channels {
     pub(super) nodes: watch::Receiver<Nodes>,
     pub(super) pods_to_keep: watch::Sender<Option<u8>>,
     pub(super) may_stop: watch::Sender<bool>,
+    pub(super) directives: watch::Receiver<Directives>,
     pub(super) stored_status: watch::Receiver<Option<BrokerClusterStatus>>,
     pub(super) reconcile: mpsc::Sender<ClusterKey>,
 }
@@ -66,6 +72,8 @@ enum Done {
     Adopted(Result<(), String>),
     Labelled(Result<(), String>),
     Replaced(Replaced),
+    VolumeReplaced(VolumeReplaced),
+    Promoted(Result<(), String>),
     AnnotationRemoved(Removed),
     SettingsRefreshed,
     PodDeleted(Deleted),
@@ -74,6 +82,7 @@ enum Done {
 
 struct Supervisor {
     cx: Context,
+    directives: watch::Receiver<Directives>,
     jobs: JoinSet<Done>,
     peers: Peers,
     observer: Observer,
@@ -89,14 +98,19 @@ struct Supervisor {
     definitions: Definitions,
     rollout: Rollout,
     replacement: Replacement,
+    volume_change: VolumeChange,
+    account: AccountRepair,
+    promotion: StandbyPromotion,
     role_label: RoleLabel,
     status: StatusWriter,
 }
 
 impl Supervisor {
     fn new(client: Client, channels: Channels, assignment: Assignment, peers: Peers) -> Self {
-        let cx = Context::new(client, assignment, channels.reconcile);
+        let mut cx = Context::new(client, assignment, channels.reconcile);
+        cx.directives = channels.directives.borrow().clone();
         Self {
+            directives: channels.directives,
             jobs: JoinSet::new(),
             peers,
             observer: Observer::new(&cx, channels.nodes),
@@ -112,6 +126,9 @@ impl Supervisor {
             definitions: Definitions::new(&cx),
             rollout: Rollout::new(),
             replacement: Replacement::default(),
+            volume_change: VolumeChange::default(),
+            account: AccountRepair::default(),
+            promotion: StandbyPromotion::default(),
             role_label: RoleLabel::default(),
             status: StatusWriter::new(&cx, channels.stored_status),
             cx,
@@ -152,6 +169,7 @@ impl Supervisor {
                         self.routing.recheck();
                     }
                     self.cx.assignment = assignment;
+                    self.cx.directives = self.directives.borrow().clone();
                 }
                 Ok(()) = self.observer.nodes_changed() => {}
                 () = sleep => {}
@@ -175,13 +193,9 @@ impl Supervisor {
         self.scale_down.step(&self.cx, &self.observer);
         self.definitions.step(&self.cx, &self.observer, &self.peers);
         self.roll_out();
-        let is_switching = self.cx.replicas().any(|name| self.switchover.is_target(self.cx.now(), &name));
-        let is_rolling = matches!(
-            self.rollout.current(),
-            RolloutStep::Delete { .. } | RolloutStep::Switchover { .. } | RolloutStep::Wait { outdated: 1.., .. }
-        );
-        let job = self.replacement.step(&self.cx, &self.observer, is_switching || is_rolling);
-        self.spawn(job, Done::Replaced);
+        self.replace_volumes();
+        let job = self.promotion.step(&self.cx, &self.observer);
+        self.spawn(job, Done::Promoted);
         let job = self.role_label.step(&self.cx, &self.observer);
         self.spawn(job, Done::Labelled);
         self.write_status();
@@ -207,6 +221,7 @@ impl Supervisor {
         let overrides = Overrides {
             forced: self.switchover.forced(&self.cx, &self.observer, self.rollout.current()),
             named: self.switchover.named(),
+            awaited: self.account.awaited(&self.observer),
             suspended: self.hibernation.suspends_elections(),
             recovery_suspended: self.hibernation.suspends_forced_elections(),
         };
@@ -232,7 +247,12 @@ impl Supervisor {
     }
 
     fn roll_out(&mut self) {
+        if let Some((pod, uid)) = self.account.step(&self.cx, &self.observer) {
+            let job = self.rollout.delete(&self.cx, pod, uid);
+            self.spawn(job, Done::PodDeleted);
+        }
         match self.rollout.step(&self.cx, &self.observer) {
+            _ if self.volume_change.is_deleting(&self.observer) => {}
             // The target of a switchover is replaced after the switchover, if at all.
             Some(RolloutStep::Delete { pod, uid }) if !self.switchover.is_target(self.cx.now(), &pod) => {
                 let job = self.rollout.delete(&self.cx, pod, uid);
@@ -245,6 +265,25 @@ impl Supervisor {
         }
     }
 
+    fn replace_volumes(&mut self) {
+        let is_switching = self.cx.replicas().any(|name| self.switchover.is_target(self.cx.now(), &name));
+        let is_rolling = matches!(
+            self.rollout.current(),
+            RolloutStep::Delete { .. } | RolloutStep::Switchover { .. } | RolloutStep::Wait { outdated: 1.., .. }
+        );
+        let is_busy: bool = is_switching || is_rolling || self.volume_change.is_deleting(&self.observer);
+        let job = self.replacement.step(&self.cx, &self.observer, is_busy);
+        self.spawn(job, Done::Replaced);
+        let is_busy: bool = is_busy
+            || is_lease_access_in_doubt(&self.cx, &self.observer)
+            || self.replacement.current().is_some_and(|plan| !plan.has_returned);
+        let job = self.volume_change.step(&self.cx, &self.observer, is_busy);
+        self.spawn(job, Done::VolumeReplaced);
+        if let Some(VolumeStep::Switchover(from)) = self.volume_change.current() {
+            self.switchover.start_for_rollout(&self.cx, &self.observer, &self.peers, from);
+        }
+    }
+
     fn write_status(&mut self) {
         if !self.status.has_observed_enough(&self.cx, &self.observer) {
             return;
@@ -254,6 +293,9 @@ impl Supervisor {
             nodes: &nodes,
             unrouted: self.routing.unrouted(),
             replacement: self.replacement.current(),
+            directives: &self.cx.directives,
+            operation: self.account.text(&self.cx, &self.observer).or_else(|| self.promotion.text(&self.cx)),
+            volume_change: self.volume_change.current(),
             unix_now: unix_now(),
             cluster: self.cx.cluster(),
             workload: self.cx.workload(),
@@ -346,6 +388,8 @@ impl Supervisor {
             Done::Adopted(result) => self.adoption.handle_result(cx, result),
             Done::Labelled(result) => self.role_label.handle_result(cx, result),
             Done::Replaced(replaced) => self.replacement.handle_replaced(cx, replaced),
+            Done::VolumeReplaced(replaced) => self.volume_change.handle_replaced(cx, replaced),
+            Done::Promoted(result) => self.promotion.handle_result(cx, result),
             Done::AnnotationRemoved(removed) => self.switchover.handle_annotation_removed(cx, removed),
             Done::SettingsRefreshed => {}
             Done::PodDeleted(deleted) => self.rollout.handle_deleted(cx, deleted),
@@ -378,6 +422,9 @@ mod promotion_tests;
 #[cfg(test)]
 #[path = "repair_tests.rs"]
 mod repair_tests;
+#[cfg(test)]
+#[path = "tampering_tests.rs"]
+mod tampering_tests;
 #[cfg(test)]
 #[path = "task_tests.rs"]
 pub(super) mod tests;

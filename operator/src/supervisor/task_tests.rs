@@ -69,6 +69,7 @@ impl Stage {
         let (stop_sender, may_stop) = watch::channel(false);
         let stored_status = watch::Sender::new(None);
         let channels = Channels {
+            directives: watch::channel(Default::default()).1,
             stored_status: stored_status.subscribe(),
             nodes: nodes::unwatched(),
             pods_to_keep: watch::channel(None).0,
@@ -103,6 +104,11 @@ impl Stage {
     fn hear(&mut self, ordinal: u64, role: wire::Role, heard: Option<wire::HeardPrimary>) {
         let status = wire::Status { heard, ..status(ordinal, 1, role) };
         self.task.observer.handle_status(&name(ordinal), status, true, self.task.cx.now()).unwrap();
+    }
+
+    pub(super) fn see_renewal(&mut self) {
+        let version = Version::new(Incarnation::new("1"), &self.task.cx.now().as_secs().to_string());
+        self.task.handle_lease(Ok(Stored::Held(self.task.observer.lease().unwrap().clone(), version)));
     }
 
     /// Another primary was elected.
@@ -235,6 +241,7 @@ async fn one_pod_makes_room_for_those_that_are_refused() {
     stage.lose_pod(2);
     assert_eq!(stage.turn().await, [""; 0], "it may be on its way");
     stage.after(20, &[0, 1]);
+    stage.see_renewal();
     assert_eq!(stage.turn().await, ["DELETE orders-1"]);
     stage.lose_pod(1);
     for _ in 0..3 {
@@ -249,6 +256,7 @@ async fn whoever_is_being_handed_the_role_is_not_replaced() {
     stage.task.switchover.note_started(Reason::Requested, name(1), stage.task.cx.now() + Duration::from_secs(10));
     assert_eq!(stage.turn().await, [""; 0]);
     stage.after(11, &[0, 1, 2]);
+    stage.see_renewal();
     assert_eq!(stage.turn().await, ["DELETE orders-1"]);
 }
 

@@ -4,21 +4,55 @@
 //! The claim and the finalizer are stored before the first write, and a password before the user that has it.
 
 use kube::runtime::events::EventType;
-use understudy_crds::topology::{UserSpec, UserTag};
+use understudy_crds::topology::{TopologyStatus, UserSpec, UserTag};
 
 use super::broker::Broker;
 use super::context::Context;
 use super::credentials::Credentials;
 use super::delete::delete_object;
-use super::links;
 use super::manager::{described_object, object_at, record_manager};
 use super::object::BrokerObject;
 use super::resource::{Kind, Resource, Spec};
 use super::status::{Problem, Reason, is_ready};
+use super::{links, tenants};
 
 pub(super) async fn apply(cx: &Context, resource: &mut Resource) -> Result<(), Problem> {
     let broker = cx.broker(resource)?;
+    if let Err(problem) = tenants::check_vhost(broker.cluster(), resource) {
+        revoke(cx, &broker, resource, &problem).await?;
+        return Err(problem);
+    }
     let mut object = resolve(cx, &broker, resource).await?;
+    if matches!(resource.spec()?, Spec::User(spec) if tenants::denies_monitoring(broker.cluster(), resource, spec)) {
+        // The user may have the tag from before its namespace was confined.
+        object.remove_tag("monitoring");
+        apply_object(cx, broker, resource, object).await?;
+        return Err(Reason::InvalidSpec
+            .with("a tenant's user does not get the tag monitoring, which shows every virtual host: remove it"));
+    }
+    apply_object(cx, broker, resource, object).await
+}
+
+/// Removes a permission that a tenant was given before it lost the virtual host. Other objects stay.
+async fn revoke(cx: &Context, broker: &Broker<'_>, resource: &mut Resource, problem: &Problem) -> Result<(), Problem> {
+    if resource.kind() == Kind::Permission && resource.status().managed {
+        match delete_object(cx, broker, resource).await {
+            // Another resource has taken the permission over.
+            Err(problem) if problem.reason() == Reason::Conflict => {}
+            result => result?,
+        }
+        let status = TopologyStatus { managed: false, ..resource.status().clone() };
+        cx.set_status(resource, status, Some(problem)).await?;
+    }
+    Ok(())
+}
+
+async fn apply_object(
+    cx: &Context,
+    broker: Broker<'_>,
+    resource: &mut Resource,
+    mut object: BrokerObject,
+) -> Result<(), Problem> {
     cx.claims().check(resource, &broker, &object)?;
     let live = broker.read(&object).await?;
     match &live {
@@ -31,6 +65,9 @@ pub(super) async fn apply(cx: &Context, resource: &mut Resource) -> Result<(), P
     let mut credentials = None;
     if let Spec::User(spec) = resource.spec()? {
         check_tags(spec, &broker, resource)?;
+        if live.is_none() {
+            tenants::check_user_name(broker.cluster(), resource, spec)?;
+        }
         let read =
             Credentials::read(cx, broker.cluster(), resource, spec, object.username().unwrap_or_default()).await?;
         if let Some(hash) = read.password_hash(live.as_ref().and_then(|live| live["password_hash"].as_str())).await? {

@@ -3,17 +3,17 @@
 use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
-use understudy_crds::ValidatedCluster;
 
 use super::object::{BrokerObject, Location};
 use super::resource::{Kind, Resource};
 use super::status::{Problem, Reason};
+use super::tenants::{self, Cluster};
 use crate::model::assignment::ClusterKey;
 
 /// Access to the clusters. Tests replace it.
 pub(super) trait Brokers: Send + Sync {
     /// The cluster's last valid spec. Fails with `ClusterNotFound` if the cluster is gone or being deleted.
-    fn cluster(&self, key: &ClusterKey) -> Result<ValidatedCluster, Problem>;
+    fn cluster(&self, key: &ClusterKey) -> Result<Cluster, Problem>;
 
     /// Sends a request to the primary. After an error, a write may or may not have been applied.
     fn call<'a>(&'a self, key: &'a ClusterKey, request: Request) -> BoxFuture<'a, Result<Response, String>>;
@@ -36,7 +36,7 @@ pub(crate) struct Response {
 pub(super) struct Broker<'a> {
     brokers: &'a dyn Brokers,
     key: ClusterKey,
-    cluster: ValidatedCluster,
+    cluster: Cluster,
     caller: String,
 }
 
@@ -53,12 +53,12 @@ impl<'a> Broker<'a> {
         }
     }
 
-    pub(super) fn cluster(&self) -> &ValidatedCluster {
+    pub(super) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
     /// The cluster `key`, if it has the same objects: it is this cluster, or another set of its group.
-    pub(super) fn peer(&self, key: &ClusterKey) -> Option<ValidatedCluster> {
+    pub(super) fn peer(&self, key: &ClusterKey) -> Option<Cluster> {
         if *key == self.key {
             return Some(self.cluster.clone());
         }
@@ -128,11 +128,11 @@ impl<'a> Broker<'a> {
 }
 
 /// Fails unless the cluster accepts this kind from the resource's namespace.
-pub(super) fn check_consent(cluster: &ValidatedCluster, resource: &Resource) -> Result<(), Problem> {
-    if !cluster.allows_topology_from(resource.namespace()) {
+pub(super) fn check_consent(cluster: &Cluster, resource: &Resource) -> Result<(), Problem> {
+    if !tenants::allows(cluster, resource.namespace(), None) {
         return Err(Reason::NamespaceNotAllowed.with(format!(
             "BrokerCluster {}/{} does not accept resources from this namespace: add {} to its \
-                 spec.topology.allowedNamespaces",
+                 spec.topology.allowedNamespaces or tenants",
             cluster.namespace,
             cluster.name,
             resource.namespace()

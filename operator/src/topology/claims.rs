@@ -12,6 +12,7 @@ use super::broker::Broker;
 use super::object::{BrokerObject, Identity};
 use super::resource::{Kind, Resource};
 use super::status::{Problem, Reason, is_stalled};
+use super::tenants;
 use crate::model::assignment::ClusterKey;
 
 /// All existing resources, by UID. It is fed by the watches, so it is complete before the first reconciliation of a kind.
@@ -22,6 +23,7 @@ struct Claim {
     kind: Kind,
     namespace: String,
     name: String,
+    vhost: Option<String>,
     created: Option<Time>,
     object: Option<(ClusterKey, Identity)>,
     is_held: bool,
@@ -48,6 +50,7 @@ impl Claims {
             kind: resource.kind(),
             namespace: resource.namespace().to_owned(),
             name: resource.name().to_owned(),
+            vhost: resource.vhost().map(str::to_owned),
             created: resource.meta().creation_timestamp.clone(),
             is_held: held.is_some() || resource.status().managed,
             object: held.or_else(recorded),
@@ -107,7 +110,9 @@ fn decide(
             None => false,
             // The other resource may have passed the object to this one, and will then not delete it.
             Some(_) if other.is_deleting && resource.is_deleting() => false,
-            Some(cluster) if cluster.allows_topology_from(&other.namespace) => other.is_held || other.is_candidate,
+            Some(cluster) if tenants::allows(&cluster, &other.namespace, other.vhost.as_deref()) => {
+                other.is_held || other.is_candidate
+            }
             // A namespace that has lost its consent keeps only the claims that protect its messages.
             Some(_) => other.is_held && matches!(other.kind, Kind::Vhost | Kind::Queue | Kind::Exchange),
         }

@@ -11,11 +11,11 @@ use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::Value;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-use understudy_crds::{BrokerCluster, ValidatedCluster};
+use understudy_crds::ValidatedCluster;
 use understudy_lease::with_causes;
 use understudy_proto::HttpRequest;
 use understudy_proto::http_request::Caller;
@@ -23,9 +23,11 @@ use understudy_proto::management_client::ManagementClient;
 
 use super::broker::{Brokers, Request, Response};
 use super::status::{Problem, Reason};
+use super::tenants::Cluster;
 use crate::model::assignment::{Assignment, ClusterKey, TlsMaterial};
 use crate::model::names::{FORMING_ANNOTATION, Names, selector_text};
 use crate::model::pod::PodFacts;
+use crate::model::stored::StoredCluster;
 use crate::supervisor::{Address, endpoint};
 
 /// Includes connecting, and replicating a change to the in-sync set.
@@ -37,7 +39,10 @@ const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Enough for 100,000 bindings between one exchange and one queue.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
-pub(crate) type ClusterStore = Store<DeserializeGuard<BrokerCluster>>;
+/// Concurrent lookups of a primary's address. Each needs a connection to the API server, which then stays in the pool.
+static LOOKUPS: Semaphore = Semaphore::const_new(4);
+
+pub(crate) type ClusterStore = Store<DeserializeGuard<StoredCluster>>;
 type Assigned = Box<dyn Fn(&ClusterKey) -> Option<Assignment> + Send + Sync>;
 
 pub(crate) struct Clusters {
@@ -69,7 +74,7 @@ impl Clusters {
         Self { client, store, assigned, connections: Mutex::default() }
     }
 
-    fn stored(&self, (namespace, name): &ClusterKey) -> Option<Arc<DeserializeGuard<BrokerCluster>>> {
+    fn stored(&self, (namespace, name): &ClusterKey) -> Option<Arc<DeserializeGuard<StoredCluster>>> {
         self.store.get(&ObjectRef::new(name).within(namespace)).filter(|it| it.meta().deletion_timestamp.is_none())
     }
 
@@ -109,9 +114,12 @@ impl Clusters {
 
     async fn connect(&self, namespace: &str, primary: &Primary) -> Result<Channel, String> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
-        let pods = pods.list(&ListParams::default().labels(&primary.selector)).await;
+        let params = ListParams::default().labels(&primary.selector).fields(&format!("metadata.name={}", primary.pod));
+        let permit = LOOKUPS.acquire().await;
+        let pods = pods.list(&params).await;
+        drop(permit);
         let pods = pods.map_err(|error| format!("cannot list its pods: {error}"))?;
-        let pod = pods.iter().find(|pod| pod.name_any() == primary.pod).map(PodFacts::of);
+        let pod = pods.into_iter().find(|pod| pod.name_any() == primary.pod).map(|pod| PodFacts::of(&pod));
         let address = pod.and_then(|pod| {
             let (ip, life) = (pod.ip?.parse().ok()?, (pod.uid, pod.container_id));
             Some(Address { ip, life, host: primary.host.clone(), tls: primary.tls.clone() })
@@ -143,7 +151,7 @@ impl Clusters {
 }
 
 impl Brokers for Clusters {
-    fn cluster(&self, key: &ClusterKey) -> Result<ValidatedCluster, Problem> {
+    fn cluster(&self, key: &ClusterKey) -> Result<Cluster, Problem> {
         let (namespace, name) = key;
         let Some(stored) = self.stored(key) else {
             self.connections().remove(key);
@@ -158,10 +166,15 @@ impl Brokers for Clusters {
         }
         // The assignment may lag behind a change of the allowed namespaces, so it serves only while the spec is invalid.
         let current = stored.0.as_ref().ok().and_then(|cluster| ValidatedCluster::parse(cluster).ok());
-        current.or_else(|| Some(self.assignment(key, stored.meta().uid.as_ref())?.target.cluster)).ok_or_else(|| {
-            Reason::ClusterUnavailable
-                .with(format!("waiting for BrokerCluster {namespace}/{name}: its spec is invalid"))
-        })
+        let valid = current.or_else(|| Some(self.assignment(key, stored.meta().uid.as_ref())?.target.cluster));
+        // If the spec cannot even be decoded, the tenants are unknown.
+        valid
+            .zip(stored.0.as_ref().ok())
+            .map(|(valid, stored)| Cluster::new(valid, stored.additions.clone()))
+            .ok_or_else(|| {
+                Reason::ClusterUnavailable
+                    .with(format!("waiting for BrokerCluster {namespace}/{name}: its spec is invalid"))
+            })
     }
 
     fn call<'a>(&'a self, key: &'a ClusterKey, request: Request) -> BoxFuture<'a, Result<Response, String>> {

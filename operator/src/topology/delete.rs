@@ -17,6 +17,7 @@ use super::manager::pass_on;
 use super::object::BrokerObject;
 use super::resource::{Kind, Resource, Spec};
 use super::status::{Problem, Reason, elapsed};
+use super::tenants::check_vhost;
 
 /// Longer than a failover or a restart of all brokers.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(300);
@@ -74,6 +75,10 @@ async fn attempt(cx: &Context, resource: &Resource, waited: Duration) -> Result<
 
 /// Deletes the object that the resource's status records, unless it has another owner or a successor.
 pub(super) async fn delete_object(cx: &Context, broker: &Broker<'_>, resource: &Resource) -> Result<(), Problem> {
+    // A tenant may still give up its access to a virtual host that it has lost.
+    if resource.kind() != Kind::Permission {
+        check_vhost(broker.cluster(), resource)?;
+    }
     let object = BrokerObject::recorded(resource)?;
     cx.claims().check(resource, broker, &object)?;
     let Some(live) = broker.read(&object).await? else {

@@ -9,6 +9,7 @@ use super::credentials::secret_name;
 use super::object::BrokerObject;
 use super::resource::{Kind, Resource};
 use super::status::{Problem, Reason, is_ready};
+use super::tenants::check_vhost;
 
 /// The object that the spec describes now, with its `userReference` resolved.
 pub(super) async fn described_object(cx: &Context, resource: &Resource) -> Result<BrokerObject, Problem> {
@@ -34,7 +35,9 @@ pub(super) async fn object_at(
     other: &Resource,
 ) -> Result<Option<BrokerObject>, Problem> {
     let cluster = other.cluster().ok().and_then(|key| broker.peer(&key));
-    if other.is_deleting() || cluster.is_none_or(|cluster| check_consent(&cluster, other).is_err()) {
+    if other.is_deleting()
+        || cluster.is_none_or(|cluster| check_consent(&cluster, other).and(check_vhost(&cluster, other)).is_err())
+    {
         return Ok(None);
     }
     match described_object(cx, other).await {

@@ -14,8 +14,10 @@ mod delete;
 mod links;
 mod manager;
 mod object;
+pub(crate) mod orphans;
 mod resource;
 mod status;
+mod tenants;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -21,7 +21,7 @@ const MAX_NAME_BYTES: usize = 255;
 const QUEUE_TYPE: &str = "x-queue-type";
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 /// A user has this tag, followed by its resource's namespace. It protects the user even after the resource is gone.
-const NAMESPACE_TAG: &str = "understudy.dev/namespace=";
+pub(super) const NAMESPACE_TAG: &str = "understudy.dev/namespace=";
 
 /// Where an object is in the management API.
 #[derive(Clone, Debug)]
@@ -242,6 +242,10 @@ impl BrokerObject {
     /// Completes the value of a link.
     pub(super) fn set_uris(&mut self, uris: Map<String, Value>) {
         uris.into_iter().for_each(|(name, list)| self.fields["value"][name] = list);
+    }
+
+    pub(super) fn remove_tag(&mut self, tag: &str) {
+        self.fields["tags"].as_array_mut().into_iter().for_each(|tags| tags.retain(|it| it != tag));
     }
 
     /// `hash` is an Argon2id hash in PHC format.

@@ -207,6 +207,24 @@ impl Resource {
         Ok((reference.namespace.as_deref().unwrap_or(self.namespace()).to_owned(), reference.name.clone()))
     }
 
+    /// The virtual host that the object is in, or is.
+    pub(super) fn vhost(&self) -> Option<&str> {
+        match self.spec.as_ref().ok()? {
+            Spec::User(_) => None,
+            Spec::UsageLimit(spec) => spec.vhost.as_deref(),
+            Spec::Vhost(VhostSpec { name: vhost, .. })
+            | Spec::Permission(PermissionSpec { vhost, .. })
+            | Spec::Queue(QueueSpec { vhost, .. }, _)
+            | Spec::Exchange(ExchangeSpec { vhost, .. })
+            | Spec::Binding(BindingSpec { vhost, .. })
+            | Spec::Policy(PolicySpec { vhost, .. }, _)
+            | Spec::TopicPermission(TopicPermissionSpec { vhost, .. })
+            | Spec::OperatorPolicy(OperatorPolicySpec { vhost, .. })
+            | Spec::Shovel(ShovelSpec { vhost, .. })
+            | Spec::Federation(FederationSpec { vhost, .. }) => Some(vhost),
+        }
+    }
+
     /// Whether the spec asks to delete the broker's object with the resource.
     pub(super) fn deletes_object(&self) -> bool {
         self.spec().is_ok_and(|spec| spec.shared_fields().1 == DeletionPolicy::Delete)

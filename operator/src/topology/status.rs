@@ -24,6 +24,7 @@ pub(super) enum Reason {
     KubernetesError,
     InvalidSpec,
     NamespaceNotAllowed,
+    VhostNotAllowed,
     Conflict,
     PropertiesDiffer,
     Refused,
@@ -39,7 +40,12 @@ impl Reason {
     fn needs_administrator(self) -> bool {
         matches!(
             self,
-            Self::InvalidSpec | Self::NamespaceNotAllowed | Self::Conflict | Self::PropertiesDiffer | Self::Refused
+            Self::InvalidSpec
+                | Self::NamespaceNotAllowed
+                | Self::VhostNotAllowed
+                | Self::Conflict
+                | Self::PropertiesDiffer
+                | Self::Refused
         )
     }
 
@@ -52,6 +58,7 @@ impl Reason {
             Self::KubernetesError => "KubernetesError",
             Self::InvalidSpec => "InvalidSpec",
             Self::NamespaceNotAllowed => "NamespaceNotAllowed",
+            Self::VhostNotAllowed => "VhostNotAllowed",
             Self::Conflict => "Conflict",
             Self::PropertiesDiffer => "PropertiesDiffer",
             Self::Refused => "Refused",

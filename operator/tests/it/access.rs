@@ -51,7 +51,7 @@ const CALLED: [(&str, &str, &str); 35] = [
     ("", "configmaps", "get list watch create patch delete"), // controller, dereference, apply
     ("", "nodes", "list watch"),                          // supervisor::observe
     ("", "pods", "list watch delete patch"),              // supervisor, dereference; patch also granted to brokers
-    ("", "persistentvolumeclaims", "list patch"),         // dereference, apply
+    ("", "persistentvolumeclaims", "list watch patch"),   // triggers, dereference, apply
     ("", "persistentvolumeclaims", "delete"),             // replacing a lost backup
     ("", "events", "list"),                               // dereference
     ("events.k8s.io", "events", "create patch"),          // supervisor::events

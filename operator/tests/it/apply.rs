@@ -159,9 +159,13 @@ async fn a_volume_that_grows_makes_another_stateful_set() {
     api.remove(SET);
     reconcile(&api, "u-1", json!({"storage": {"size": "9Gi"}})).await.unwrap();
     assert_eq!(api.take_writes(), [format!("PATCH {SET}")]);
-    // An object from before the schema refused it: a volume is never made smaller.
+    // A smaller size reaches only the template.
     reconcile(&api, "u-1", json!({"storage": {"size": "8Gi"}})).await.unwrap();
-    assert_eq!(api.take_writes(), Vec::<String>::new());
+    assert!(api.take_writes().iter().all(|write| write.contains(SET)));
+    assert_eq!(
+        api.get(SET).unwrap()["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"],
+        "8Gi"
+    );
 }
 
 /// Reconciles by lives of one write until one has nothing to write; what each wrote.

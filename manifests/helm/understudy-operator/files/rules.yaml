@@ -201,6 +201,7 @@
   verbs:
   - get
   - list
+  - watch
   - create
   - patch
   - delete

@@ -20,6 +20,7 @@ use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 use understudy_crds::ValidatedCluster;
 
+use super::ca_rotation::{self, RETIRE_AFTER_ANNOTATION, ROTATE_ANNOTATION};
 use crate::model::assignment::TlsMaterial;
 use crate::model::names::{Names, metadata};
 use crate::reconcile::dereference::{Observed, StandbySecrets};
@@ -187,10 +188,11 @@ struct Purpose<'a> {
 
 impl Purpose<'_> {
     fn build(self, cluster: &ValidatedCluster, now: OffsetDateTime) -> Result<Certificates, CertificateError> {
-        let authority = match self.kept_authority {
+        let mut authority = match self.kept_authority {
             Some(secret) => kept_authority(secret, now)?,
             None => first_authority(now)?,
         };
+        let progress = self.kept_authority.map(|secret| rotate(&mut authority, secret, now)).transpose()?;
         let issuer = fingerprint(&authority.certificate);
         let hosts = self.hosts.join(",");
         let kept = self.kept_tls.filter(|secret| {
@@ -216,6 +218,7 @@ impl Purpose<'_> {
             data.extend([(NEXT_CERTIFICATE, next.certificate.as_str()), (NEXT_KEY, key.as_str())]);
             annotations.push((NEXT_AFTER_ANNOTATION, &next.issues_after));
         }
+        annotations.extend(progress.iter().flatten().map(|(key, value)| (*key, value.as_str())));
         let authority_secret = secret(cluster, self.authority_name, &data, &annotations);
         let mut tls_secret = secret(
             cluster,
@@ -278,10 +281,46 @@ fn kept_authority(secret: &Secret, now: OffsetDateTime) -> Result<Authority, Cer
     let renew_after = annotation(secret, RENEW_AFTER_ANNOTATION).unwrap_or_default().to_owned();
     let previous = certificates.into_iter().rfind(|other| next.as_ref().is_none_or(|next| next.certificate != *other));
     let next = match next {
-        None if is_due(Some(&renew_after), now) => Some(next_authority(now)?),
+        None if is_due(Some(&renew_after), now) => Some(next_authority(now, now + TRUSTED_FIRST)?),
         next => next,
     };
     Ok(Authority { certificate, previous, key, renew_after, next })
+}
+
+/// Advances a requested rotation. Returns the annotations that record its progress.
+fn rotate(
+    authority: &mut Authority,
+    secret: &Secret,
+    now: OffsetDateTime,
+) -> Result<Vec<(&'static str, String)>, CertificateError> {
+    let Some(request) = annotation(secret, ROTATE_ANNOTATION) else { return Ok(Vec::new()) };
+    // An empty value, because a field that an administrator has edited stays when the operator omits it.
+    let progress = |request: &str, retire_after: &str| {
+        Ok(vec![(ROTATE_ANNOTATION, request.to_owned()), (RETIRE_AFTER_ANNOTATION, retire_after.to_owned())])
+    };
+    let step_at: OffsetDateTime = match ca_rotation::interval(request) {
+        Ok(interval) => now + interval,
+        Err(answer) => return progress(answer, ""),
+    };
+    if authority.next.is_none() && kept_next(secret)?.is_some() {
+        // The new CA has just begun to issue.
+        return progress(request, &date(step_at)?);
+    }
+    match annotation(secret, RETIRE_AFTER_ANNOTATION).filter(|at| !at.is_empty()) {
+        Some(at) if is_due(Some(at), now) => {
+            authority.previous = None;
+            progress(ca_rotation::DONE, "")
+        }
+        Some(at) => progress(request, at),
+        None => {
+            let mut next: NextAuthority = authority.next.take().map_or_else(|| next_authority(now, step_at), Ok)?;
+            if !is_due(Some(&next.issues_after), step_at) {
+                next.issues_after = date(step_at)?;
+            }
+            authority.next = Some(next);
+            progress(request, "")
+        }
+    }
 }
 
 fn kept_next(secret: &Secret) -> Result<Option<NextAuthority>, CertificateError> {
@@ -304,9 +343,9 @@ fn first_authority(now: OffsetDateTime) -> Result<Authority, CertificateError> {
     Ok(Authority { certificate, previous: None, key, renew_after, next: None })
 }
 
-fn next_authority(now: OffsetDateTime) -> Result<NextAuthority, CertificateError> {
+fn next_authority(now: OffsetDateTime, issues_after: OffsetDateTime) -> Result<NextAuthority, CertificateError> {
     let (certificate, key) = new_authority(now)?;
-    Ok(NextAuthority { certificate, key, issues_after: date(now + TRUSTED_FIRST)? })
+    Ok(NextAuthority { certificate, key, issues_after: date(issues_after)? })
 }
 
 fn new_authority(now: OffsetDateTime) -> Result<(String, KeyPair), CertificateError> {
@@ -427,6 +466,34 @@ mod tests {
         assert_eq!(third.authority_secret, first.authority_secret);
         assert_ne!(third.material.certificate, first.material.certificate);
         assert_eq!(third.material.authorities, first.material.authorities);
+    }
+
+    #[test]
+    fn a_requested_rotation_trusts_then_issues_then_retires_once() {
+        let mut state = build(&cluster(), &Observed::default(), day(0)).unwrap();
+        for round in [1, 2] {
+            let old = state.material.clone();
+            state.authority_secret.metadata.annotations.as_mut().unwrap().insert(ROTATE_ANNOTATION.into(), "5m".into());
+            // The operator is down from minute 4 to minute 60, which must not shorten the last step.
+            for (minute, expected) in [
+                (0, (2, true)),
+                (4, (2, true)),
+                (60, (2, false)),
+                (64, (2, false)),
+                (65, (1, false)),
+                (999, (1, false)),
+            ] {
+                state = again(&state, day(round) + Duration::minutes(minute));
+                let found =
+                    (split_pem(&state.material.authorities).len(), state.material.certificate == old.certificate);
+                assert_eq!(found, expected, "minute {minute}");
+            }
+            assert_ne!(state.material.authorities, old.authorities);
+            assert_eq!(annotation(&state.authority_secret, ROTATE_ANNOTATION), Some("done"));
+        }
+        for wrong in ["", "true", "1m", "-5m", "65535h"] {
+            assert!(ca_rotation::interval(wrong).unwrap_err().starts_with("refused"), "{wrong}");
+        }
     }
 
     /// Who has either certificate is believed by who has either file, at each step.

@@ -1,4 +1,4 @@
-//! The PodDisruptionBudget: one voluntary disruption at a time. None for one replica, whose node could never be drained.
+//! The PodDisruptionBudget: one voluntary disruption at a time.
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -6,8 +6,8 @@ use understudy_crds::ValidatedCluster;
 
 use crate::model::names::{Names, metadata, selector};
 
-pub(super) fn build(cluster: &ValidatedCluster) -> Option<PodDisruptionBudget> {
-    (cluster.replicas > 1).then(|| PodDisruptionBudget {
+pub(super) fn build(cluster: &ValidatedCluster) -> PodDisruptionBudget {
+    PodDisruptionBudget {
         metadata: metadata(cluster, Names::of(&cluster.name).disruption_budget()),
         spec: Some(PodDisruptionBudgetSpec {
             max_unavailable: Some(IntOrString::Int(1)),
@@ -17,5 +17,5 @@ pub(super) fn build(cluster: &ValidatedCluster) -> Option<PodDisruptionBudget> {
             ..PodDisruptionBudgetSpec::default()
         }),
         status: None,
-    })
+    }
 }

@@ -5,6 +5,7 @@
 use k8s_openapi::api::core::v1::{Secret, Service, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use time::OffsetDateTime;
+use understudy_crds::extended::Extended;
 use understudy_crds::group::ValidatedGroup;
 use understudy_crds::{BrokerCluster, ClusterName, ValidatedCluster};
 
@@ -100,14 +101,15 @@ pub(crate) fn backups(
 }
 
 /// The value of [`TEMPLATE_ANNOTATION`] on a set that has the group's template.
-pub(crate) fn template_hash(group: &ValidatedGroup) -> String {
-    hash(&serde_json::json!(group.template()))
+pub(crate) fn template_hash(group: &Extended<ValidatedGroup>) -> String {
+    let set = Extended::new(BrokerCluster::new("", group.template().clone()), group.additions.for_set());
+    hash(&serde_json::json!(set)["spec"])
 }
 
 /// A set that the group creates. `user_version` is the version of the first set's user Secret. `is_forming` marks the
 /// first set and withholds its definitions. `is_initial` says whether the set is one of a new group's.
 pub(crate) fn set(
-    group: &ValidatedGroup,
+    group: &Extended<ValidatedGroup>,
     name: &ClusterName,
     catalog: &ClusterName,
     user_version: Option<&str>,
@@ -124,7 +126,10 @@ pub(crate) fn set(
         spec.definitions = None;
         annotations.insert(FORMING_ANNOTATION.into(), "true".into());
     }
-    let mut object = [prepare(&BrokerCluster { metadata, spec, status: None }, Mode::Apply)?];
+    let mut object = [prepare(
+        &Extended::new(BrokerCluster { metadata, spec, status: None }, group.additions.for_set()),
+        Mode::Apply,
+    )?];
     common_metadata::add(&mut object, &shared.common_metadata);
     let [object] = object;
     Ok(object)

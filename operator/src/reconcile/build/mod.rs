@@ -2,7 +2,9 @@
 //! [`Observed`] follow the same objects every time, apart from secrets that do not exist yet or have run out.
 
 mod access;
+pub(crate) mod additions;
 mod backup;
+pub(crate) mod ca_rotation;
 mod certificates;
 mod common_metadata;
 pub(crate) mod credentials;
@@ -26,7 +28,7 @@ mod service;
 mod settings;
 mod standby;
 mod stateful_set;
-mod volumes;
+pub(crate) mod volumes;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -46,7 +48,7 @@ pub use certificates::CertificateError;
 pub use credentials::{CredentialError, VerifiedCredentials};
 
 pub(crate) use endpoint_slice::{slice_labels, slice_ports};
-pub(crate) use gateway::uses_broker_tls;
+pub(crate) use gateway::{sidecar_settings, uses_broker_tls};
 pub(crate) use settings::allows_single_copy;
 pub(crate) use volumes::volume_size;
 
@@ -196,9 +198,9 @@ pub fn build(
         }
     }
     objects.extend(membership::primary_service(cluster, observed)?);
-    objects.push(match disruption_budget::build(cluster) {
-        Some(budget) => prepare(&budget, Mode::Apply)?,
-        None => absent::<PodDisruptionBudget>(names.disruption_budget()),
+    objects.push(match cluster.replicas > 1 {
+        true => prepare(&disruption_budget::build(cluster), Mode::Apply)?,
+        false => absent::<PodDisruptionBudget>(names.disruption_budget()),
     });
     objects.push(match cluster.network_policy {
         true => {

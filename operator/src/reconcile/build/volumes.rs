@@ -1,5 +1,7 @@
 //! The volumes: what the StatefulSet's template asks for, which claims have to grow, which are on their way.
 
+use std::cmp::Ordering;
+
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -9,17 +11,27 @@ use understudy_crds::{Amount, ClusterMode, ValidatedCluster};
 use crate::model::names::{DATA_VOLUME, EXCLUSIVE_ACCESS, Names, claim_annotations, selector_labels};
 use crate::reconcile::dereference::Observed;
 
-/// Volume claims of the spec's pods that ask for less than the spec says.
+/// The claims that can be resized in place, with the spec's size.
 pub(super) fn claims_to_grow(cluster: &ValidatedCluster, observed: &Observed) -> Vec<(String, String)> {
-    let Ok(wanted) = cluster.storage_size.quantity() else { return Vec::new() };
-    let small = own_claims(cluster, observed).filter(|claim| {
-        let size = claim.spec.as_ref().and_then(claimed).and_then(|size| size.quantity().ok());
-        size.is_some_and(|size| size < wanted)
-    });
-    small.filter_map(|claim| Some((claim.metadata.name.clone()?, cluster.storage_size.to_string()))).collect()
+    let resized = own_claims(cluster, observed).filter(|claim| is_resized(cluster, claim));
+    resized.filter_map(|claim| Some((claim.metadata.name.clone()?, cluster.storage_size.to_string()))).collect()
 }
 
-fn claimed(spec: &PersistentVolumeClaimSpec) -> Option<Amount> {
+/// Kubernetes also lets an unfinished expansion be lowered, to any size above the volume's capacity.
+pub(crate) fn is_resized(cluster: &ValidatedCluster, claim: &PersistentVolumeClaim) -> bool {
+    let compared = |size: Option<Amount>| Some(size?.quantity().ok()?.cmp(&cluster.storage_size.quantity().ok()?));
+    match compared(claim.spec.as_ref().and_then(claimed)) {
+        Some(Ordering::Less) => true,
+        Some(Ordering::Greater) => compared(capacity(claim)) == Some(Ordering::Less),
+        Some(Ordering::Equal) | None => false,
+    }
+}
+
+pub(crate) fn capacity(claim: &PersistentVolumeClaim) -> Option<Amount> {
+    Some(Amount(claim.status.as_ref()?.capacity.as_ref()?.get("storage")?.0.clone()))
+}
+
+pub(crate) fn claimed(spec: &PersistentVolumeClaimSpec) -> Option<Amount> {
     spec.resources.as_ref()?.requests.as_ref()?.get("storage").map(|quantity| Amount(quantity.0.clone()))
 }
 
@@ -32,7 +44,7 @@ pub(super) fn resizing(cluster: &ValidatedCluster, observed: &Observed) -> Optio
 fn under_way(claim: &PersistentVolumeClaim) -> Option<String> {
     let wanted = claim.spec.as_ref().and_then(claimed)?;
     let status = claim.status.as_ref()?;
-    let has = Amount(status.capacity.as_ref()?.get("storage")?.0.clone());
+    let has = capacity(claim)?;
     if has.quantity().ok()? >= wanted.quantity().ok()? {
         return None;
     }
@@ -59,19 +71,14 @@ fn own_claims<'a>(
     observed.claims.iter().filter(is_own)
 }
 
-/// Volumes never shrink, and their class is that of the first one; whoever brought that about otherwise is not followed. A size
-/// that grows makes another StatefulSet (see `apply`), and claims that exist are grown one by one before that.
+/// A change recreates the StatefulSet (see `apply`), and affects only new claims.
 pub(super) fn claim_template(cluster: &ValidatedCluster, observed: &Observed) -> PersistentVolumeClaim {
     let existing = existing(observed);
     let size = match existing.and_then(claimed) {
-        Some(before) if before.quantity().ok() >= cluster.storage_size.quantity().ok() => before,
+        Some(before) if before.quantity().ok() == cluster.storage_size.quantity().ok() => before,
         _ => cluster.storage_size.clone(),
     };
-    let class = match existing {
-        Some(spec) => spec.storage_class_name.clone(),
-        None => cluster.storage_class.clone(),
-    };
-    template(cluster, observed, &size, class)
+    template(cluster, observed, &size)
 }
 
 /// The template as it is, where the spec's is larger.
@@ -79,14 +86,14 @@ pub(super) fn claim_template_before(cluster: &ValidatedCluster, observed: &Obser
     let existing = existing(observed)?;
     let before = claimed(existing)?;
     let is_smaller = before.quantity().ok()? < cluster.storage_size.quantity().ok()?;
-    is_smaller.then(|| template(cluster, observed, &before, existing.storage_class_name.clone()))
+    is_smaller.then(|| template(cluster, observed, &before))
 }
 
 fn existing(observed: &Observed) -> Option<&PersistentVolumeClaimSpec> {
     observed.stateful_set.as_ref().and_then(claimed_by)
 }
 
-fn claimed_by(set: &StatefulSet) -> Option<&PersistentVolumeClaimSpec> {
+pub(crate) fn claimed_by(set: &StatefulSet) -> Option<&PersistentVolumeClaimSpec> {
     set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?.spec.as_ref()
 }
 
@@ -110,12 +117,7 @@ fn template_metadata(cluster: &ValidatedCluster, observed: &Observed) -> ObjectM
     ObjectMeta { name: Some(DATA_VOLUME.into()), labels, annotations, ..ObjectMeta::default() }
 }
 
-fn template(
-    cluster: &ValidatedCluster,
-    observed: &Observed,
-    size: &Amount,
-    class: Option<String>,
-) -> PersistentVolumeClaim {
+fn template(cluster: &ValidatedCluster, observed: &Observed, size: &Amount) -> PersistentVolumeClaim {
     let access_mode = match cluster.mode {
         ClusterMode::HotStandby => "ReadWriteOnce",
         ClusterMode::SharedStore => EXCLUSIVE_ACCESS,
@@ -124,7 +126,7 @@ fn template(
         metadata: template_metadata(cluster, observed),
         spec: Some(PersistentVolumeClaimSpec {
             access_modes: Some(vec![access_mode.into()]),
-            storage_class_name: class,
+            storage_class_name: cluster.storage_class.clone(),
             resources: Some(VolumeResourceRequirements {
                 requests: Some([("storage".to_owned(), Quantity(size.to_string()))].into()),
                 limits: None,

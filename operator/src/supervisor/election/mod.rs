@@ -37,6 +37,8 @@ pub(crate) struct Overrides {
     pub(crate) forced: Option<ReplicaName>,
     /// The replica that an administrator has chosen, for manual promotion.
     pub(crate) named: Option<ReplicaName>,
+    /// The only replica to elect, although promotion is automatic.
+    pub(crate) awaited: Option<ReplicaName>,
     /// Treat all replicas as fenced.
     pub(crate) suspended: bool,
     /// Ignore the force-recovery annotation.
@@ -176,6 +178,9 @@ pub(super) fn view(cx: &Context, observer: &Observer, overrides: Overrides, know
             None => Force::No,
         },
         promotion: match cluster.promotion {
+            Promotion::Automatic if overrides.awaited.is_some() => {
+                understudy_election::Promotion::Manual { to: overrides.awaited }
+            }
             Promotion::Automatic => understudy_election::Promotion::Automatic,
             Promotion::Manual => understudy_election::Promotion::Manual { to: overrides.named },
         },

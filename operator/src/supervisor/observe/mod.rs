@@ -92,6 +92,11 @@ impl Observer {
         }
     }
 
+    /// Whether nobody has written the Lease for its duration.
+    pub(crate) fn is_lease_overdue(&self, now: Duration) -> bool {
+        matches!(self.register(), Register::Held(it) if now.saturating_sub(it.unchanged_since) > it.lease.duration())
+    }
+
     /// The epoch of the current Lease, or of the last one if it has been deleted.
     pub(crate) fn last_epoch(&self) -> Option<u64> {
         match self.register() {

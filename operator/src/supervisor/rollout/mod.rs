@@ -13,12 +13,13 @@ use understudy_record::ReplicaName;
 
 use self::deletions::Deletions;
 use self::grace::GracePeriods;
+use super::account::{is_lease_access_in_doubt, predates_account};
 use super::context::{Context, unix_now};
 use super::job::{API_TIMEOUT, with_timeout};
 use super::observe::Observer;
 use crate::model::observed::ReplicaHealth;
 use crate::model::pod::PodFacts;
-use crate::model::rollout::{self, RolloutPod, RolloutRules, RolloutStep, Suspension};
+use crate::model::rollout::{self, RolloutHold, RolloutPod, RolloutRules, RolloutStep, RolloutWait, Suspension};
 
 pub(crate) struct Deleted {
     pod: ReplicaName,
@@ -56,7 +57,11 @@ impl Rollout {
             supervised: cluster.update == UpdateStrategy::Supervised,
             suspension: Suspension::of(cluster, unix_now()),
         };
-        self.current = if cluster.orders.hibernated { RolloutStep::Done } else { rollout::next(&pods, rules) };
+        self.current = if cluster.orders.hibernated {
+            RolloutStep::Done
+        } else {
+            guarded(cx, observer, &pods, rollout::next(&pods, rules))
+        };
         (!cx.workload().is_behind).then(|| self.current.clone())
     }
 
@@ -67,7 +72,9 @@ impl Rollout {
         pod: ReplicaName,
         uid: String,
     ) -> Option<impl Future<Output = Deleted> + use<>> {
-        if !self.deletions.begin(cx.now(), &uid, cx.workload().update_revision.as_ref()) {
+        if self.deletions.has_deleted(&uid)
+            || !self.deletions.begin(cx.now(), &uid, cx.workload().update_revision.as_ref())
+        {
             return None;
         }
         let api = cx.api::<Pod>();
@@ -112,20 +119,37 @@ impl Rollout {
             let pod = existing.get(&name);
             let is_over = self.grace.is_over(now, &name, pod.map_or("", |pod| pod.uid.as_str()), health);
             let pod = pod.filter(|pod| !pod.deleting && !self.deletions.has_deleted(&pod.uid));
+            let primary: bool = observer.holder() == Some(&name);
             pods.push(RolloutPod {
                 uid: pod.map(|pod| pod.uid.clone()),
-                outdated: pod.is_some_and(is_outdated),
+                outdated: pod.is_some_and(|pod| {
+                    is_outdated(pod) || (!primary && observer.serving(now).is_some() && predates_account(cx, pod))
+                }),
                 in_sync: health == ReplicaHealth::InSync,
                 ready: pod.is_some_and(|pod| pod.ready),
                 busy: health != ReplicaHealth::InSync && !is_over,
                 stuck: health == ReplicaHealth::Stuck,
                 refused: health == ReplicaHealth::Absent && is_over && makes_room,
-                primary: observer.holder() == Some(&name),
+                primary,
                 name,
             });
         }
         pods
     }
+}
+
+/// Holds back a deletion that others have made harmful, by revoking the primary's access or deleting a claim.
+fn guarded(cx: &Context, observer: &Observer, pods: &[RolloutPod], step: RolloutStep) -> RolloutStep {
+    let RolloutStep::Delete { pod, .. } = &step else { return step };
+    let loses_volume: bool = cx.workload().claim_of(cx.cluster(), pod.as_str()).is_some_and(|claim| claim.is_deleting);
+    if loses_volume && !pods.iter().any(|other| other.name != *pod && other.in_sync) {
+        return RolloutStep::Hold(RolloutHold::LastVolume { pod: pod.clone() });
+    }
+    if pods.iter().any(|it| it.name == *pod && it.in_sync && !it.primary) && is_lease_access_in_doubt(cx, observer) {
+        let outdated: usize = pods.iter().filter(|it| it.outdated).count();
+        return RolloutStep::Wait { outdated, reason: RolloutWait::LeaseAccess };
+    }
+    step
 }
 
 fn health(cx: &Context, observer: &Observer, name: &ReplicaName) -> ReplicaHealth {

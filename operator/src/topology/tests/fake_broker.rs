@@ -9,8 +9,10 @@ use serde_json::{Value, json};
 use understudy_crds::ValidatedCluster;
 
 use crate::model::assignment::ClusterKey;
+use crate::model::stored::StoredCluster;
 use crate::topology::broker::{Brokers, Request, Response};
 use crate::topology::status::{Problem, Reason};
+use crate::topology::tenants::Cluster;
 
 #[derive(Default)]
 pub(super) struct FakeBroker(Mutex<State>);
@@ -89,7 +91,7 @@ impl State {
 }
 
 impl Brokers for FakeBroker {
-    fn cluster(&self, (namespace, name): &ClusterKey) -> Result<ValidatedCluster, Problem> {
+    fn cluster(&self, (namespace, name): &ClusterKey) -> Result<Cluster, Problem> {
         let exists = |spec: &Value| namespace == "shop" && (name == "orders" || spec["group"].is_object());
         let spec = self.state().cluster.clone().filter(exists);
         let spec = spec.ok_or_else(|| Reason::ClusterNotFound.with("no such cluster"))?;
@@ -97,7 +99,8 @@ impl Brokers for FakeBroker {
             "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster", "spec": spec,
             "metadata": {"name": name, "namespace": namespace, "uid": "u-1"},
         });
-        Ok(ValidatedCluster::parse(&serde_json::from_value(cluster).unwrap()).unwrap())
+        let stored: StoredCluster = serde_json::from_value(cluster).unwrap();
+        Ok(Cluster::new(ValidatedCluster::parse(&stored).unwrap(), stored.additions))
     }
 
     fn call<'a>(&'a self, _: &'a ClusterKey, request: Request) -> BoxFuture<'a, Result<Response, String>> {

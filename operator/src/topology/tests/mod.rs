@@ -6,6 +6,7 @@ mod deletion;
 mod fake_broker;
 mod limits_and_links;
 mod objects;
+mod tenants;
 mod users;
 
 use std::collections::BTreeMap;

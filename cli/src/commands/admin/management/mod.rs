@@ -15,6 +15,7 @@ mod object;
 pub(super) mod preview;
 mod publishing;
 mod removal;
+pub(crate) mod routes;
 #[cfg(test)]
 mod script;
 pub(crate) mod top;

@@ -3,13 +3,15 @@
 mod deployment;
 mod pod;
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use time::OffsetDateTime;
-use understudy_crds::{GatewaySettings, ValidatedCluster};
+use understudy_crds::{GatewaySettings, ValidatedCluster, sidecar};
 
 use super::service::{self, CLIENT_PORTS, ClientPort};
 use super::{BuildError, Mode, Prepared, absent, foreign, network_policy, prepare};
@@ -58,6 +60,22 @@ pub(super) fn build(
         deployment,
         foreign::gateway_pod_monitor(cluster),
     ])
+}
+
+/// The environment of a sidecar: those arguments of a shared gateway that lead to the brokers. Also returns whether all
+/// brokers serve the port that it names.
+pub(crate) fn sidecar_settings(
+    cluster: &ValidatedCluster,
+    gateway: &GatewaySettings,
+    observed: &Observed,
+) -> (BTreeMap<String, String>, bool) {
+    let setting = |argument: &String| {
+        let (flag, value) = argument.strip_prefix("--")?.split_once('=')?;
+        let (_, variable) = sidecar::SETTINGS.into_iter().find(|(known, _)| *known == flag)?;
+        Some((variable.to_owned(), value.to_owned()))
+    };
+    let settings = pod::arguments(cluster, gateway).iter().filter_map(setting).collect();
+    (settings, service::all_brokers_serve(observed, pod::broker_port(cluster)))
 }
 
 /// Whether new gateway pods could not work yet: a Secret that they mount is missing, or TLS was just turned on or off

@@ -19,7 +19,7 @@ use crate::reconcile::gateways::broker_ca;
 
 const PROGRAM: &str = "/usr/local/bin/understudy-gateway";
 pub(super) const BROKER_CA: &str = "broker-ca";
-const BROKER_CA_DIR: &str = "/etc/understudy/broker-ca";
+const BROKER_CA_DIR: &str = understudy_crds::sidecar::MOUNT_PATH;
 /// Time after the drain in which a gateway closes the remaining connections and ends their sessions.
 const EXIT_SECONDS: i64 = 10;
 
@@ -75,7 +75,7 @@ pub(super) fn broker_port(cluster: &ValidatedCluster) -> i32 {
     if cluster.clients.tls.is_some() { AMQPS_PORT } else { AMQP_PORT }
 }
 
-fn arguments(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<String> {
+pub(super) fn arguments(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<String> {
     let (names, namespace) = (Names::of(&cluster.name), &cluster.namespace);
     // The headless Service resolves to every broker. Cluster DNS caches it for longer than a rolling update may take to
     // replace them all, so the other Service, whose address never changes, is the fallback.

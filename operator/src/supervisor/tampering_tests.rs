@@ -1,0 +1,45 @@
+//! Rolling updates after someone has deleted the brokers' ServiceAccount or a claim.
+
+use serde_json::json;
+
+use super::tests::Stage;
+use crate::model::assignment::Claim;
+use crate::model::pod::PodFacts;
+use crate::model::scene::name;
+use crate::supervisor::context::unix_now;
+
+#[tokio::test]
+async fn no_backup_is_replaced_until_the_primary_renews_its_lease() {
+    let mut stage = Stage::new(&json!({}), &json!({}));
+    stage.after(20, &[0, 1, 2]);
+    assert_eq!(stage.turn().await, [""; 0]);
+    stage.see_renewal();
+    assert_eq!(stage.turn().await, ["DELETE orders-1"]);
+}
+
+#[tokio::test]
+async fn a_primary_with_a_revoked_token_goes_first_unless_restarts_are_manual() {
+    for (spec, expected) in
+        [(json!({}), vec!["DELETE orders-0"]), (json!({"update": {"strategy": "Supervised"}}), vec![])]
+    {
+        let mut stage = Stage::new(&json!({}), &spec);
+        stage.task.cx.directives.account_created = Some(unix_now());
+        for ordinal in 0..3 {
+            stage.see_pod(ordinal, PodFacts { created: Some(0), ..stage.task.observer.pods()[&name(ordinal)].clone() });
+        }
+        assert_eq!(stage.turn().await, [""; 0], "the token may be about to fail");
+        stage.after(20, &[0, 1, 2]);
+        assert_eq!(stage.turn().await, expected);
+        assert_eq!(stage.turn().await, [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn the_only_replica_is_not_replaced_while_its_claim_is_deleted() {
+    let mut stage = Stage::new(&json!({}), &json!({"replicas": 1}));
+    for (is_deleting, expected) in [(true, vec![]), (false, vec!["DELETE orders-0"])] {
+        let claims = &mut stage.task.cx.assignment.applied.workload.claims;
+        claims.insert("data-orders-0".into(), Claim { is_deleting, ..Claim::default() });
+        assert_eq!(stage.turn().await, expected);
+    }
+}
