@@ -72,6 +72,8 @@ struct Connection {
     is_abandoned: bool,
     /// The broker blocks this connection's publishes.
     is_blocked: bool,
+    /// The client has selected confirms or transactions.
+    takes_confirms: bool,
     /// Channels that the gateway closed for an error. Their `ChannelClosed` is not the client's answer.
     failed_channels: Vec<ChannelId>,
     /// The most that incomplete messages and open transactions may hold, in bytes.
@@ -103,10 +105,12 @@ enum Step {
     Open,
     /// The client has sent `connection.close`, and the session is closing.
     Closing,
-    /// The gateway is shutting down. The client gets no more messages, and may settle those that it has.
+    /// The gateway is shutting down, and waits until the client holds no unsettled message.
     Settling,
     /// The client is no longer read, and gets its remaining confirms.
     Confirming,
+    /// The client has time to read the last confirm.
+    Parting,
     /// The last step of a shutdown: the session is closing.
     Draining,
     Ended,
@@ -188,6 +192,7 @@ impl Connection {
             unflushed: false,
             is_abandoned: false,
             is_blocked: false,
+            takes_confirms: false,
             failed_channels: Vec::new(),
             max_partial_bytes: shared.limits.max_buffer_bytes,
             to_broker: Share::new(shared.buffers.unassigned(), Direction::ToBroker),
@@ -283,7 +288,7 @@ impl Connection {
                 self.refusal = Some(Box::new(fault));
                 self.accept_login();
             }
-            Step::Opening | Step::Open | Step::Settling | Step::Confirming | Step::Draining => {
+            Step::Opening | Step::Open | Step::Settling | Step::Confirming | Step::Parting | Step::Draining => {
                 if self.step == Step::Opening {
                     self.shared.metrics.refused_connections.inc();
                 }

@@ -21,8 +21,13 @@ impl Drain {
     /// When one connection begins to close: at random, so that clients do not all reconnect together, and early enough
     /// for its work to be acknowledged and confirmed.
     pub(crate) fn pick_closing_time(&self) -> Instant {
-        let (first, last) = (self.stops_accepting_at(), self.began + self.timeout.mul_f64(0.6));
+        let (first, last) = (self.stops_accepting_at(), self.began + self.timeout.mul_f64(0.5));
         first + (last - first).mul_f64(rand::random())
+    }
+
+    /// How long a closing connection waits for a moment at which its client holds no message, before deliveries are stopped.
+    pub(crate) fn idle_wait(&self) -> Duration {
+        self.timeout / 10
     }
 
     /// When sessions are closed even if acknowledgements or confirms are outstanding.

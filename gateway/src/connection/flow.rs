@@ -73,7 +73,8 @@ impl Connection {
             return Flow { reads_client: false, reads_broker: false };
         }
         let has_room = self.to_broker.admits(context, held);
-        let is_listening = !matches!(self.step, Step::Closing | Step::Confirming | Step::Draining) && wants_input;
+        let is_listening =
+            !matches!(self.step, Step::Closing | Step::Confirming | Step::Parting | Step::Draining) && wants_input;
         Flow { reads_client: is_listening && has_room && !is_full && output < OVERFULL_BYTES, reads_broker }
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use understudy_client::upstream::{Upstream, UpstreamConfig};
-use understudy_protocol::{ChannelId, End, Event, FieldTable, ReplyCode, connection, discovery, sasl, session};
+use understudy_protocol::{ChannelId, End, Event, FieldTable, Method, ReplyCode, connection, discovery, sasl, session};
 use understudy_record::ShortStr;
 use understudy_session::{Fault, Request};
 
@@ -31,6 +31,7 @@ impl Connection {
                     self.fail(Fault { cause: method.id(), ..fault(ReplyCode::NotImplemented, text) });
                 }
                 Event::Method(channel, method) => {
+                    self.takes_confirms |= matches!(method, Method::ConfirmSelect(_) | Method::TxSelect(_));
                     self.charge_method(channel, &method);
                     self.submit(channel, Request::Method(method));
                 }

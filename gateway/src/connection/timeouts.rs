@@ -28,8 +28,10 @@ pub(super) struct Deadlines {
     unsent_bytes: usize,
     probe: Option<Instant>,
     shrink: Option<Instant>,
-    /// When to stop deliveries for a shutdown.
+    /// When to begin closing for a shutdown.
     drain: Option<Instant>,
+    /// When to stop deliveries to a client that always holds some.
+    stop: Option<Instant>,
     /// When to close the session, whatever is outstanding.
     close: Option<Instant>,
     /// When to stop waiting for that close.
@@ -60,6 +62,11 @@ impl Deadlines {
     pub(super) fn begin_drain(&mut self, drain: Drain) {
         (self.drain, self.force) = (Some(drain.pick_closing_time()), Some(drain.forces_at()));
         self.close = Some(drain.stops_waiting_at());
+        self.stop = self.drain.map(|at| at + drain.idle_wait());
+    }
+
+    pub(super) fn close_within(&mut self, time: Duration) {
+        self.close = self.close.map(|at| at.min(Instant::now() + time));
     }
 }
 
@@ -86,10 +93,10 @@ impl Connection {
             let is_stuck = unsent > 0 && !flow.reads_broker && !is_excused;
             keep_while(&mut self.deadlines.window, is_stuck, self.shared.limits.send_timeout);
         }
-        let Deadlines { handshake, send, window, probe, shrink, drain, close, force, .. } = self.deadlines;
+        let Deadlines { handshake, send, window, probe, shrink, drain, stop, close, force, .. } = self.deadlines;
         let protocol = self.protocol.poll_timeout().map(|at| self.origin + at);
         let others = [protocol, self.buffer.shrinks_at(), self.to_broker.recheck_at(), self.to_client.recheck_at()];
-        [handshake, send, window, probe, shrink, drain, close, force].into_iter().chain(others).flatten().min()
+        [handshake, send, window, probe, shrink, drain, stop, close, force].into_iter().chain(others).flatten().min()
     }
 
     pub(super) fn handle_timeout(&mut self, flow: Flow) {
@@ -148,6 +155,9 @@ impl Connection {
     fn handle_drain(&mut self, now: Instant) {
         if take_if_due(&mut self.deadlines.drain, now) {
             self.begin_shutdown();
+        }
+        if take_if_due(&mut self.deadlines.stop, now) {
+            self.upstream.iter_mut().for_each(|upstream| upstream.stop_deliveries());
         }
         if take_if_due(&mut self.deadlines.close, now) {
             self.close_for_shutdown();

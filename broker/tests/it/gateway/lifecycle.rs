@@ -114,3 +114,26 @@ fn a_drain_lets_a_busy_consumer_acknowledge_all_that_it_received() {
     broker.await_metric("sessions", 0);
     assert_eq!(publisher.declare("work").unwrap().message_count, 2000 - processed);
 }
+
+#[test]
+fn a_drain_lets_a_consumer_complete_its_batch() {
+    let broker = Single::start();
+    let gateway = Gateway::start(&[broker.amqp()], &[NEVER_EXPIRES, "--drain-timeout-ms=16000", "--accept-delay-ms=0"]);
+    let mut publisher = broker.client().publishing_to("work");
+    (0..2000).for_each(|_| publisher.publish("work", "x"));
+    publisher.await_confirms().unwrap();
+    let mut consumer = gateway.client();
+    gateway.signal(Signal::TERM);
+
+    let mut processed = 0;
+    while let Ok(Some(message)) = consumer.try_get("work", false) {
+        std::thread::sleep(Duration::from_millis(10)); // the consumer's work
+        processed += 1;
+        if processed % 5 == 0 {
+            consumer.ack(message.delivery_tag, true);
+        }
+    }
+    assert_closed(&consumer.await_ended(), 320, "the gateway is shutting down");
+    broker.await_metric("sessions", 0);
+    assert_eq!(publisher.declare("work").unwrap().message_count, 2000 - processed);
+}
