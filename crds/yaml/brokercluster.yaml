@@ -2479,7 +2479,8 @@ spec:
                 description: |-
                   Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
                   `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true.
-                  `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed`, `SpecPlausible` and
+                  `VolumesGrown`, `VolumesMatch`, `SidecarsConfigured`,
+                  `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed`, `SpecPlausible` and
                   `ScheduledBackupSucceeded` are present only while false.
                 items:
                   properties:

@@ -28,6 +28,9 @@ pub(crate) struct InjectOptions {
     /// The AMQP port on localhost; a pod needs another one for each further cluster. Health checks use this port plus 10021
     #[arg(long, default_value_t = 5672, value_parser = clap::value_parser!(u16).range(1024..=55_514))]
     pub(crate) port: u16,
+    /// Also lead the shared gateways' host names to the sidecar; this replaces the pod's own host aliases for 127.0.0.1
+    #[arg(long, conflicts_with = "port")]
+    pub(crate) host_aliases: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

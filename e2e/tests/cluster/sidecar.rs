@@ -36,8 +36,11 @@ async fn the_label_and_the_command_give_the_same_sidecar_for_a_group() {
         install_policy(&apps, &pod).await?;
 
         let mut inject = Command::new(std::env::var(CLI_VARIABLE)?);
-        let patch =
-            inject.args(["gateway", "inject", &target, "--image", IMAGE, "--kind", "pod"]).output().await?.stdout;
+        let patch = inject
+            .args(["gateway", "inject", &target, "--image", IMAGE, "--kind=pod", "--host-aliases"])
+            .output()
+            .await?
+            .stdout;
         let line = format!("patch --local -f - -o json -p {}", serde_yaml::from_slice::<Value>(&patch)?);
         let patched: Value = serde_json::from_str(&kubectl_with(&apps, &line, &pod.to_string()).await?)?;
         let (by_label, by_command) = (admit(&apps, &pod).await?, admit(&apps, &patched).await?);
@@ -52,6 +55,7 @@ async fn the_label_and_the_command_give_the_same_sidecar_for_a_group() {
             let refusal = admit(&apps, &wrong).await.err().context(expected)?.to_string();
             ensure!(refusal.contains(expected), "{refusal}");
         }
+        pod["spec"]["resources"] = json!({ "limits": { "cpu": "500m" } });
         pod["metadata"]["annotations"] = json!({ "understudy.dev/gateway-buffer": "8Mi" });
         ensure!(
             admit(&apps, &pod).await?.to_string().contains("--max-buffer-bytes=8388608"),

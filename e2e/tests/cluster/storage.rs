@@ -30,7 +30,9 @@ async fn volumes_are_replaced_one_at_a_time_and_a_wrong_class_costs_one() {
         let kept = claims(&cluster).await?.into_iter().filter(|(name, uid)| before[name] == *uid).count();
         ensure!(kept == 2, "{kept} claims are left");
 
-        cluster.patch(json!({ "storage": { "storageClassName": "standard", "size": "900Mi" } })).await?;
+        cluster.patch(json!({ "storage": { "storageClassName": null } })).await?;
+        cluster.ready().await?;
+        cluster.patch(json!({ "storage": { "size": "900Mi" } })).await?;
         eventually("three smaller claims", PATIENCE * 3, async || {
             assert!(cluster.in_sync().await?.len() >= 2, "two replicas were out of sync together");
             let sizes = kubectl(&cluster, SIZES).await?;

@@ -98,6 +98,26 @@ async fn a_surplus_claim_is_deleted_only_when_its_replica_is_not_needed() {
 }
 
 #[tokio::test]
+async fn a_surplus_claim_stays_if_it_was_retained_or_a_remaining_one_is_deleted() {
+    for was_retained in [true, false] {
+        let api = FakeApi::default();
+        reconcile(&api, &spec(if was_retained { 2 } else { 3 }, "Delete")).await;
+        put_claim(&api, &[]);
+        put_in_sync(&api, 2);
+        if !was_retained {
+            let metadata =
+                json!({"name": "data-orders-0", "resourceVersion": "1", "deletionTimestamp": "2027-01-01T00:00:00Z"});
+            api.put(&CLAIM.replace("-2", "-0"), json!({"metadata": metadata}));
+        }
+        for scaled_by_hand in [3, 2, 2, 2] {
+            reconcile(&api, &spec(2, "Delete")).await;
+            api.change(SET, |set| set["spec"]["replicas"] = scaled_by_hand.into());
+        }
+        assert!(api.get(CLAIM).is_some(), "{was_retained}");
+    }
+}
+
+#[tokio::test]
 async fn the_claims_of_an_earlier_cluster_are_awaited_or_left_alone() {
     let api = FakeApi::default();
     put_claim(&api, &[("BrokerCluster", "orders", "u-0")]);

@@ -173,13 +173,16 @@ pub(crate) async fn reconcile_objects(
     Ok(Reconciled { target, applied, directives, failed: errors, again_after })
 }
 
-/// Applies the spec fields that [`build`] does not know.
+/// Applies the inputs that [`build`] cannot take.
 fn add_settings(
     built: &mut Built,
     cluster: &ValidatedCluster,
     origin: Origin<'_>,
     observed: &Observed,
 ) -> Result<(), BuildError> {
+    if let Some(group) = origin.group {
+        build::group::share_user_secret(&mut built.objects, cluster, group);
+    }
     let Some(additions) = origin.additions else { return Ok(()) };
     if additions.storage.replace_volumes {
         Claims::of(cluster, &observed.claims).skip_expansion(built);
@@ -202,7 +205,8 @@ async fn direct(
         Api::<ServiceAccount>::namespaced(client.clone(), &cluster.namespace).get_opt(&names.broker_account()).await;
     let account = account.map_err(|error| unread("the ServiceAccount", error)).unwrap_or_default();
     let claims = Claims::of(cluster, &observed.claims);
-    let mut volumes = claims.compare(None, valid.is_some_and(|it| it.storage.replace_volumes));
+    let mut volumes =
+        claims.compare(observed.stateful_set.as_ref(), valid.is_some_and(|it| it.storage.replace_volumes));
     if !volumes.mismatches.is_empty() {
         let set =
             Api::<StatefulSet>::namespaced(client.clone(), &cluster.namespace).get_opt(&names.stateful_set()).await;
@@ -245,10 +249,13 @@ fn pods_for_now(target: &Target, observed: &Observed, limits: ScaleLimits) -> u8
         // The StatefulSet is being recreated. A smaller one would delete the remaining pods.
         None => room_for(observed.pods.iter().filter_map(|pod| pod.metadata.name.as_deref())),
     };
+    if retention::has_deleted_claim(cluster, &observed.claims) {
+        // The pods that would stop may hold the last lasting copy.
+        return existing.max(target.pods);
+    }
     if cluster.orders.hibernated {
-        // The supervisor notifies the brokers first. A deleted claim lasts only as long as its pod.
-        let keeps_volumes: bool = observed.claims.iter().all(|claim| claim.metadata.deletion_timestamp.is_none());
-        let may_stop = observed.pods.is_empty() || (limits.may_stop && keeps_volumes);
+        // The supervisor notifies the brokers first.
+        let may_stop = observed.pods.is_empty() || limits.may_stop;
         return if may_stop { target.pods } else { existing };
     }
     if cluster.replica_of.is_some() {

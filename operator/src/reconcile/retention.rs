@@ -17,10 +17,13 @@ use super::apply::ApplyError;
 use super::claim_metadata::ordinal;
 use super::in_sync::read_lease;
 use super::ownership::live_metadata;
-use crate::model::names::{owner, selector_text};
+use crate::model::names::{Names, owner, selector_text};
 
-/// On the claim of a replica that is being removed: the cluster's UID. Claims that were retained earlier do not get it.
+/// On the claim of a replica that is being removed: the cluster's UID.
 const SURPLUS_ANNOTATION: &str = "understudy.dev/scaled-down-from";
+
+/// The value for a claim that was retained earlier, so that it stays even if someone scales the StatefulSet up.
+const RETAINED: &str = "retained";
 
 const KIND: &str = "PersistentVolumeClaim";
 
@@ -31,6 +34,13 @@ pub(super) fn check_earlier(cluster: &ValidatedCluster, claims: &[PersistentVolu
         let owner = format!("owned by the deleted {} {}, uid {}", earlier.kind, earlier.name, earlier.uid);
         Err(ApplyError::Earlier { kind: KIND.into(), name, owner })
     })
+}
+
+/// Whether someone has deleted the claim of a replica in the spec. Its volume lasts only as long as its pod.
+pub(super) fn has_deleted_claim(cluster: &ValidatedCluster, claims: &[PersistentVolumeClaim]) -> bool {
+    let is_deleted =
+        |name: String| claims.iter().any(|it| it.name_any() == name && it.metadata.deletion_timestamp.is_some());
+    cluster.pod_names().map(|pod| Names::of(&cluster.name).claim(&pod)).any(is_deleted)
 }
 
 /// Call it before `set` is scaled. Returns whether to call it again soon, because the in-sync set is not watched.
@@ -47,7 +57,9 @@ pub(super) async fn update(
         let retention = Retention { cluster, group, set, claim, ordinal };
         let (verb, result) = match retention.patch() {
             Some(patch) => ("patch", retention.send(client, &patch).await),
-            None if retention.is_surplus() => ("delete", retention.delete_if_unused(client).await),
+            None if retention.is_surplus() && !has_deleted_claim(cluster, claims) => {
+                ("delete", retention.delete_if_unused(client).await)
+            }
             None => continue,
         };
         is_pending = true;
@@ -79,7 +91,8 @@ struct Retention<'a> {
 impl Retention<'_> {
     fn patch(&self) -> Option<Value> {
         let owners: Vec<OwnerReference> = self.owners();
-        let mark: Option<&String> = self.is_surplus().then_some(&self.cluster.uid);
+        let mark: Option<&str> =
+            self.is_beyond_spec().then(|| if self.is_surplus() { &self.cluster.uid } else { RETAINED });
         let is_current = owners == self.claim.owner_references() && mark == self.mark();
         (!is_current).then(|| {
             json!({"metadata": {
@@ -110,11 +123,14 @@ impl Retention<'_> {
     }
 
     /// A standby has one replica whatever its spec says.
-    fn is_surplus(&self) -> bool {
+    fn is_beyond_spec(&self) -> bool {
         self.cluster.retention.when_scaled == WhatToDo::Delete
             && self.cluster.replica_of.is_none()
             && self.ordinal >= self.cluster.replicas
-            && (self.is_in_set() || self.mark() == Some(&self.cluster.uid))
+    }
+
+    fn is_surplus(&self) -> bool {
+        self.is_beyond_spec() && self.mark().map_or(self.is_in_set(), |mark| mark == self.cluster.uid)
     }
 
     fn is_in_set(&self) -> bool {
@@ -125,8 +141,8 @@ impl Retention<'_> {
         self.set.is_some() && self.cluster.orders.hibernated && self.ordinal < self.cluster.replicas
     }
 
-    fn mark(&self) -> Option<&String> {
-        self.claim.annotations().get(SURPLUS_ANNOTATION)
+    fn mark(&self) -> Option<&str> {
+        self.claim.annotations().get(SURPLUS_ANNOTATION).map(String::as_str)
     }
 
     fn pod(&self) -> String {

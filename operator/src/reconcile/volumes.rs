@@ -40,7 +40,10 @@ impl<'a> Claims<'a> {
         let mut volumes = Volumes { may_replace, ..Volumes::default() };
         for (pod, claim) in &self.by_pod {
             let is_replaceable: bool = claim.creation_timestamp() < template_since;
-            let mismatch = self.difference(claim).map(|description| Mismatch { description, is_replaceable });
+            // The default class is unknown, so this is how a mistyped class shows after it was removed from the spec.
+            let is_left: bool = is_replaceable && self.cluster.storage_class.is_none() && !Claim::of(claim).is_bound;
+            let left = is_left.then(|| format!("{} still waits for StorageClass {}", claim.name_any(), class(claim)));
+            let mismatch = self.difference(claim).or(left).map(|description| Mismatch { description, is_replaceable });
             volumes.mismatches.extend(mismatch.map(|it| (pod.clone(), it)));
             volumes.unbound.extend((!Claim::of(claim).is_bound).then(|| (pod.clone(), class(claim).to_owned())));
         }

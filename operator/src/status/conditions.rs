@@ -146,6 +146,9 @@ fn available(snapshot: &Snapshot<'_>) -> Verdict {
         Some(Decision::Wait { reason, .. }) if may_serve_unseen(snapshot, reason) => {
             verdict(Unknown, reason.kind(), reason.to_string())
         }
+        Some(Decision::Blocked { .. }) if let Some((reason, message)) = &snapshot.operation => {
+            verdict(False, reason, message.clone())
+        }
         Some(Decision::Blocked { reason }) => verdict(False, reason.kind(), blocked_text(reason, snapshot.epoch)),
         Some(Decision::Wait { reason: WaitReason::PrimaryHealthy { primary }, .. }) => {
             verdict(False, "PrimaryStarting", format!("{} was elected and is not serving yet", primary.name))

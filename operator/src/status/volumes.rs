@@ -1,6 +1,7 @@
 //! Claims that differ from the spec, have no volume, or were deleted. Pure.
 
 use super::Snapshot;
+use crate::model::volume_change::REPLACING;
 
 pub(super) const CLAIM_DELETED: &str = "ClaimDeleted";
 
@@ -23,7 +24,12 @@ pub(super) fn deleted(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)>
             && snapshot.seen(pod).and_then(|seen| seen.pod.as_ref()).is_some_and(|pod| pod.ready && !pod.deleting)
     };
     let pods: Vec<String> = snapshot.cluster.pod_names().filter(is_doomed).collect();
-    (!pods.is_empty() && snapshot.replacement.is_none() && snapshot.volume_change.is_none()).then(|| {
+    let is_replacing: bool =
+        snapshot.replacement.is_some() || snapshot.volume_change.is_some_and(|step| step.text().0 == REPLACING);
+    // The operator deletes one claim at a time, and never the last.
+    let is_own: bool =
+        is_replacing && pods.len() == 1 && snapshot.lease().is_some_and(|lease| lease.in_sync().len() > 1);
+    (!pods.is_empty() && !is_own).then(|| {
         let message: String = format!(
             "the claims of {} were deleted, and each volume is lost when its pod ends: delete these pods one at a time, each \
              while another replica is in sync. With one replica, add replicas first",

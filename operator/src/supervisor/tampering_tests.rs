@@ -35,6 +35,14 @@ async fn a_primary_with_a_revoked_token_goes_first_unless_restarts_are_manual() 
 }
 
 #[tokio::test]
+async fn during_maintenance_only_backups_with_a_revoked_token_are_replaced() {
+    let mut stage = Stage::new(&json!({"understudy.dev/maintenance": "on"}), &json!({}));
+    stage.task.cx.directives.account_created = Some(unix_now());
+    stage.see_pod(2, PodFacts { created: Some(0), ..stage.task.observer.pods()[&name(2)].clone() });
+    assert_eq!(stage.turn().await, ["DELETE orders-2"]);
+}
+
+#[tokio::test]
 async fn the_only_replica_is_not_replaced_while_its_claim_is_deleted() {
     let mut stage = Stage::new(&json!({}), &json!({"replicas": 1}));
     for (is_deleting, expected) in [(true, vec![]), (false, vec!["DELETE orders-0"])] {

@@ -107,7 +107,7 @@ impl Stage {
     }
 
     pub(super) fn see_renewal(&mut self) {
-        let version = Version::new(Incarnation::new("1"), &self.task.cx.now().as_secs().to_string());
+        let version = Version::new(Incarnation::new("1"), self.task.cx.now().as_secs().to_string());
         self.task.handle_lease(Ok(Stored::Held(self.task.observer.lease().unwrap().clone(), version)));
     }
 

@@ -37,7 +37,7 @@ pub(crate) async fn run(command: GatewayCommand) -> anyhow::Result<ExitCode> {
 }
 
 /// A strategic merge patch, which puts a new init container first.
-fn patch(InjectOptions { target, image, kind, port }: &InjectOptions) -> anyhow::Result<Value> {
+fn patch(InjectOptions { target, image, kind, port, host_aliases }: &InjectOptions) -> anyhow::Result<Value> {
     ensure!(Regex::new(TARGET_PATTERN)?.is_match(target), "{target:?} is not NAME.NAMESPACE, such as orders.shop");
     check_image(image)?;
     let (name, namespace) = target.split_once('.').unwrap_or_default();
@@ -45,7 +45,9 @@ fn patch(InjectOptions { target, image, kind, port }: &InjectOptions) -> anyhow:
     let sidecar = Sidecar { name, namespace, image, pull_policy, port: *port, is_non_root: true.into() };
     let mut pod: Value = json!({});
     for (list, item) in sidecar.items(|_, default| default.into()) {
-        pod["spec"][list] = json!([item]);
+        if list != "hostAliases" || *host_aliases {
+            pod["spec"][list] = json!([item]);
+        }
     }
     if *port == DEFAULT_PORT && target.len() <= MAX_LABEL_BYTES {
         pod["metadata"] = json!({"labels": {LABEL: target}});
@@ -84,7 +86,13 @@ mod tests {
     use super::*;
 
     fn pod(target: &str, port: u16) -> anyhow::Result<Value> {
-        patch(&InjectOptions { target: target.into(), image: "broker:1".into(), kind: Patched::Pod, port })
+        patch(&InjectOptions {
+            target: target.into(),
+            image: "broker:1".into(),
+            kind: Patched::Pod,
+            port,
+            host_aliases: false,
+        })
     }
 
     #[test]
@@ -95,7 +103,7 @@ mod tests {
         for path in ["initContainers/0/name", "initContainers/0/startupProbe/httpGet/port", "volumes/0/name"] {
             assert_ne!(first.pointer(&format!("/spec/{path}")), second.pointer(&format!("/spec/{path}")));
         }
-        assert!(second["metadata"].is_null() && second["spec"]["hostAliases"].is_null(), "{second}");
+        assert!(second["metadata"].is_null() && first["spec"]["hostAliases"].is_null());
         for target in ["orders", "orders.shop.svc", "Orders.shop", ".shop"] {
             assert!(pod(target, 5672).is_err(), "{target}");
         }

@@ -66,7 +66,8 @@ fn items(checks: &mut Vec<(String, String)>) -> Vec<(&'static str, Value)> {
         is_non_root: "`object.spec.?securityContext.?runAsUser.orValue(1) != 0`".into(),
     };
     sidecar.items(|name, default| {
-        let value: String = format!("string(object.metadata.?annotations[?'{LABEL}-{name}'].orValue('{default}'))");
+        let annotation: String = format!("object.metadata.?annotations[?'{LABEL}-{name}']");
+        let value: String = format!("string({annotation}.orValue('{default}'))");
         let (pattern, example) = match name {
             BUFFER => ("[1-9][0-9]{0,2}[MG]i|[1-9][0-9]{7,11}", "64Mi"),
             _ if name.starts_with("cpu") => ("[0-9]+m|[0-9]+([.][0-9]+)?", "100m"),
@@ -76,7 +77,14 @@ fn items(checks: &mut Vec<(String, String)>) -> Vec<(&'static str, Value)> {
             format!("{value}.matches('^({pattern})$')"),
             format!("the annotation {LABEL}-{name} must be a quantity such as {example}"),
         ));
-        if name == BUFFER { format!("`string(quantity({value}).asInteger())`") } else { format!("`{value}`") }
+        match name.strip_suffix("-limit") {
+            // A container's limit must not exceed that of its whole pod.
+            Some(resource) => {
+                format!("`string({annotation}.or(object.spec.?resources.?limits.?{resource}).orValue('{default}'))`")
+            }
+            None if name == BUFFER => format!("`string(quantity({value}).asInteger())`"),
+            None => format!("`{value}`"),
+        }
     })
 }
 

@@ -64,15 +64,13 @@ impl Sidecar<'_> {
                 "seccompProfile": {"type": "RuntimeDefault"},
             },
         });
-        let mut items =
-            vec![("initContainers", container), ("volumes", json!({"name": own, "secret": {"secretName": secret}}))];
-        if port == DEFAULT_PORT {
-            // An application that uses the shared gateways keeps its address.
-            let qualified =
-                ["", ".svc", ".svc.cluster.local"].map(|domain| format!("{name}-gateway.{namespace}{domain}"));
-            let hostnames: Value = qualified.into_iter().chain([format!("{name}-gateway")]).collect();
-            items.push(("hostAliases", json!({"ip": "127.0.0.1", "hostnames": hostnames})));
-        }
-        items
+        // An application that uses the shared gateways keeps its address.
+        let qualified = ["", ".svc", ".svc.cluster.local"].map(|domain| format!("{name}-gateway.{namespace}{domain}"));
+        let hostnames: Value = qualified.into_iter().chain([format!("{name}-gateway")]).collect();
+        vec![
+            ("initContainers", container),
+            ("volumes", json!({"name": own, "secret": {"secretName": secret}})),
+            ("hostAliases", json!({"ip": "127.0.0.1", "hostnames": hostnames})),
+        ]
     }
 }

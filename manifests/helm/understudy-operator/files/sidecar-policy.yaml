@@ -54,7 +54,7 @@ spec:
             'httpGet': dyn({'path': dyn('/healthz'), 'port': dyn(15693)}),
             'timeoutSeconds': dyn(5)}),
           'name': dyn('understudy-gateway'),
-          'resources': dyn({'limits': dyn({'cpu': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-cpu-limit'].orValue('1'))), 'memory': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-memory-limit'].orValue('512Mi')))}),
+          'resources': dyn({'limits': dyn({'cpu': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-cpu-limit'].or(object.spec.?resources.?limits.?cpu).orValue('1'))), 'memory': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-memory-limit'].or(object.spec.?resources.?limits.?memory).orValue('512Mi')))}),
             'requests': dyn({'cpu': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-cpu-request'].orValue('50m'))), 'memory': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-memory-request'].orValue('32Mi')))})}),
           'restartPolicy': dyn('Always'),
           'securityContext': dyn({'allowPrivilegeEscalation': dyn(false),

@@ -14,7 +14,7 @@ use super::credentials::{self, Login};
 use super::{BuildError, Mode, Prepared, absent, certificates, common_metadata, foreign, gateway, management};
 use super::{prepare, service};
 use crate::model::names::{
-    FORMING_ANNOTATION, Names, TEMPLATE_ANNOTATION, USER_VERSION_ANNOTATION, client_tls_secret, metadata,
+    FORMING_ANNOTATION, Names, TEMPLATE_ANNOTATION, USER_VERSION_ANNOTATION, client_tls_secret, metadata, owner,
     selector_labels,
 };
 use crate::reconcile::covers::hash;
@@ -98,6 +98,15 @@ pub(crate) fn backups(
         Vec::from_iter(schedule::build(target, Subject::Sets(sets), observed, !sets.is_empty(), failures));
     common_metadata::add(&mut objects, &target.cluster.common_metadata);
     objects
+}
+
+/// Makes the group a second owner of its first set's user Secret. Deleting that set would otherwise change every client's password.
+pub(crate) fn share_user_secret(objects: &mut [Prepared], set: &ValidatedCluster, group: &OwnerReference) {
+    let name: Option<String> = set.group.as_ref().map(|group| Names::of(&group.catalog).user_secret());
+    for secret in objects.iter_mut().filter(|it| it.resource.kind == "Secret" && Some(&it.name) == name.as_ref()) {
+        let second = OwnerReference { controller: None, block_owner_deletion: None, ..group.clone() };
+        secret.value["metadata"]["ownerReferences"] = serde_json::json!([owner(set), second]);
+    }
 }
 
 /// The value of [`TEMPLATE_ANNOTATION`] on a set that has the group's template.

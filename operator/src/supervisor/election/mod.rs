@@ -87,6 +87,7 @@ impl Election {
         known_epoch: u64,
     ) -> Outcome {
         let now = cx.now();
+        let awaits_restart: bool = overrides.awaited.is_some() && cx.cluster().promotion == Promotion::Automatic;
         let decision = decide(now, &view(cx, observer, overrides, known_epoch, now));
         // Deadlines move with every message, so only a different reason is worth logging.
         let changed = match (&self.decision, &decision) {
@@ -105,6 +106,7 @@ impl Election {
                 self.blocked = None;
                 wait(until)
             }
+            Decision::Blocked { .. } if awaits_restart => wait(None),
             Decision::Blocked { reason } => {
                 let text = status::blocked_text(&reason, known_epoch);
                 if self.blocked.as_ref() != Some(&text) {

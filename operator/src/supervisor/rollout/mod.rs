@@ -49,13 +49,14 @@ impl Rollout {
 
     /// Computes the next step. Returns it for execution unless the StatefulSet is behind the spec.
     pub(crate) fn step(&mut self, cx: &Context, observer: &Observer) -> Option<RolloutStep> {
-        let pods = self.assess_pods(cx, observer);
+        let mut pods = self.assess_pods(cx, observer);
         let cluster = cx.cluster();
+        let suspension = include_revoked(cx, observer, &mut pods, Suspension::of(cluster, unix_now()));
         let rules = RolloutRules {
             replicas: cluster.replicas.into(),
             min_in_sync: min_in_sync(cx, observer),
             supervised: cluster.update == UpdateStrategy::Supervised,
-            suspension: Suspension::of(cluster, unix_now()),
+            suspension,
         };
         self.current = if cluster.orders.hibernated {
             RolloutStep::Done
@@ -119,23 +120,39 @@ impl Rollout {
             let pod = existing.get(&name);
             let is_over = self.grace.is_over(now, &name, pod.map_or("", |pod| pod.uid.as_str()), health);
             let pod = pod.filter(|pod| !pod.deleting && !self.deletions.has_deleted(&pod.uid));
-            let primary: bool = observer.holder() == Some(&name);
             pods.push(RolloutPod {
                 uid: pod.map(|pod| pod.uid.clone()),
-                outdated: pod.is_some_and(|pod| {
-                    is_outdated(pod) || (!primary && observer.serving(now).is_some() && predates_account(cx, pod))
-                }),
+                outdated: pod.is_some_and(is_outdated),
                 in_sync: health == ReplicaHealth::InSync,
                 ready: pod.is_some_and(|pod| pod.ready),
                 busy: health != ReplicaHealth::InSync && !is_over,
                 stuck: health == ReplicaHealth::Stuck,
                 refused: health == ReplicaHealth::Absent && is_over && makes_room,
-                primary,
+                primary: observer.holder() == Some(&name),
                 name,
             });
         }
         pods
     }
+}
+
+/// Marks backups with a revoked token as outdated, and returns the suspension that then applies. They could not take over, so
+/// they wait for neither maintenance nor a window. Other pods still do.
+fn include_revoked(
+    cx: &Context,
+    observer: &Observer,
+    pods: &mut [RolloutPod],
+    suspension: Option<Suspension>,
+) -> Option<Suspension> {
+    let is_revoked =
+        |pod: &RolloutPod| !pod.primary && observer.pods().get(&pod.name).is_some_and(|it| predates_account(cx, it));
+    if observer.serving(cx.now()).is_none() || !pods.iter().any(is_revoked) {
+        return suspension;
+    }
+    for pod in pods {
+        pod.outdated = is_revoked(pod) || (pod.outdated && suspension.is_none());
+    }
+    suspension.filter(|it| *it == Suspension::Paused)
 }
 
 /// Holds back a deletion that others have made harmful, by revoking the primary's access or deleting a claim.
