@@ -1,5 +1,5 @@
-//! Tells each primary what only Kubernetes knows, for its list of problems. This has its own connections and runs outside
-//! the supervisors, so no election waits for it.
+//! Tells each primary what only Kubernetes knows, for its list of problems. This runs outside the supervisors,
+//! so no election waits for it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -58,7 +58,7 @@ async fn send(context: &Context, primaries: &Clusters, key: &ClusterKey, status:
     let body: Option<Value> = Some(report(status, group, error, &applied.certificates_end));
     let request: Request =
         Request { method: Method::PUT, path: "/operator/report".into(), body, caller: "operator".into() };
-    match primaries.send(key, request).await {
+    match primaries.send_routine(key, request).await {
         Ok(response) if response.status == 404 => sleep(PAUSE_AFTER_REFUSAL).await,
         Ok(_) => {}
         Err(error) => tracing::debug!(cluster = key.1, namespace = key.0, error, "failed to report to the primary"),

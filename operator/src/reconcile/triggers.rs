@@ -47,7 +47,11 @@ where
         })
         .watches_stream(
             labelled::<PersistentVolumeClaim>(client, namespace, &format!("{NAME_LABEL}=understudy")),
-            |claim| Some(ObjectRef::new(claim.labels().get(INSTANCE_LABEL)?).within(&claim.namespace()?)),
+            |claim| {
+                // Other changes of a claim come with a change of the StatefulSet's status.
+                claim.metadata.deletion_timestamp.as_ref()?;
+                Some(ObjectRef::new(claim.labels().get(INSTANCE_LABEL)?).within(&claim.namespace()?))
+            },
         )
         .owns_stream(owned::<StatefulSet>(client, namespace))
         .owns_stream(owned::<Deployment>(client, namespace))

@@ -38,6 +38,7 @@ use tokio::task::JoinHandle;
 use understudy_crds::{BrokerCluster, BrokerClusterStatus, ValidatedCluster};
 
 use self::events::{EventPublisher, reference};
+pub(crate) use self::observe::channels::open_channel;
 use self::observe::nodes;
 pub(crate) use self::observe::peer::{Address, endpoint};
 use crate::model::assignment::{Assignment, ClusterKey, Problem, Target};

@@ -11,7 +11,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::Value;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -28,7 +28,7 @@ use crate::model::assignment::{Assignment, ClusterKey, TlsMaterial};
 use crate::model::names::{FORMING_ANNOTATION, Names, selector_text};
 use crate::model::pod::PodFacts;
 use crate::model::stored::StoredCluster;
-use crate::supervisor::{Address, endpoint};
+use crate::supervisor::{Address, endpoint, open_channel};
 
 /// Includes connecting, and replicating a change to the in-sync set.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,9 +38,6 @@ const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Enough for 100,000 bindings between one exchange and one queue.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
-
-/// Concurrent lookups of a primary's address. Each needs a connection to the API server, which then stays in the pool.
-static LOOKUPS: Semaphore = Semaphore::const_new(4);
 
 pub(crate) type ClusterStore = Store<DeserializeGuard<StoredCluster>>;
 type Assigned = Box<dyn Fn(&ClusterKey) -> Option<Assignment> + Send + Sync>;
@@ -115,9 +112,7 @@ impl Clusters {
     async fn connect(&self, namespace: &str, primary: &Primary) -> Result<Channel, String> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         let params = ListParams::default().labels(&primary.selector).fields(&format!("metadata.name={}", primary.pod));
-        let permit = LOOKUPS.acquire().await;
         let pods = pods.list(&params).await;
-        drop(permit);
         let pods = pods.map_err(|error| format!("cannot list its pods: {error}"))?;
         let pod = pods.into_iter().find(|pod| pod.name_any() == primary.pod).map(|pod| PodFacts::of(&pod));
         let address = pod.and_then(|pod| {
@@ -127,6 +122,14 @@ impl Clusters {
         let address = address.ok_or_else(|| format!("the pod {} has no IP address", primary.pod))?;
         let failed = |error| format!("cannot connect to {}: {}", primary.pod, with_causes(&error));
         endpoint(&address).map_err(failed)?.connect().await.map_err(failed)
+    }
+
+    /// Like [`Self::send`], on the supervisor's connection. For light requests that go to every cluster.
+    pub(crate) async fn send_routine(&self, key: &ClusterKey, request: Request) -> Result<Response, String> {
+        let channel: Channel =
+            self.primary(key).and_then(|it| open_channel(&it.host)).ok_or("no primary is connected")?;
+        let response = timeout(CALL_TIMEOUT, Box::pin(exchange(channel, request))).await;
+        response.map_err(|_| "the primary did not answer")?.map_err(|status| status.message().to_owned())
     }
 
     pub(crate) async fn send(&self, key: &ClusterKey, request: Request) -> Result<Response, String> {

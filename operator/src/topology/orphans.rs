@@ -21,7 +21,7 @@ pub(crate) async fn find(
     is_own: impl Fn(&ClusterKey) -> bool,
 ) -> Result<Vec<String>, String> {
     let request = Request { method: Method::GET, path: "/api/users".into(), body: None, caller: "operator".into() };
-    let response = primaries.send(key, request).await?;
+    let response = primaries.send_routine(key, request).await?;
     let mut tagged: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for user in response.body.as_array().ok_or("the primary did not list its users")? {
         let mut tags = user["tags"].as_array().into_iter().flatten();

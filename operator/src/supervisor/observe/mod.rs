@@ -1,5 +1,6 @@
 //! Observation: the latest known state of the Lease, the pods, the brokers and the nodes. It makes no decisions.
 
+pub(crate) mod channels;
 pub(crate) mod nodes;
 pub(crate) mod peer;
 pub(crate) mod peers;

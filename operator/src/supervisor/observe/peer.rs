@@ -125,7 +125,7 @@ impl Peer {
         loop {
             let mut heard = false;
             let end = match &endpoint {
-                Ok(endpoint) => self.follow(endpoint, &mut heard).await,
+                Ok(endpoint) => self.follow(endpoint, &address.host, &mut heard).await,
                 Err(error) => End::Lost { how: Loss::Silent, why: with_causes(error) },
             };
             let (how, why) = match end {
@@ -157,7 +157,7 @@ impl Peer {
     }
 
     /// Sets `heard` when the first status arrives.
-    async fn follow(&mut self, endpoint: &Endpoint, heard: &mut bool) -> End {
+    async fn follow(&mut self, endpoint: &Endpoint, host: &str, heard: &mut bool) -> End {
         let connected = tokio::select! {
             connected = connect(endpoint) => connected,
             changed = self.addresses.changed() => {
@@ -168,6 +168,7 @@ impl Peer {
             Ok(channel) => channel,
             Err(end) => return end,
         };
+        let _offer = super::channels::offer(host, &channel);
         let mut client = ControlClient::new(channel.clone());
         let interval_ms = u32::try_from(REPORT_INTERVAL.as_millis()).unwrap_or(u32::MAX);
         let watch = timeout(GIVE_UP_AFTER, client.watch(wire::WatchRequest { interval_ms })).await;
