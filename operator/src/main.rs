@@ -2,6 +2,7 @@
 
 use clap::{CommandFactory, FromArgMatches};
 use tracing_subscriber::EnvFilter;
+use understudy_allocator as _;
 use understudy_operator::config::Config;
 
 #[tokio::main]

@@ -143,6 +143,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy-operator",
         &[
+            "understudy-allocator",
             "understudy-crds",
             "understudy-definitions",
             "understudy-election",
