@@ -84,7 +84,7 @@ async fn shared_gateways_disconnect_their_clients_and_repeat_nothing() {
 async fn start(space: &Space, mut spec: Value) -> Result<(Cluster, Vec<String>)> {
     spec["scheduling"] = json!({ "spread": "Required" });
     let cluster = space.ready_cluster(spec).await?;
-    succeeds(&cluster, &["user", "add", "guest", "guest", "-c", "orders"]).await?;
+    succeeds(&cluster, &["user", "password", "guest", "guest", "-c", "orders"]).await?;
     succeeds(&cluster, &["permission", "set", "guest", ".*", ".*", ".*", "-c", "orders"]).await?;
     let nodes = kubectl(&cluster, "get pods orders-0 orders-1 orders-2 -o jsonpath={.items[*].spec.nodeName}").await?;
     Ok((cluster, nodes.split(' ').map(str::to_owned).collect()))
