@@ -43,6 +43,15 @@ async fn during_maintenance_only_backups_with_a_revoked_token_are_replaced() {
 }
 
 #[tokio::test]
+async fn a_revoked_backup_outside_the_set_gets_no_grace_period() {
+    let mut stage = Stage::new(&json!({}), &json!({"replicas": 4}));
+    stage.task.cx.directives.account_created = Some(unix_now());
+    stage.task.observer.track_replicas(&stage.task.cx);
+    stage.see_pod(3, PodFacts { uid: "p3".into(), created: Some(0), ..PodFacts::default() });
+    assert_eq!(stage.turn().await, ["DELETE orders-3"]);
+}
+
+#[tokio::test]
 async fn the_only_replica_is_not_replaced_while_its_claim_is_deleted() {
     let mut stage = Stage::new(&json!({}), &json!({"replicas": 1}));
     for (is_deleting, expected) in [(true, vec![]), (false, vec!["DELETE orders-0"])] {

@@ -17,6 +17,7 @@ use super::account::{is_lease_access_in_doubt, predates_account};
 use super::context::{Context, unix_now};
 use super::job::{API_TIMEOUT, with_timeout};
 use super::observe::Observer;
+use super::replacement::is_listed;
 use crate::model::observed::ReplicaHealth;
 use crate::model::pod::PodFacts;
 use crate::model::rollout::{self, RolloutHold, RolloutPod, RolloutRules, RolloutStep, RolloutWait, Suspension};
@@ -151,6 +152,8 @@ fn include_revoked(
     }
     for pod in pods {
         pod.outdated = is_revoked(pod) || (pod.outdated && suspension.is_none());
+        // It cannot read the Lease, so it may never find the primary.
+        pod.stuck |= is_revoked(pod) && observer.lease().is_some_and(|lease| !is_listed(lease, &pod.name));
     }
     suspension.filter(|it| *it == Suspension::Paused)
 }
