@@ -38,7 +38,10 @@ impl AccountRepair {
         let (now, epoch) = (cx.now(), observer.last_epoch());
         let is_overdue: bool = observer.is_lease_overdue(now);
         self.lockout.take_if(|it| {
-            it.epoch != epoch || now > it.seen_at + RETURNS_WITHIN || (!is_overdue && it.is_running(observer))
+            // The new process may elect itself while the operator still knows only that the old one has exited.
+            let is_replaced: bool =
+                it.epoch != epoch && (observer.holder() != Some(&it.pod) || observer.serving(now).is_some());
+            is_replaced || now > it.seen_at + RETURNS_WITHIN || (!is_overdue && it.is_running(observer))
         });
         let name: &ReplicaName = observer.holder().filter(|_| is_overdue && cx.cluster().replicas > 1)?;
         let pod: &PodFacts = observer.pods().get(name).filter(|pod| predates_account(cx, pod))?;

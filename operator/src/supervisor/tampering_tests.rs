@@ -1,11 +1,12 @@
 //! Rolling updates after someone has deleted the brokers' ServiceAccount or a claim.
 
 use serde_json::json;
+use understudy_election::{Incarnation, Stored, Version};
 
 use super::tests::Stage;
 use crate::model::assignment::Claim;
 use crate::model::pod::PodFacts;
-use crate::model::scene::name;
+use crate::model::scene::{identity, name};
 use crate::supervisor::context::unix_now;
 
 #[tokio::test]
@@ -49,6 +50,21 @@ async fn a_revoked_backup_outside_the_set_gets_no_grace_period() {
     stage.task.observer.track_replicas(&stage.task.cx);
     stage.see_pod(3, PodFacts { uid: "p3".into(), created: Some(0), ..PodFacts::default() });
     assert_eq!(stage.turn().await, ["DELETE orders-3"]);
+}
+
+#[tokio::test]
+async fn a_restarted_primary_that_elected_itself_is_awaited_until_it_reports() {
+    let mut stage = Stage::new(&json!({}), &json!({}));
+    stage.task.cx.directives.account_created = Some(unix_now());
+    stage.see_pod(0, PodFacts { created: Some(0), ..stage.task.observer.pods()[&name(0)].clone() });
+    stage.after(20, &[0, 1, 2]);
+    assert_eq!(stage.turn().await, ["DELETE orders-0"]);
+    stage.task.observer.handle_pod_deleted(&name(0));
+    let members = [identity(0, 2), identity(1, 1), identity(2, 1)].into();
+    let lease = stage.task.observer.lease().unwrap().elect(&identity(0, 2), &members).unwrap();
+    stage.task.handle_lease(Ok(Stored::Held(lease, Version::new(Incarnation::new("1"), "2"))));
+    stage.turn().await;
+    assert_eq!(stage.task.account.awaited(&stage.task.observer), Some(name(0)));
 }
 
 #[tokio::test]
