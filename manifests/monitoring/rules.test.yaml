@@ -20,7 +20,7 @@ tests:
           - exp_labels: { broker_namespace: a, broker_cluster: lost, severity: critical }
             exp_annotations:
               summary: a/lost has no primary
-              description: The cluster is not serving clients. The Available condition of the BrokerCluster gives the reason.
+              description: The cluster is not serving clients, or the operator cannot reach it. The Available condition of the BrokerCluster gives the reason.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#no-primary
   - name: a standby that is down is no outage
     interval: 1m
@@ -490,7 +490,7 @@ tests:
           - exp_labels: { namespace: understudy-system, cluster: gke, broker_namespace: a, broker_cluster: lost, severity: critical }
             exp_annotations:
               summary: a/lost has no primary
-              description: The cluster is not serving clients. The Available condition of the BrokerCluster gives the reason.
+              description: The cluster is not serving clients, or the operator cannot reach it. The Available condition of the BrokerCluster gives the reason.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#no-primary
       - eval_time: 5m
         alertname: UnderstudyBelowMinInSync

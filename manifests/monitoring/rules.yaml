@@ -22,7 +22,7 @@ spec:
           labels: { severity: critical }
           annotations:
             summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has no primary"
-            description: The cluster is not serving clients. The Available condition of the BrokerCluster gives the reason.
+            description: The cluster is not serving clients, or the operator cannot reach it. The Available condition of the BrokerCluster gives the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#no-primary
         - alert: UnderstudyBelowMinInSync
           expr: |

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff;
-use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
 use kube::core::error_boundary::InvalidObject;
+use kube::{Client, Resource};
 use serde_json::{Value, json};
 use understudy_crds::group::{MoveStatus, SetState, SetStatus, VhostStatus};
 use understudy_crds::{BrokerGroup, BrokerGroupStatus, Condition, ConditionStatus, Timestamp};
@@ -15,7 +15,8 @@ use understudy_group::{self as map, GroupStatus};
 use super::members::Member;
 use super::spreading::Spreading;
 use crate::model::assignment::Problem;
-use crate::status::to_i64;
+use crate::status::events::EventPublisher;
+use crate::status::{new_warnings, to_i64};
 use crate::topology::printable;
 
 /// Time between passes while the group is changing.
@@ -208,6 +209,10 @@ pub(super) async fn write(
             value["backup"]["lastScheduleTime"] = json!(backup.last_schedule_time);
         }
         patch(client, &group.metadata, value).await?;
+        let events = EventPublisher::new(client.clone(), group.object_ref(&()));
+        for warning in new_warnings(&before.conditions, &status.conditions) {
+            events.warning(&warning.reason, "Report", warning.message.clone());
+        }
         let stalled = |status: &BrokerGroupStatus| find(status, "Stalled").map(|it| it.message.clone());
         if let Some(error) = stalled(&status).filter(|error| Some(error) != stalled(&before).as_ref()) {
             let ObjectMeta { name, namespace, .. } = &group.metadata;

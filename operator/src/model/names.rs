@@ -24,6 +24,8 @@ pub const USER_VERSION_ANNOTATION: &str = "understudy.dev/user-version";
 pub const FORMING_ANNOTATION: &str = "understudy.dev/group-forming";
 /// On the sets that a group has created: a hash of the template that their spec was derived from.
 pub(crate) const TEMPLATE_ANNOTATION: &str = "understudy.dev/template-hash";
+/// On the same sets: the template's number of replicas.
+pub(crate) const TEMPLATE_REPLICAS_ANNOTATION: &str = "understudy.dev/template-replicas";
 
 /// On pods: a change of it has the kubelet look at the pod's volumes at once.
 pub const SETTINGS_ANNOTATION: &str = "understudy.dev/settings";

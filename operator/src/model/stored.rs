@@ -4,6 +4,8 @@ use kube::ResourceExt;
 use understudy_crds::extended::Extended;
 use understudy_crds::{BrokerCluster, BrokerGroup};
 
+use super::names::TEMPLATE_REPLICAS_ANNOTATION;
+
 pub(crate) type StoredCluster = Extended<BrokerCluster>;
 pub(crate) type StoredGroup = Extended<BrokerGroup>;
 
@@ -11,7 +13,10 @@ pub(crate) type StoredGroup = Extended<BrokerGroup>;
 /// standby again.
 pub(crate) const PROMOTED_ANNOTATION: &str = "understudy.dev/promoted";
 
-/// The cluster without `spec.replicaOf`, once it is promoted. A GitOps tool may therefore keep applying that field.
+/// The spec that the operator acts on.
+///
+/// `spec.replicaOf` is ignored once the cluster is promoted, so a GitOps tool may keep applying it. A set that someone scales
+/// down keeps its replicas, because their claims could be deleted before its group reverts the change.
 pub(crate) fn in_effect(stored: &StoredCluster) -> BrokerCluster {
     let mut cluster: BrokerCluster = stored.base.clone();
     let uid: Option<String> = cluster.uid();
@@ -20,7 +25,15 @@ pub(crate) fn in_effect(stored: &StoredCluster) -> BrokerCluster {
     if is_marked || (has_served && stored.additions.replica_of.promote.is_some()) {
         cluster.spec.replica_of = None;
     }
+    if let Some(replicas) = replicas_of_template(&cluster) {
+        cluster.spec.replicas = cluster.spec.replicas.max(replicas);
+    }
     cluster
+}
+
+fn replicas_of_template(set: &BrokerCluster) -> Option<i32> {
+    set.owner_references().iter().find(|owner| owner.kind == "BrokerGroup")?;
+    set.annotations().get(TEMPLATE_REPLICAS_ANNOTATION)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -28,6 +41,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_its_group_scales_a_set_down() {
+        for (owner, template, replicas) in [("BrokerGroup", "3", 3), ("BrokerGroup", "1", 1), ("Team", "3", 1)] {
+            let object = json!({"spec": {"replicas": 1}, "metadata": {
+                "annotations": {TEMPLATE_REPLICAS_ANNOTATION: template},
+                "ownerReferences": [{"apiVersion": "v1", "kind": owner, "name": "shop", "uid": "1"}],
+            }});
+            assert_eq!(
+                in_effect(&serde_json::from_value(object).unwrap()).spec.replicas,
+                replicas,
+                "{owner} {template}"
+            );
+        }
+    }
 
     #[test]
     fn replica_of_is_ignored_only_after_this_cluster_was_promoted() {

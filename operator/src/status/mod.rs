@@ -4,6 +4,7 @@
 //! `PROGRESS_EVERY`; where it is only that all logs grow, every `POSITIONS_EVERY`; and never when nothing has.
 
 mod conditions;
+pub(crate) mod events;
 pub(crate) mod gateways;
 #[cfg(test)]
 mod platform_tests;

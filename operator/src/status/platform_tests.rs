@@ -74,9 +74,9 @@ fn replicas_that_share_a_node_or_a_zone_are_reported_once() {
         let node = |name: &str| (name.into(), NodeFacts { zone: Some(name[..1].into()), ..NodeFacts::default() });
         case.nodes = Nodes::listed(existing.split_whitespace().map(node).collect());
         let status = case.assess(None, 0);
-        let reasons = Vec::from_iter(new_warnings(None, &status).map(|warning| warning.reason.as_str()));
+        let reasons = Vec::from_iter(new_warnings(&[], &status.conditions).map(|warning| warning.reason.as_str()));
         assert_eq!(reasons, Vec::from_iter(expected), "{placed} of {existing}");
-        assert_eq!(new_warnings(Some(&status), &status).count(), 0);
+        assert_eq!(new_warnings(&status.conditions, &status.conditions).count(), 0);
         assert!(told(&case, "Ready").unwrap().starts_with("AsSpecified"));
     }
 }

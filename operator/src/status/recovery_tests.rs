@@ -9,10 +9,12 @@ use understudy_proto as wire;
 use super::platform_tests::told;
 use super::tests::Case;
 use super::{Problem, pause_before};
+use crate::model::assignment::Claim;
 use crate::model::backups::Backups;
 use crate::model::node::{NodeFacts, Nodes};
 use crate::model::pod::PodFacts;
 use crate::model::scene::{name, pod, status};
+use crate::model::volume_change::VolumeStep;
 
 const LAG: wire::Lag = wire::Lag { records: 3, bytes: 2048, age_ms: 1500 };
 
@@ -139,5 +141,21 @@ fn a_shared_store_waits_for_fencing_only_if_its_node_is_lost() {
         }
         let stalled = told(&case, "Stalled").unwrap_or_default();
         assert_eq!(stalled.starts_with("WaitingForFencing: node n0"), waits, "{stalled}");
+    }
+}
+
+#[test]
+fn a_deleted_claim_is_reported_unless_it_is_the_one_being_replaced() {
+    let (replacing, held) = (VolumeStep::Replace(name(0)), VolumeStep::TooFewReplicas { needed: 4 });
+    for (step, deleted, is_reported) in
+        [(None, 1, true), (Some(&replacing), 1, false), (Some(&replacing), 2, true), (Some(&held), 1, true)]
+    {
+        let mut case = Case::new();
+        case.volume_change = step.cloned();
+        for ordinal in 0..deleted {
+            let claim = Claim { is_deleting: true, ..Claim::default() };
+            case.workload.claims.insert(format!("data-orders-{ordinal}"), claim);
+        }
+        assert_eq!(reason(&case, "Stalled").as_deref() == Some("ClaimDeleted"), is_reported, "{step:?} {deleted}");
     }
 }

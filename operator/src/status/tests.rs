@@ -11,6 +11,7 @@ use crate::model::pod::PodFacts;
 use crate::model::rollout::{RolloutStep, RolloutWait};
 use crate::model::scale_down::HeldFor;
 use crate::model::scene::{Scene, hearing, name, pod, status};
+use crate::model::volume_change::VolumeStep;
 use crate::reconcile::validate::{Defaults, validate};
 use crate::status::{Problem, Snapshot, Turned, alarms_turned, assess, assess_problem};
 
@@ -24,6 +25,8 @@ pub(super) struct Case {
     pub(super) rollout: RolloutStep,
     pods_held: u8,
     held_for: Option<HeldFor>,
+    operation: Option<(&'static str, String)>,
+    pub(super) volume_change: Option<VolumeStep>,
 }
 
 fn object() -> understudy_crds::BrokerCluster {
@@ -46,7 +49,18 @@ impl Case {
         let workload = Workload { pods: 3, update_revision: Some("r1".into()), ..Workload::default() };
         let pods_held = cluster.replicas;
         let nodes = Nodes::default();
-        Self { scene, cluster, nodes, workload, problem: None, rollout: RolloutStep::Done, pods_held, held_for: None }
+        Self {
+            scene,
+            cluster,
+            nodes,
+            workload,
+            problem: None,
+            rollout: RolloutStep::Done,
+            pods_held,
+            held_for: None,
+            operation: None,
+            volume_change: None,
+        }
     }
 
     pub(super) fn assess(&self, previous: Option<&BrokerClusterStatus>, at_ms: i64) -> BrokerClusterStatus {
@@ -71,8 +85,8 @@ impl Case {
             unrouted: None,
             replacement: None,
             directives: &Default::default(),
-            operation: None,
-            volume_change: None,
+            operation: self.operation.clone(),
+            volume_change: self.volume_change.as_ref(),
         };
         assess(&snapshot, previous, &Timestamp::from_unix_ms(at_ms))
     }
@@ -300,6 +314,9 @@ fn nobody_is_left_to_elect() {
     let available = &status.conditions[0];
     assert_eq!(available.reason, "NoInSyncMemberLeft");
     expect!["orders-0 restarted with a different store, so primary orders-0/00000000000000000000000000000001/0000000000000001 no longer exists; no remaining replica is known to have every confirmed message: orders-0 lost store 00000000000000000000000000000001 and restarted with store 0000000000000000000000000000000f, orders-1 lost store 00000000000000000000000000000002 and restarted with store 0000000000000000000000000000000f, orders-2 lost store 00000000000000000000000000000003 and restarted with store 0000000000000000000000000000000f. Bring an in-sync replica back with its volume, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery. The annotation's value must be the current epoch, 1"].assert_eq(&available.message);
+
+    case.operation = Some(("Repairing", "orders-0 restarts".into()));
+    assert_eq!(case.assess(None, 0).conditions[0].message, "orders-0 restarts", "a repair needs no forced recovery");
 }
 
 #[test]

@@ -34,10 +34,7 @@ pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus
 }
 
 /// The warnings that have appeared or changed their reason, each of which is worth an event.
-pub(crate) fn new_warnings<'a>(
-    before: Option<&'a BrokerClusterStatus>,
-    after: &'a BrokerClusterStatus,
-) -> impl Iterator<Item = &'a Condition> {
+pub(crate) fn new_warnings<'a>(before: &'a [Condition], after: &'a [Condition]) -> impl Iterator<Item = &'a Condition> {
     let is_warning = |condition: &&Condition| {
         [SPREAD, DRAIN, REPLACED, BACKED_UP, LINKS, PLAUSIBLE, VOLUMES, SIDECARS].contains(&condition.kind.as_str())
             || (condition.kind == "Stalled"
@@ -50,9 +47,8 @@ pub(crate) fn new_warnings<'a>(
                 ]
                 .contains(&&*condition.reason))
     };
-    after.conditions.iter().filter(is_warning).filter(move |condition| {
-        let mut known = before.into_iter().flat_map(|status| &status.conditions);
-        !known.any(|known| known.kind == condition.kind && known.reason == condition.reason)
+    after.iter().filter(is_warning).filter(move |condition| {
+        !before.iter().any(|known| known.kind == condition.kind && known.reason == condition.reason)
     })
 }
 

@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use understudy_crds::{Timestamp, ValidatedCluster};
 use understudy_record::ReplicaName;
 
-use super::events::{EventPublisher, reference};
 use crate::model::assignment::{Assignment, ClusterKey, Workload};
 use crate::model::directives::Directives;
 use crate::model::names::Names;
+use crate::status::events::{EventPublisher, reference};
 
 pub(crate) struct Context {
     pub(crate) client: Client,

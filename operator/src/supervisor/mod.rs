@@ -9,7 +9,6 @@ mod account;
 mod context;
 mod definitions;
 mod election;
-mod events;
 mod fencing;
 mod hibernation;
 mod job;
@@ -37,7 +36,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use understudy_crds::{BrokerCluster, BrokerClusterStatus, ValidatedCluster};
 
-use self::events::{EventPublisher, reference};
 pub(crate) use self::observe::channels::open_channel;
 use self::observe::nodes;
 pub(crate) use self::observe::peer::{Address, endpoint};
@@ -45,6 +43,7 @@ use crate::model::assignment::{Assignment, ClusterKey, Problem, Target};
 use crate::model::directives::Directives;
 use crate::model::node::Nodes;
 use crate::model::scale_down::ScaleLimits;
+use crate::status::events::{EventPublisher, reference};
 
 /// Queued reconciliation requests: more than the clusters that resize at once. A sender retries if the queue is full.
 const MAX_RECONCILE_REQUESTS: usize = 256;

@@ -14,8 +14,8 @@ use super::credentials::{self, Login};
 use super::{BuildError, Mode, Prepared, absent, certificates, common_metadata, foreign, gateway, management};
 use super::{prepare, service};
 use crate::model::names::{
-    FORMING_ANNOTATION, Names, TEMPLATE_ANNOTATION, USER_VERSION_ANNOTATION, client_tls_secret, metadata, owner,
-    selector_labels,
+    FORMING_ANNOTATION, Names, TEMPLATE_ANNOTATION, TEMPLATE_REPLICAS_ANNOTATION, USER_VERSION_ANNOTATION,
+    client_tls_secret, metadata, owner, selector_labels,
 };
 use crate::reconcile::covers::hash;
 use crate::reconcile::dereference::Observed;
@@ -130,6 +130,7 @@ pub(crate) fn set(
     let mut metadata = metadata(shared, name.to_string());
     spec.restore = group.restore_of(name, is_initial).cloned();
     let annotations = metadata.annotations.insert([(TEMPLATE_ANNOTATION.into(), template_hash(group))].into());
+    annotations.insert(TEMPLATE_REPLICAS_ANNOTATION.into(), spec.replicas.to_string());
     annotations.extend(user_version.map(|version| (USER_VERSION_ANNOTATION.into(), version.into())));
     if is_forming {
         spec.definitions = None;

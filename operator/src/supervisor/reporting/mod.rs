@@ -132,7 +132,8 @@ impl StatusWriter {
             Some(Turned::On { reason, message }) => cx.events.warning(reason, "Block", message.to_owned()),
             Some(Turned::Off { message }) => cx.events.normal("AlarmOver", "Unblock", message.to_owned()),
         }
-        for warning in status::new_warnings(self.written.as_ref(), &status) {
+        for warning in status::new_warnings(self.written.as_ref().map_or(&[], |it| &it.conditions), &status.conditions)
+        {
             cx.events.warning(&warning.reason, "Report", warning.message.clone());
         }
         self.written = Some(*status);

@@ -1,4 +1,4 @@
-//! Publishes Kubernetes events on the BrokerCluster. Delivery is best effort, and nothing depends on it.
+//! Publishes Kubernetes events on a BrokerCluster or BrokerGroup. Delivery is best effort, and nothing depends on it.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
