@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// How often a condition is looked at. An API server on a shared machine answers several tests' worth of this.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// Bounds of the pause between two checks. It grows with a check's duration, so that one that runs `kubectl` does not take
+/// the cluster's processors.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// Looks until `look` succeeds. An error means "not yet"; the last one is in the error after the deadline.
 ///
@@ -20,7 +22,8 @@ pub async fn eventually<T>(
     let deadline = Instant::now() + within;
     let mut last = "it was never looked at".to_owned();
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
+        let begun = Instant::now();
+        let left = deadline.saturating_duration_since(begun);
         match tokio::time::timeout(left, look()).await {
             Ok(Ok(found)) => return Ok(found),
             Ok(Err(error)) => last = format!("{error:#}"),
@@ -29,7 +32,7 @@ pub async fn eventually<T>(
         if Instant::now() >= deadline {
             bail!("waited {} s in vain for {what}; last: {last}", within.as_secs_f32());
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep((begun.elapsed() * 4).clamp(MIN_PAUSE, MAX_PAUSE)).await;
     }
 }
 

@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::process::Command;
 use understudy_e2e::{Cluster, Load, RATE, Space, eventually, kill_process, with_temp_ns};
 
+use crate::tampering::claims;
 use crate::{PATIENCE, recovered, small};
 
 const RELEASED_MANIFEST_VARIABLE: &str = "UNDERSTUDY_RELEASED_MANIFEST";
@@ -28,7 +29,9 @@ async fn a_release_is_upgraded_under_load() {
         install(&space, &released, "understudy/operator:released").await?;
         let mut spec = small();
         spec["image"] = json!(RELEASED_BROKER);
+        spec["storage"]["retention"] = json!({ "whenDeleted": "Delete", "whenScaled": "Delete" });
         let cluster = space.ready_cluster(spec).await?;
+        let volumes = claims(&cluster).await?;
         let target = cluster.target().await?;
         let backlog = Load::start_backlog(&target, "backlog").await?;
         let load = Load::start(&target, "work").await?;
@@ -50,6 +53,13 @@ async fn a_release_is_upgraded_under_load() {
         ensure!(reconnects == 1, "the rolling update disconnected the publisher {reconnects} times");
 
         kill_primary(&cluster, &load).await.context("upgraded brokers")?;
+
+        // Under the release, this would have deleted the claims.
+        let before = cluster.epoch().await?;
+        kubectl(&["-n", &space.namespace, "delete", "statefulset", &cluster.name, "--cascade=foreground"]).await?;
+        cluster.ready_after(before).await?;
+        load.confirms(RATE, PATIENCE).await?;
+        ensure!(claims(&cluster).await? == volumes, "claims were replaced");
         for load in [load, backlog] {
             let aftermath = load.finish().await?;
             println!("{}", aftermath.account);
