@@ -56,6 +56,7 @@ async fn the_label_and_the_command_give_the_same_sidecar_for_a_group() {
             ensure!(refusal.contains(expected), "{refusal}");
         }
         pod["spec"]["resources"] = json!({ "limits": { "cpu": "500m" } });
+        pod["spec"]["containers"][0]["resources"] = json!({ "requests": { "cpu": "100m" } });
         pod["metadata"]["annotations"] = json!({ "understudy.dev/gateway-buffer": "8Mi" });
         ensure!(
             admit(&apps, &pod).await?.to_string().contains("--max-buffer-bytes=8388608"),

@@ -118,6 +118,18 @@ async fn a_surplus_claim_stays_if_it_was_retained_or_a_remaining_one_is_deleted(
 }
 
 #[tokio::test]
+async fn a_retained_claim_survives_changes_that_the_operator_sees_together() {
+    let api = FakeApi::default();
+    put_claim(&api, &[]);
+    for (retention, scaled_by_hand) in [("Retain", 3), ("Delete", 2), ("Delete", 2), ("Delete", 2)] {
+        reconcile(&api, &spec(2, retention)).await;
+        put_in_sync(&api, 2);
+        api.change(SET, |set| set["spec"]["replicas"] = scaled_by_hand.into());
+    }
+    assert!(api.get(CLAIM).is_some());
+}
+
+#[tokio::test]
 async fn the_claims_of_an_earlier_cluster_are_awaited_or_left_alone() {
     let api = FakeApi::default();
     put_claim(&api, &[("BrokerCluster", "orders", "u-0")]);

@@ -124,13 +124,13 @@ impl Retention<'_> {
 
     /// A standby has one replica whatever its spec says.
     fn is_beyond_spec(&self) -> bool {
-        self.cluster.retention.when_scaled == WhatToDo::Delete
-            && self.cluster.replica_of.is_none()
-            && self.ordinal >= self.cluster.replicas
+        self.cluster.replica_of.is_none() && self.ordinal >= self.cluster.replicas
     }
 
     fn is_surplus(&self) -> bool {
-        self.is_beyond_spec() && self.mark().map_or(self.is_in_set(), |mark| mark == self.cluster.uid)
+        self.cluster.retention.when_scaled == WhatToDo::Delete
+            && self.is_beyond_spec()
+            && self.mark().map_or(self.is_in_set(), |mark| mark == self.cluster.uid)
     }
 
     fn is_in_set(&self) -> bool {

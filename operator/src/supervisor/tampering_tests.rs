@@ -5,9 +5,12 @@ use understudy_election::{Incarnation, Stored, Version};
 
 use super::tests::Stage;
 use crate::model::assignment::Claim;
+use crate::model::directives::Mismatch;
 use crate::model::pod::PodFacts;
 use crate::model::scene::{identity, name};
+use crate::model::volume_change::VolumeStep;
 use crate::supervisor::context::unix_now;
+use crate::supervisor::volume_change::VolumeChange;
 
 #[tokio::test]
 async fn no_backup_is_replaced_until_the_primary_renews_its_lease() {
@@ -75,4 +78,21 @@ async fn the_only_replica_is_not_replaced_while_its_claim_is_deleted() {
         claims.insert("data-orders-0".into(), Claim { is_deleting, ..Claim::default() });
         assert_eq!(stage.turn().await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_volume_change_replaces_deleted_claims_before_the_last_intact_one() {
+    let (mut stage, mut change) = (Stage::new(&json!({}), &json!({})), VolumeChange::default());
+    let cx = &mut stage.task.cx;
+    cx.directives.volumes.may_replace = true;
+    cx.directives
+        .volumes
+        .mismatches
+        .insert("orders-1".into(), Mismatch { description: String::new(), is_replaceable: true });
+    for ordinal in 0..3 {
+        let claim = Claim { is_bound: true, is_deleting: ordinal != 1, ..Claim::default() };
+        cx.assignment.applied.workload.claims.insert(format!("data-orders-{ordinal}"), claim);
+    }
+    assert!(change.step(cx, &stage.task.observer, false).is_some());
+    assert_eq!(change.current(), Some(&VolumeStep::Replace(name(2))));
 }

@@ -76,12 +76,16 @@ impl VolumeChange {
 
 fn plan(cx: &Context, observer: &Observer, is_busy: bool) -> Option<VolumeStep> {
     let (cluster, volumes, now) = (cx.cluster(), &cx.directives.volumes, cx.now());
-    if !volumes.may_replace {
+    let is_due = |name: &ReplicaName| volumes.mismatches.get(name.as_str()).is_some_and(|it| it.is_replaceable);
+    if !volumes.may_replace || !cx.replicas().any(|name| is_due(&name)) {
         return None;
     }
+    // A claim that someone else has deleted is no lasting copy, so its replica goes first.
     let candidate = |name: ReplicaName| {
-        volumes.mismatches.get(name.as_str()).filter(|it| it.is_replaceable)?;
-        let claim = cx.workload().claim_of(cluster, name.as_str()).filter(|claim| claim.is_bound)?;
+        let claim = cx
+            .workload()
+            .claim_of(cluster, name.as_str())
+            .filter(|it| it.is_bound && (it.is_deleting || is_due(&name)))?;
         Some(Candidate { is_primary: observer.holder() == Some(&name), is_begun: claim.is_deleting, name })
     };
     let replica = |name: ReplicaName| Replica {

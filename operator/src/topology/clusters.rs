@@ -23,7 +23,7 @@ use understudy_proto::management_client::ManagementClient;
 
 use super::broker::{Brokers, Request, Response};
 use super::status::{Problem, Reason};
-use super::tenants::Cluster;
+use super::tenants::{Cluster, with_current_access};
 use crate::model::assignment::{Assignment, ClusterKey, TlsMaterial};
 use crate::model::names::{FORMING_ANNOTATION, Names, selector_text};
 use crate::model::pod::PodFacts;
@@ -171,13 +171,10 @@ impl Brokers for Clusters {
         let current = stored.0.as_ref().ok().and_then(|cluster| ValidatedCluster::parse(cluster).ok());
         let valid = current.or_else(|| Some(self.assignment(key, stored.meta().uid.as_ref())?.target.cluster));
         // If the spec cannot even be decoded, the tenants are unknown.
-        valid
-            .zip(stored.0.as_ref().ok())
-            .map(|(valid, stored)| Cluster::new(valid, stored.additions.clone()))
-            .ok_or_else(|| {
-                Reason::ClusterUnavailable
-                    .with(format!("waiting for BrokerCluster {namespace}/{name}: its spec is invalid"))
-            })
+        valid.zip(stored.0.as_ref().ok()).map(|(valid, stored)| with_current_access(valid, stored)).ok_or_else(|| {
+            Reason::ClusterUnavailable
+                .with(format!("waiting for BrokerCluster {namespace}/{name}: its spec is invalid"))
+        })
     }
 
     fn call<'a>(&'a self, key: &'a ClusterKey, request: Request) -> BoxFuture<'a, Result<Response, String>> {

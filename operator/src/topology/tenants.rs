@@ -6,9 +6,19 @@ use understudy_crds::topology::{UserSpec, UserTag};
 
 use super::resource::Resource;
 use super::status::{Problem, Reason};
+use crate::model::stored::StoredCluster;
 
 /// A cluster's last valid spec, with the current list of tenants.
 pub(super) type Cluster = Extended<ValidatedCluster>;
+
+/// `valid` may be older than `stored`. A namespace needs the consent of both, or a removed tenant would lose only its confinement.
+pub(super) fn with_current_access(mut valid: ValidatedCluster, stored: &StoredCluster) -> Cluster {
+    let listed: &[String] = &stored.spec.topology.allowed_namespaces;
+    if listed.iter().all(|namespace| namespace != "*") {
+        valid.topology_namespaces = listed.iter().filter(|it| valid.allows_topology_from(it)).cloned().collect();
+    }
+    Cluster::new(valid, stored.additions.clone())
+}
 
 /// Whether `namespace` may have an object in `vhost`, or one that is in no virtual host.
 pub(super) fn allows(cluster: &Cluster, namespace: &str, vhost: Option<&str>) -> bool {

@@ -77,13 +77,16 @@ fn items(checks: &mut Vec<(String, String)>) -> Vec<(&'static str, Value)> {
             format!("{value}.matches('^({pattern})$')"),
             format!("the annotation {LABEL}-{name} must be a quantity such as {example}"),
         ));
-        match name.strip_suffix("-limit") {
-            // A container's limit must not exceed that of its whole pod.
-            Some(resource) => {
+        // The containers' limits and the sum of their requests must not exceed those of the whole pod.
+        match name.split_once('-') {
+            Some((resource, "limit")) => {
                 format!("`string({annotation}.or(object.spec.?resources.?limits.?{resource}).orValue('{default}'))`")
             }
-            None if name == BUFFER => format!("`string(quantity({value}).asInteger())`"),
-            None => format!("`{value}`"),
+            Some((resource, _)) => {
+                let is_shared: String = format!("object.spec.?resources.?requests.?{resource}.hasValue()");
+                format!("`string({annotation}.orValue({is_shared} ? '0' : '{default}'))`")
+            }
+            None => format!("`string(quantity({value}).asInteger())`"),
         }
     })
 }

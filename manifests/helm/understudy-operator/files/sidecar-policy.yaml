@@ -55,7 +55,7 @@ spec:
             'timeoutSeconds': dyn(5)}),
           'name': dyn('understudy-gateway'),
           'resources': dyn({'limits': dyn({'cpu': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-cpu-limit'].or(object.spec.?resources.?limits.?cpu).orValue('1'))), 'memory': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-memory-limit'].or(object.spec.?resources.?limits.?memory).orValue('512Mi')))}),
-            'requests': dyn({'cpu': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-cpu-request'].orValue('50m'))), 'memory': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-memory-request'].orValue('32Mi')))})}),
+            'requests': dyn({'cpu': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-cpu-request'].orValue(object.spec.?resources.?requests.?cpu.hasValue() ? '0' : '50m'))), 'memory': dyn(string(object.metadata.?annotations[?'understudy.dev/gateway-memory-request'].orValue(object.spec.?resources.?requests.?memory.hasValue() ? '0' : '32Mi')))})}),
           'restartPolicy': dyn('Always'),
           'securityContext': dyn({'allowPrivilegeEscalation': dyn(false),
             'capabilities': dyn({'drop': dyn([dyn('ALL')])}),

@@ -1,6 +1,10 @@
 //! Namespaces that are confined to named virtual hosts.
 
+use understudy_crds::ValidatedCluster;
+
 use super::*;
+use crate::model::stored::StoredCluster;
+use crate::topology::tenants::{allows, with_current_access};
 
 fn confine(scene: &Scene) {
     scene.broker().cluster = Some(json!({"topology": {"tenants": [{"namespace": "team", "vhosts": ["own"]}]}}));
@@ -48,4 +52,23 @@ async fn confining_a_namespace_ends_its_access_and_keeps_the_messages() {
     scene.allow(&["team"]);
     resync().await;
     assert!(scene.is_ready(grant) && scene.object("permissions/%2F/web").is_some());
+}
+
+#[test]
+fn an_invalid_spec_can_end_access_but_not_grant_it() {
+    let cluster = |allowed: &str| -> StoredCluster {
+        let metadata = json!({"name": "orders", "namespace": "shop", "uid": "1"});
+        serde_json::from_value(json!({"metadata": metadata, "spec": {"topology": {"allowedNamespaces": [allowed]}}}))
+            .unwrap()
+    };
+    for (last_valid, current, is_allowed) in [
+        ("team", "other", false),
+        ("*", "other", false),
+        ("other", "*", false),
+        ("*", "team", true),
+        ("team", "*", true),
+    ] {
+        let access = with_current_access(ValidatedCluster::parse(&cluster(last_valid)).unwrap(), &cluster(current));
+        assert_eq!(allows(&access, "team", Some("/")), is_allowed, "{last_valid} {current}");
+    }
 }
