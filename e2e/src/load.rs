@@ -22,6 +22,8 @@ const STARTS_WITHIN: Duration = Duration::from_secs(30);
 /// Longer than any failover here, however busy the machine.
 const RECOVERS_WITHIN: Duration = Duration::from_secs(60);
 const DRAINS_WITHIN: Duration = Duration::from_secs(60);
+/// Messages per second that a consumer reaches even on a busy machine.
+const MIN_DRAIN_RATE: u64 = 1000;
 
 pub struct Load {
     ledger: Ledger,
@@ -219,7 +221,8 @@ impl Published {
             Some(consumer) => consumer,
             None => consume(&self.ledger, &self.target, &self.queue).await?,
         };
-        let drained = self.ledger.drained(DRAINS_WITHIN).await;
+        let backlog = Duration::from_secs(self.ledger.account().lost / MIN_DRAIN_RATE);
+        let drained = self.ledger.drained(DRAINS_WITHIN + backlog).await;
         let consumed = consumer.stop().await;
         let account = self.ledger.account();
         ensure!(
