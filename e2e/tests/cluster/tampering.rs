@@ -1,6 +1,7 @@
 //! Other people and controllers change the operator's objects.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
@@ -76,6 +77,31 @@ async fn claims_go_with_the_cluster_and_never_with_its_stateful_set() {
             Ok(())
         })
         .await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn a_recreated_stateful_set_does_not_wait_for_its_backoff() {
+    with_temp_ns("backoff", |space| async move {
+        let mut spec = small();
+        spec["replicas"] = json!(1);
+        let cluster = space.ready_cluster(spec).await?;
+        let epoch = cluster.epoch().await?;
+        kubectl(&cluster, r#"patch pod orders-0 -p {"metadata":{"finalizers":["example.com/slow"]}}"#).await?;
+        kubectl(&cluster, "delete statefulset orders --wait=false").await?;
+        kubectl(&cluster, "wait statefulset/orders --for=create").await?;
+        // Each change causes a failed attempt to create the pod, which doubles the backoff.
+        for attempt in 0..30 {
+            kubectl(&cluster, &format!("annotate statefulset orders --overwrite example.com/attempt={attempt}"))
+                .await?;
+        }
+        // The retries that the first failures scheduled must pass while the pod exists.
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        kubectl(&cluster, r#"patch pod orders-0 -p {"metadata":{"finalizers":null}}"#).await?;
+        kubectl(&cluster, "wait pod/orders-0 --for=create --timeout=30s").await?;
+        cluster.ready_after(epoch).await.map(drop)
     })
     .await;
 }

@@ -8,6 +8,7 @@ pub mod claim_metadata;
 pub(crate) mod covers;
 pub mod dereference;
 mod earlier;
+mod earlier_pods;
 pub(crate) mod failures;
 mod gateways;
 mod grow;
@@ -140,6 +141,7 @@ pub(crate) async fn reconcile_objects(
     }
     errors.extend(failed.into_iter().map(ReconcileError::from));
     errors.extend(claim_metadata::update(client, &target.cluster, &observed.claims).await.map(ReconcileError::from));
+    errors.extend(earlier_pods::record(client, &target.cluster, &observed).await.map(ReconcileError::from));
     let directives: Directives = Box::pin(direct(client, &target.cluster, origin, &observed, &mut errors)).await;
     let requested = applied.workload.volume_size.take();
     applied.workload.volume_size =
