@@ -92,15 +92,10 @@ async fn a_recreated_stateful_set_does_not_wait_for_its_backoff() {
         kubectl(&cluster, r#"patch pod orders-0 -p {"metadata":{"finalizers":["example.com/slow"]}}"#).await?;
         kubectl(&cluster, "delete statefulset orders --wait=false").await?;
         kubectl(&cluster, "wait statefulset/orders --for=create").await?;
-        // Each change causes a failed attempt to create the pod, which doubles the backoff.
-        for attempt in 0..30 {
-            kubectl(&cluster, &format!("annotate statefulset orders --overwrite example.com/attempt={attempt}"))
-                .await?;
-        }
-        // The retries that the first failures scheduled must pass while the pod exists.
-        tokio::time::sleep(Duration::from_secs(15)).await;
+        // Kubernetes doubles its backoff from 5 ms, so it tries to create the pod after about 82 s and then after 164 s.
+        tokio::time::sleep(Duration::from_secs(90)).await;
         kubectl(&cluster, r#"patch pod orders-0 -p {"metadata":{"finalizers":null}}"#).await?;
-        kubectl(&cluster, "wait pod/orders-0 --for=create --timeout=30s").await?;
+        kubectl(&cluster, "wait pod/orders-0 --for=create --timeout=40s").await?;
         cluster.ready_after(epoch).await.map(drop)
     })
     .await;

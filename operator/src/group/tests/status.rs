@@ -114,12 +114,14 @@ async fn the_controller_waits_for_its_crd() {
     tokio::time::timeout(Duration::from_secs(30), served).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_misspelt_field_is_reported_in_a_condition_and_one_event() {
     let mut world = quiet().await;
     world.set_spec(json!({"sets": 3, "gateway": {"podTemplate": {"spec": {"nodeselector": {"pool": "mq"}}}}}));
     world.settle().await;
     assert!(world.condition("SpecPlausible").unwrap().contains("spec.gateway.podTemplate.spec.nodeselector"));
+    // Paused time advances only once the task that publishes the event is done.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let events = world.api.take_requests().into_iter().filter(|it| it.starts_with("POST") && it.contains("events"));
     assert_eq!(events.count(), 1);
 }

@@ -47,13 +47,15 @@ async fn resources_wait_while_the_clusters_group_is_forming() {
 }
 
 #[tokio::test]
-async fn consent_comes_from_the_newest_valid_spec() {
+async fn consent_needs_the_last_valid_spec_and_the_current_one() {
     let (clusters, mut store) = clusters(&FakeApi::default());
     let allows = || clusters.cluster(&key()).map(|it| it.allows_topology_from("team")).map_err(|it| it.reason());
     assert_eq!(allows(), Err(Reason::ClusterNotFound));
     store(cluster(json!({}), ""));
     assert_eq!(allows(), Ok(false));
     store(cluster(json!({"replicas": 100}), ""));
+    assert_eq!(allows(), Ok(false));
+    store(cluster(json!({"replicas": 100, "topology": {"allowedNamespaces": ["team"]}}), ""));
     assert_eq!(allows(), Ok(true));
     let mut deleting = cluster(json!({}), "");
     deleting["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
