@@ -141,29 +141,29 @@ upgrade-check: need ## Build each release from git history and upgrade a Kuberne
 	done
 
 dist-check: dist ## Run the demo from the archive, outside the checkout
-	e2e/installed archive
+	e2e/packaging/installed archive
 
 push-check: need ## Run `make push` with buildah, prebuilt binaries and a registry on loopback; needs root
 	tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench
-	e2e/push-check target/release
+	e2e/packaging/push-check target/release
 
 install-check: need ## Compile the Dockerfile, push to loopback, install the manifests and the chart, and follow the tutorial; needs root
-	e2e/install-check
+	e2e/packaging/install-check
 
 FIRST_RUN ?= demo test
 
 first-run: need ## Time `make demo` and `make test` as a user with sudo in a minimal Debian 12; needs root: FIRST_RUN=demo
-	e2e/first-run $(FIRST_RUN)
+	e2e/packaging/first-run $(FIRST_RUN)
 
 oldest-kubernetes: need ## Install the manifests and the chart on the oldest supported API server, and run the operator there; needs root
 	tools/release understudy-operator
-	e2e/oldest-kubernetes target/release/understudy-operator
+	e2e/packaging/oldest-kubernetes target/release/understudy-operator
 
 apple-check: need ## Type-check the command line, the broker, the gateway and the benchmark for macOS
 	tools/check-apple
 
 cargo-install-check: need ## Install the last commit with `cargo install --git` and run the demo outside the checkout
-	e2e/installed cargo
+	e2e/packaging/installed cargo
 
 SEEDS ?= 0..2000
 QUICK_SIM = target/release/understudy-sim 0..500
