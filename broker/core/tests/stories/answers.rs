@@ -7,7 +7,7 @@ use understudy_record::Record;
 
 use crate::harness::*;
 
-/// Everything so far is committed; from here on nothing is.
+/// Everything so far is committed. Later steps are not committed automatically.
 fn after(commands: impl IntoIterator<Item = Command>) -> Story {
     let mut story = uncommitted_story();
     story.say(1, 1, commands).commit().commit().skip();

@@ -60,7 +60,7 @@ fn received(story: &mut Story, commands: impl IntoIterator<Item = Command>) -> V
 }
 
 #[test]
-fn they_route_every_dead_letter_also_after_a_failover() {
+fn bcc_keys_route_every_dead_letter_even_after_a_failover() {
     for parts in [&[][..], &["large"]] {
         let mut old = chain(marked_story(), None, parts);
         assert_eq!(reject(&mut old, "a"), [0, 1, 0]);
@@ -71,21 +71,21 @@ fn they_route_every_dead_letter_also_after_a_failover() {
 }
 
 #[test]
-fn a_dead_letter_routing_key_replaces_them() {
+fn a_dead_letter_routing_key_replaces_the_bcc_keys() {
     let mut story = chain(marked_story(), Some("other"), &[]);
     assert_eq!(reject(&mut story, "a"), [0, 1, 0]);
     assert_eq!(reject(&mut story, "b"), [0, 0, 0]);
 }
 
 #[test]
-fn a_cluster_of_version_3_does_not_store_them() {
+fn cluster_version_3_does_not_store_bcc_keys() {
     let story = chain(story(), None, &[]);
     let Some((_, Record::Publish { message, .. })) = story.log.last() else { panic!("{:?}", story.log) };
     assert_eq!(&message.properties, properties(FieldTable::new().with("kept", 1_i32)).encode().as_bytes());
 }
 
 #[test]
-fn deliveries_gets_and_returns_do_not_show_them() {
+fn deliveries_gets_and_returns_hide_bcc_keys() {
     let expected = properties(FieldTable::new().with("kept", 1_i32)).encode().as_bytes().clone();
     for command in [get("a", ""), consume("a", "c", ""), publish_with("", "nowhere", "x", "mandatory", &blind())] {
         assert_eq!(received(&mut chain(marked_story(), None, &[]), [command]), std::slice::from_ref(&expected));
@@ -93,7 +93,7 @@ fn deliveries_gets_and_returns_do_not_show_them() {
 }
 
 #[test]
-fn a_dead_letter_does_not_show_them() {
+fn a_dead_letter_hides_bcc_keys() {
     let mut story = chain(marked_story(), None, &[]);
     reject(&mut story, "a");
     let received = received(&mut story, [get("b", "")]);

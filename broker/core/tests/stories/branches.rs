@@ -216,7 +216,7 @@ fn assert_refused(cause: &str, spoil: impl FnOnce(&mut Story)) {
 }
 
 #[test]
-fn what_a_commit_could_not_guarantee_is_rolled_back() {
+fn a_branch_whose_commit_cannot_be_guaranteed_is_rolled_back() {
     let flagged = |queue, flag| [publish_with("", queue, "x", flag, &BasicProperties::default())];
 
     assert_refused("reaches no queue", |story| _ = story.say(2, 1, flagged("missing", "mandatory")));

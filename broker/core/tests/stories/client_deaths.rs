@@ -1,4 +1,5 @@
-//! An `x-death` header that a client publishes is kept and counted on, but never makes a dead-letter cycle.
+//! An `x-death` header that a client publishes is kept and its counts continue, but it never causes a dead-letter
+//! cycle.
 
 use understudy_core::Command;
 use understudy_protocol::{BasicProperties, FieldValue, Properties};

@@ -1,4 +1,4 @@
-//! Publisher confirms: when they go out, in which order, and what they speak for.
+//! Publisher confirms: their timing, their order, and the publishes that they cover.
 
 use expect_test::expect;
 use understudy_protocol::BasicProperties;
@@ -39,7 +39,7 @@ fn confirms_follow_the_confirm_horizon_and_deliveries_the_commit() {
 }
 
 #[test]
-fn runs_become_one_confirm_and_channels_have_their_own() {
+fn consecutive_confirms_are_merged_per_channel() {
     uncommitted_story()
         .say(1, 1, [declare("a", ""), select()])
         .commit()
@@ -90,7 +90,7 @@ fn unroutable_publishes_are_confirmed_after_a_later_commit() {
 
 /// Case P6.
 #[test]
-fn a_mandatory_publish_that_nobody_takes_is_returned_before_its_confirm() {
+fn an_unroutable_mandatory_publish_is_returned_before_its_confirm() {
     let properties = BasicProperties { message_id: Some(short("m")), ..BasicProperties::default() };
     story()
         .say(1, 1, [select(), publish_with("amq.direct", "k", "back", "mandatory", &properties)])
@@ -109,7 +109,7 @@ fn a_mandatory_publish_that_nobody_takes_is_returned_before_its_confirm() {
 }
 
 #[test]
-fn a_closed_channel_confirms_nothing_and_its_successor_starts_over() {
+fn a_closed_channel_confirms_nothing_and_a_reopened_one_restarts_its_tags() {
     let mut story = uncommitted_story();
     story.say(1, 1, [declare("a", ""), select()]).commit().skip();
     story.say(1, 1, [publish("a", "1"), publish("a", "2"), understudy_core::Command::ChannelClose]);

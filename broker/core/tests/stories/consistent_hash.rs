@@ -121,7 +121,7 @@ fn a_header_or_property_replaces_the_routing_key() {
 }
 
 #[test]
-fn it_routes_to_exchanges_and_without_bindings_to_its_alternate() {
+fn a_hash_exchange_routes_to_exchanges_and_without_bindings_to_its_alternate() {
     let mut story = hashing(&[("alternate-exchange", text_value("amq.fanout"))], &[]);
     story.say(1, 1, [declare("a", ""), bind("a", "amq.fanout", ""), declare("b", ""), bind("b", "amq.topic", "#")]);
     assert_eq!(mapping(&mut story, 3), "aaa");
@@ -155,7 +155,7 @@ fn bad_weights_and_arguments_are_refused() {
 }
 
 #[test]
-fn it_needs_cluster_version_4() {
+fn a_hash_exchange_needs_cluster_version_4() {
     story().say(1, 1, [exchange("x", TYPE, "")]).expect(expect![[r#"
         1/1 > channel.close 406 PRECONDITION_FAILED - exchange 'x' in vhost '/': type 'x-consistent-hash' needs cluster version 4, and this cluster is at version 3; upgrade all replicas first (40,10)
     "#]]);

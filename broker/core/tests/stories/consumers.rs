@@ -1,4 +1,4 @@
-//! Who is handed what, how much of it, and in which turn.
+//! Consumers: delivery order, prefetch limits, round-robin dispatch and cancellation.
 
 use std::time::{Duration, Instant};
 
@@ -57,7 +57,7 @@ fn consumers_take_turns() {
         "#]]);
 }
 
-/// Case P14: without global, the limit of consumers yet to come.
+/// Case P14: without `global`, the limit applies only to consumers that are created afterwards.
 #[test]
 fn prefetch_is_the_limit_of_each_later_consumer() {
     story()
@@ -89,7 +89,8 @@ fn prefetch_is_the_limit_of_each_later_consumer() {
         "#]]);
 }
 
-/// Case P14: with global, shared by the channel; raising resumes, lowering stops until acks.
+/// Case P14: with `global`, the channel's consumers share the limit. Raising it resumes deliveries, and lowering it
+/// stops them until enough are acknowledged.
 #[test]
 fn a_global_prefetch_is_shared_by_the_channel_and_may_change() {
     let mut story = story();
@@ -124,7 +125,7 @@ fn a_global_prefetch_is_shared_by_the_channel_and_may_change() {
 }
 
 #[test]
-fn a_prefetch_of_65535_is_kept_to() {
+fn a_prefetch_of_65535_is_enforced() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), qos(65_535, false), consume("a", "c", "")]).skip();
     story.say(2, 1, (0..65_600).map(|_| publish("a", "x")));
@@ -133,7 +134,7 @@ fn a_prefetch_of_65535_is_kept_to() {
     assert_eq!(story.take_text().matches("1/1 > deliver").count(), 2);
 }
 
-/// Case T10: what the cancelled consumer has outstanding does not count for the new one.
+/// Case T10: a cancelled consumer's unacknowledged deliveries do not count against the new consumer's limit.
 #[test]
 fn a_new_consumer_has_its_own_limit() {
     story()
@@ -155,9 +156,9 @@ fn a_new_consumer_has_its_own_limit() {
         "#]]);
 }
 
-/// Case P9, and the race in it.
+/// Case P9, including a client's cancel and ack that race with the deletion.
 #[test]
-fn consumers_of_a_deleted_queue_are_told_if_they_understand() {
+fn consumers_of_a_deleted_queue_get_a_cancel_if_they_support_it() {
     story()
         .say(1, 1, [declare("a", ""), consume("a", "understands", ""), publish("a", "1")])
         .say(9, 1, [consume("a", "does not", "")])
@@ -200,7 +201,7 @@ fn a_tag_is_free_again_after_its_cancel() {
 }
 
 #[test]
-fn an_exclusive_consumer_is_alone() {
+fn an_exclusive_consumer_cannot_share_its_queue() {
     let mut story = story();
     story.say(
         1,
@@ -219,7 +220,7 @@ fn an_exclusive_consumer_is_alone() {
 }
 
 #[test]
-fn a_client_that_does_not_read_gets_nothing_more_and_others_do() {
+fn deliveries_skip_a_client_that_does_not_read() {
     story()
         .say(1, 1, [declare("a", ""), consume("a", "slow", "no-ack")])
         .say(2, 1, [consume("a", "quick", "no-ack")])
@@ -247,7 +248,7 @@ fn a_client_that_does_not_read_gets_nothing_more_and_others_do() {
 }
 
 #[test]
-fn what_is_consumed_without_acks_leaves_the_log_in_batches() {
+fn no_ack_deliveries_are_dequeued_in_batches() {
     story()
         .say(1, 1, [declare("a", "")])
         .say(1, 1, (1..=4).map(|n| publish("a", &n.to_string())))
@@ -264,7 +265,7 @@ fn what_is_consumed_without_acks_leaves_the_log_in_batches() {
 }
 
 #[test]
-fn get_takes_one_and_says_how_many_are_left() {
+fn get_returns_one_message_and_the_remaining_count() {
     uncommitted_story()
         .say(1, 1, [declare("a", ""), get("a", "")])
         .commit()
@@ -274,7 +275,7 @@ fn get_takes_one_and_says_how_many_are_left() {
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > get-empty
         "#]])
-        // What was just published is found, and handed over with its commit.
+        // A get finds an uncommitted message, and returns it after the commit.
         .say(1, 1, [publish("a", "1"), publish("a", "2"), get("a", ""), get("a", "no-ack"), get("a", "")])
         .expect(expect![[r#"
             log 2 publish '1' to #1
@@ -293,7 +294,7 @@ fn get_takes_one_and_says_how_many_are_left() {
 }
 
 #[test]
-fn a_step_hands_out_a_bounded_number_from_each_queue_in_turn() {
+fn a_step_delivers_a_bounded_number_of_messages_from_each_queue_in_turn() {
     let mut story = uncommitted_story();
     story.say(1, 1, [declare("a", ""), declare("b", "")]);
     story.say(1, 1, (0..MAX_DELIVERIES_PER_STEP).flat_map(|_| [publish("a", "a"), publish("b", "b")])).commit().skip();
@@ -340,7 +341,7 @@ fn a_cancelled_consumer_s_deliveries_can_still_be_settled() {
         "#]]);
 }
 
-/// Who deletes a queue that it consumes from has the answer first, as from RabbitMQ.
+/// As in RabbitMQ, a client that deletes a queue it consumes from receives `delete-ok` first.
 #[test]
 fn the_delete_ok_comes_before_the_cancel() {
     story()
@@ -356,7 +357,7 @@ fn the_delete_ok_comes_before_the_cancel() {
         "#]]);
 }
 
-/// How long the end of one connection with so many consumers of a queue takes: the least of a few.
+/// The time to close a connection with this many consumers of one queue, as the best of three runs.
 fn end_of_consumers(consumers: u32, rules: &[(&str, FieldValue)]) -> Duration {
     let once = || {
         let mut story = story();
@@ -371,13 +372,13 @@ fn end_of_consumers(consumers: u32, rules: &[(&str, FieldValue)]) -> Duration {
     (0..3).map(|_| once()).min().unwrap()
 }
 
-/// Each looked at all others once, and so a connection's end took the core thread seconds.
+/// If removing a consumer scanned all the others, closing a connection would block the core thread for seconds.
 #[test]
-fn many_consumers_end_in_a_time_that_grows_with_their_number_alone() {
+fn removing_many_consumers_takes_linear_time() {
     let single = [("x-single-active-consumer", FieldValue::Bool(true))];
     for rules in [&[][..], &single] {
         let (few, many) = (end_of_consumers(2000, rules), end_of_consumers(32_000, rules));
-        // Sixteen times as long, and a little; if each looks at all others 256 times.
+        // The expected ratio is a little over 16. Quadratic time would make it 256.
         assert!(many < few * 64, "{few:?} for 2000, {many:?} for 32000");
     }
 }

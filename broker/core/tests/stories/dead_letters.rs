@@ -23,7 +23,7 @@ fn a_dies_into_b() -> Vec<Command> {
 }
 
 #[test]
-fn what_is_rejected_changes_its_place_at_once() {
+fn rejected_messages_are_dead_lettered_in_one_transaction() {
     let mut story = story();
     story
         .say(1, 1, a_dies_into_b())
@@ -43,7 +43,7 @@ fn what_is_rejected_changes_its_place_at_once() {
 }
 
 #[test]
-fn without_somewhere_to_go_it_is_dropped() {
+fn an_unroutable_dead_letter_is_dropped() {
     story()
         .say(1, 1, [declare_with("a", "", dying("gone", &[])), declare_with("b", "", dying("amq.direct", &[]))])
         .say(1, 1, [publish("a", "one"), publish("b", "two"), consume("a", "c", ""), consume("b", "d", "")])
@@ -55,7 +55,7 @@ fn without_somewhere_to_go_it_is_dropped() {
         "#]]);
 }
 
-/// Each of its keys is routed, which is what takes the time: others have their turn after one such letter.
+/// Routing so many keys is expensive, so the core yields to other work after each such dead letter.
 #[test]
 fn letters_with_a_thousand_routing_keys_go_one_by_one() {
     let keys = FieldValue::Array(vec![text_value("nobody"); 1000]);
@@ -76,9 +76,9 @@ fn letters_with_a_thousand_routing_keys_go_one_by_one() {
     "#]]);
 }
 
-/// What has left memory is read back, in order.
+/// Evicted messages are loaded from the log, and dead-lettered in the order of their rejection.
 #[test]
-fn what_is_not_in_memory_dies_when_it_has_been_read() {
+fn an_evicted_message_is_dead_lettered_after_it_is_loaded() {
     let mut story = story();
     story
         .say(1, 1, a_dies_into_b())
@@ -99,7 +99,7 @@ fn what_is_not_in_memory_dies_when_it_has_been_read() {
 }
 
 #[test]
-fn what_is_on_its_way_out_goes_with_its_queue_and_survives_a_purge() {
+fn a_pending_dead_letter_survives_a_purge_but_not_the_deletion_of_its_queue() {
     story()
         .say(1, 1, a_dies_into_b())
         .say(1, 1, [publish("a", "one"), publish("a", "two"), consume("a", "c", "")])
@@ -127,7 +127,7 @@ fn what_is_on_its_way_out_goes_with_its_queue_and_survives_a_purge() {
 }
 
 #[test]
-fn the_oldest_of_a_full_queue_die() {
+fn a_full_queue_dead_letters_its_oldest_messages() {
     story()
         .say(1, 1, [declare_with("a", "", dying("amq.fanout", &[limit("x-max-length", 1)])), declare("b", "")])
         .say(1, 1, [bind("b", "amq.fanout", "")])
@@ -143,9 +143,9 @@ fn the_oldest_of_a_full_queue_die() {
         "#]]);
 }
 
-/// Case T5: the publisher is told, the other queue keeps its copy, and the refused one dies.
+/// Case T5: the publisher gets a nack, the other queue keeps its copy, and the refused copy is dead-lettered.
 #[test]
-fn what_a_full_queue_refuses_dies_too() {
+fn reject_publish_dlx_dead_letters_refused_messages() {
     let refusing = |queue: &str| {
         let rules = [limit("x-max-length", 0), ("x-overflow", text_value("reject-publish-dlx"))];
         declare_with(queue, "", dying("amq.fanout", &rules))
@@ -163,7 +163,7 @@ fn what_a_full_queue_refuses_dies_too() {
             1/1 > refuse 1
             1/1 > refuse 2
         "#]])
-        // The parts of a large one are for one message.
+        // Parts belong to one message only, so a large message that another queue accepts is not dead-lettered.
         .say(1, 1, [part("thr"), publish("a", "ee"), part("fo"), publish_to("amq.direct", "k", "ur")])
         .expect(expect![[r#"
             log 10 part 'thr'
@@ -177,7 +177,7 @@ fn what_a_full_queue_refuses_dies_too() {
 }
 
 #[test]
-fn what_comes_back_too_often_dies() {
+fn a_message_over_its_delivery_limit_is_dead_lettered() {
     let mut story = story();
     let rules = [limit("x-delivery-limit", 1)];
     story
@@ -200,14 +200,14 @@ fn what_comes_back_too_often_dies() {
 
 /// Case T13.
 #[test]
-fn a_circle_ends_unless_somebody_rejects() {
+fn a_dead_letter_cycle_ends_unless_it_includes_a_rejection() {
     let back = |to: &str, limits: &[(&str, FieldValue)]| {
         let key = ("x-dead-letter-routing-key", text_value(to));
         dying("", &[&[key], limits].concat())
     };
     let mut story = story();
     story
-        // To itself, and it is full at once.
+        // This queue dead-letters to itself and is always full.
         .say(1, 1, [declare_with("self", "", back("self", &[limit("x-max-length", 0)]))])
         .say(1, 1, [declare_with("a", "", back("b", &[limit("x-max-length", 0)]))])
         .say(1, 1, [declare_with("b", "", back("a", &[]))])
@@ -266,8 +266,8 @@ fn a_large_message_is_written_again_in_parts() {
 }
 
 #[test]
-fn a_large_message_that_loses_its_way_leaves_nothing() {
-    // Its target goes, or its own queue, while its parts are copied.
+fn an_interrupted_large_dead_letter_leaves_no_parts() {
+    // The target or the source queue is deleted while the parts are being copied.
     for victim in ["b", "a"] {
         let mut story = uncommitted_story();
         story.say(1, 1, a_dies_into_b());
@@ -285,7 +285,7 @@ fn a_large_message_that_loses_its_way_leaves_nothing() {
 }
 
 #[test]
-fn a_transaction_takes_its_rejected_along() {
+fn a_transaction_includes_the_dead_letters_of_its_rejections() {
     let mut story = story();
     story
         .say(1, 1, a_dies_into_b())
@@ -299,7 +299,7 @@ fn a_transaction_takes_its_rejected_along() {
             1/1 > tx.select-ok
             1/1 > tx.commit-ok
         "#]])
-        // It has left memory: it is read, and follows.
+        // An evicted message is loaded first and dead-lettered afterwards.
         .evict()
         .say(1, 1, [nack(2, false, false), Command::TxCommit])
         .expect(expect![[r#"
@@ -309,7 +309,7 @@ fn a_transaction_takes_its_rejected_along() {
         "#]]);
 }
 
-/// Whatever the log ends with, a message is in one of its queues, and in one only.
+/// Wherever the log ends, each message is in exactly one of the two queues.
 #[test]
 fn a_failover_finds_each_message_once() {
     let mut story = story();

@@ -1,5 +1,5 @@
-//! What is dropped because it is known, by exchanges and by queues; what its publisher hears, and when; and that all of it is the
-//! same for whoever comes next.
+//! Deduplication by exchanges and queues: which messages are dropped, how and when their publishers are answered, and
+//! that a new primary behaves in the same way.
 
 use expect_test::expect;
 use understudy_core::Command::{TxCommit, TxSelect};
@@ -25,7 +25,7 @@ fn headers(fields: &[(&str, FieldValue)]) -> BasicProperties {
     BasicProperties { headers: Some(table), ..BasicProperties::default() }
 }
 
-/// A message with a key.
+/// A message with a deduplication key.
 fn keyed_to(exchange: &str, routing_key: &str, key: &str, body: &str, flags: &str) -> Command {
     publish_with(exchange, routing_key, body, flags, &headers(&[("x-deduplication-header", text_value(key))]))
 }
@@ -34,14 +34,14 @@ fn keyed(queue: &str, key: &str, body: &str) -> Command {
     keyed_to("", queue, key, body, "")
 }
 
-/// An exchange `x` that remembers so many keys.
+/// An exchange `x` that remembers `size` keys.
 fn remembering(size: i32, more: &[(&str, FieldValue)]) -> Command {
     let all = [&[number("x-cache-size", size)], more].concat();
     exchange_with("x", "x-message-deduplication", "durable", arguments(&all))
 }
 
-/// Replicas of every kind have what the primary has: one that followed, one from a checkpoint, one from a sync point, and the
-/// same store once more. And a scrub says so.
+/// Asserts, directly and with a scrub, that four replicas have the primary's state: a backup that applied the log, one
+/// loaded from a checkpoint, one loaded from a snapshot, and the restarted primary.
 fn all_agree(story: &mut Story) {
     let last = story.core.last_index();
     let mut from_checkpoint = Core::new(5);
@@ -75,7 +75,7 @@ fn all_agree(story: &mut Story) {
 }
 
 #[test]
-fn a_queue_drops_what_has_the_key_of_a_message_in_it() {
+fn a_queue_drops_duplicates_of_the_messages_that_it_holds() {
     let mut story = story();
     story
         .say(1, 1, [knowing("a", &[]), select()])
@@ -92,7 +92,7 @@ fn a_queue_drops_what_has_the_key_of_a_message_in_it() {
             log 5 publish 'five' to #1
             1/1 > confirm up to 6
         "#]]);
-    // Delivered it is in the queue yet; acknowledged it is not.
+    // A delivered message keeps its key until it is acknowledged.
     story
         .say(1, 1, [get("a", ""), keyed("a", "k", "seven")])
         .say(1, 1, [nack(1, false, true), keyed("a", "k", "eight")])
@@ -128,9 +128,10 @@ fn the_parts_of_a_large_duplicate_are_dropped() {
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
 }
 
-/// An acknowledgement is written at the end of the step, a dead letter when its turn comes; its client has done its part.
+/// The acknowledgement is logged at the end of the step, and a dead letter possibly later. The key must be free before
+/// that, because the client has already settled the message.
 #[test]
-fn who_settles_a_message_may_publish_it_again_at_once() {
+fn a_client_can_republish_a_message_immediately_after_settling_it() {
     let mut story = story();
     let dies = [("x-dead-letter-exchange", text_value("")), ("x-dead-letter-routing-key", text_value("dead"))];
     story.say(1, 1, [knowing("a", &dies), declare("dead", ""), keyed("a", "k", "1")]).skip();
@@ -155,7 +156,7 @@ fn who_settles_a_message_may_publish_it_again_at_once() {
 }
 
 #[test]
-fn however_a_message_leaves_its_key_is_free() {
+fn every_kind_of_removal_frees_the_key_of_a_message() {
     let mut story = story();
     let limit = [number("x-message-ttl", 50), number("x-max-length", 2)];
     story.say(1, 1, [knowing("a", &limit), keyed("a", "k", "1")]).skip();
@@ -179,7 +180,7 @@ fn however_a_message_leaves_its_key_is_free() {
 }
 
 #[test]
-fn a_queue_with_a_size_knows_the_last_keys_whatever_becomes_of_the_messages() {
+fn a_queue_with_a_cache_remembers_keys_after_their_messages_are_removed() {
     let mut story = story();
     let of = [number("x-cache-size", 2), number("x-cache-ttl", 100), ("x-deduplication-header", text_value("id"))];
     let identified = |id: i32, ttl: Option<i32>, body| {
@@ -271,7 +272,7 @@ fn an_exchange_drops_what_it_has_seen() {
 }
 
 #[test]
-fn any_exchange_can_drop_what_it_has_seen_and_each_decides_for_itself() {
+fn any_exchange_type_can_deduplicate_without_affecting_other_exchanges() {
     let mut story = story();
     let of = arguments(&[KNOWS, ("x-cache-size", text_value("9")), ("alternate-exchange", text_value("else"))]);
     story.administer([add_vhost("shop")]).enter(2, "+root", "shop");
@@ -298,7 +299,7 @@ fn any_exchange_can_drop_what_it_has_seen_and_each_decides_for_itself() {
     assert_eq!(story.core.remembered_keys(), 0);
 }
 
-/// A confirm that comes first would say that the message is safe.
+/// An earlier confirm would wrongly tell the publisher that the message is safe.
 #[test]
 fn a_duplicate_is_not_confirmed_before_its_original() {
     for to in [|key, body| keyed("a", key, body), |key, body| keyed_to("x", "", key, body, "")] {
@@ -318,7 +319,7 @@ fn a_duplicate_is_not_confirmed_before_its_original() {
     }
 }
 
-/// The very use: the primary dies before it could confirm, and the publisher sends again.
+/// This is the main use case: the primary fails before it confirms, and the publisher sends the message again.
 #[test]
 fn after_a_failover_the_retry_is_dropped() {
     let mut story = uncommitted_story();
@@ -333,9 +334,9 @@ fn after_a_failover_the_retry_is_dropped() {
     assert_eq!(next.core.queues().iter().map(|(_, messages, _)| *messages).collect::<Vec<_>>(), [1, 1]);
 }
 
-/// What was cut off between a key and its message leaves neither: the retry is taken.
+/// If the log ends between a key and its message, neither takes effect, so the retry is accepted.
 #[test]
-fn no_history_has_a_key_without_its_message() {
+fn no_log_prefix_leaves_a_key_without_its_message() {
     let mut story = story();
     story.say(1, 1, [declare("a", "durable"), remembering(9, &[]), bind("a", "x", "")]);
     story.say(1, 1, [keyed_to("x", "", "k", "one", "")]);
@@ -360,12 +361,12 @@ fn no_history_has_a_key_without_its_message() {
 }
 
 #[test]
-fn in_a_transaction_duplicates_count_at_the_commit() {
+fn a_transaction_is_checked_for_duplicates_at_its_commit() {
     let mut story = story();
     story.say(1, 1, [knowing("a", &[]), declare("b", ""), remembering(9, &[]), bind("b", "x", "")]).skip();
     let seen = |key: &str, body: &str| keyed_to("x", "", key, body, "mandatory");
     story.say(1, 1, [TxSelect, keyed("a", "k", "1"), keyed("a", "k", "2"), seen("k", "3"), seen("k", "4")]).skip();
-    // Another is faster.
+    // Another client publishes the same key before the commit.
     story.say(2, 1, [seen("k", "5"), publish("b", "6")]).skip();
     story.say(1, 1, [TxCommit]).expect(expect![[r#"
         log 8 publish '1' to #1
@@ -373,7 +374,7 @@ fn in_a_transaction_duplicates_count_at_the_commit() {
         1/1 > return 312 NO_ROUTE: '4'
         1/1 > tx.commit-ok
     "#]]);
-    // What a transaction takes away is gone for what it brings.
+    // A transaction can reuse the key of a message that it acknowledges.
     story.say(1, 1, [get("a", ""), keyed("a", "k", "7"), ack(1), TxCommit]).expect(expect![[r#"
         log 9 staged '7' for #1
         log 10 transaction of 1 staged, dequeue 8 from #1
@@ -403,7 +404,7 @@ fn a_duplicate_in_a_transaction_waits_for_its_original() {
 }
 
 #[test]
-fn a_dead_letter_is_dropped_where_it_is_known() {
+fn a_duplicate_dead_letter_is_dropped() {
     let mut story = story();
     let dies = [("x-dead-letter-exchange", text_value("x"))];
     let back = [("x-dead-letter-exchange", text_value("")), ("x-dead-letter-routing-key", text_value("own"))];
@@ -420,7 +421,7 @@ fn a_dead_letter_is_dropped_where_it_is_known() {
         1/1 > get-ok 2: '3', 0 left
         log 12 dequeue 11 from #1
     "#]]);
-    // One that comes back to its own queue is not its own duplicate.
+    // A message that is dead-lettered to its own queue is not a duplicate of itself.
     story.say(1, 1, [get("own", "")]).say(1, 1, [nack(3, false, false)]).expect(expect![[r#"
         1/1 > get-ok 3: '2', 0 left
         log 13 staged '2' (rejected in own x1) for #5
@@ -429,9 +430,9 @@ fn a_dead_letter_is_dropped_where_it_is_known() {
     all_agree(&mut story);
 }
 
-/// Its publisher will try again, and is to be heard then.
+/// The publisher will retry, and the retry must not count as a duplicate.
 #[test]
-fn what_a_full_queue_refuses_is_not_remembered() {
+fn the_key_of_a_message_refused_by_a_full_queue_is_not_remembered() {
     let mut story = story();
     let full = arguments(&[number("x-max-length", 1), ("x-overflow", text_value("reject-publish"))]);
     story.say(1, 1, [declare_with("a", "", full), remembering(9, &[]), bind("a", "x", ""), select()]).skip();
@@ -451,9 +452,9 @@ fn what_a_full_queue_refuses_is_not_remembered() {
     all_agree(&mut story);
 }
 
-/// Of a queue that is not replicated another store has nothing, not even what it knew.
+/// Other stores have neither the messages nor the keys of an unreplicated queue.
 #[test]
-fn who_has_not_got_the_messages_does_not_know_them() {
+fn the_keys_of_an_unreplicated_queue_are_not_replicated() {
     for size in [None, Some(number("x-cache-size", 9))] {
         let mut story = story();
         story.core.append(epoch_start(), &mut Outputs::default());
@@ -468,7 +469,7 @@ fn who_has_not_got_the_messages_does_not_know_them() {
         checkpoint(&story.core, last).into_iter().for_each(|piece| recovered.apply_base(piece).unwrap());
         assert_eq!(recovered.own_text(), story.core.own_text());
         assert!(!story.core.snapshot_topology().iter().any(|piece| matches!(piece, BasePiece::Keys { .. })));
-        // The old primary's store follows another one, which has emptied the queue.
+        // The old primary becomes a backup, and applies the new primary's purge of the queue.
         let mut own = story.own();
         let purge = Record::Purge { queue: QueueId(Index(2)), up_to: last, except: Vec::new() };
         own.apply(last.next(), &purge).unwrap();
@@ -478,7 +479,7 @@ fn who_has_not_got_the_messages_does_not_know_them() {
 }
 
 #[test]
-fn declares_that_mean_nothing_are_refused_with_the_cure() {
+fn invalid_declarations_are_refused_with_a_remedy() {
     let mut story = story();
     story.say(1, 1, [knowing("there", &[number("x-cache-size", 5)]), declare("plain", "durable")]).skip();
     let size = |value: FieldValue| ("x-cache-size", value);
@@ -521,7 +522,7 @@ fn declares_that_mean_nothing_are_refused_with_the_cure() {
 }
 
 #[test]
-fn what_is_allowed_is_remembered_as_said() {
+fn valid_deduplication_arguments_are_accepted() {
     let mut story = story();
     let most = FieldValue::I64(MAX_CACHE_SIZE as i64);
     let all =
@@ -542,9 +543,9 @@ fn what_is_allowed_is_remembered_as_said() {
     "#]]);
 }
 
-/// Replicas of a version before would keep both messages.
+/// Replicas of an earlier version would keep both messages.
 #[test]
-fn a_cluster_in_the_midst_of_an_upgrade_refuses() {
+fn deduplication_needs_cluster_version_3() {
     let mut core = Core::new(1);
     core.set_cluster_version(2);
     core.promote(&mut Outputs::default());
@@ -556,7 +557,7 @@ fn a_cluster_in_the_midst_of_an_upgrade_refuses() {
         1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'type' for exchange 'x' in vhost '/': deduplication needs cluster version 3; upgrade all replicas first (40,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-message-deduplication' for exchange 'y' in vhost '/': deduplication needs cluster version 3; upgrade all replicas first (40,10)
     "#]]);
-    // What an earlier version took, and did nothing about, stays what it was.
+    // If an earlier version accepted and ignored the argument, the queue still does not deduplicate.
     let old = arguments(&[KNOWS]);
     let mut log = Story::with(promoted(Core::new(1)));
     log.say(1, 1, [declare("a", "durable")]);

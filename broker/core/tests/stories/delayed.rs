@@ -99,7 +99,7 @@ fn messages_are_released_by_deadline_and_then_in_publishing_order() {
 }
 
 #[test]
-fn the_bindings_at_the_release_decide() {
+fn routing_uses_the_bindings_at_the_time_of_the_release() {
     let mut story = delayed_story();
     story.say(
         1,
@@ -363,7 +363,7 @@ fn the_internal_queue_is_invisible() {
 }
 
 #[test]
-fn it_can_hash_or_deduplicate_at_the_release() {
+fn a_delayed_exchange_can_hash_or_deduplicate_at_the_release() {
     let mut story = marked_story();
     story.say(1, 1, [delaying("x", "x-consistent-hash", "", &[]), declare("q", ""), declare("r", "")]);
     story.say(1, 1, [bind("q", "x", "1"), bind("r", "x", "1")]).skip().say(1, 1, [bind("q", "x", "k")]).expect(

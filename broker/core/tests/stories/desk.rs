@@ -1,5 +1,5 @@
-//! One client against a core that does not keep its messages in memory, for tests with many messages of any weight: steps
-//! are committed at once, what is read back waits until the test answers.
+//! A harness with one client, for tests that evict and load many messages of any size. Steps are committed immediately,
+//! and loads wait until the test answers them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use crate::harness::*;
 const CONNECTION: ConnectionId = ConnectionId(1);
 const CHANNEL: ChannelId = ChannelId(1);
 
-/// Weights of bodies without their cost: all are parts of this one. No two messages of a test weigh the same.
+/// Every body is a slice of this array, so large bodies need no allocation. Each message of a test has a unique size.
 static BYTES: [u8; 1 << 20] = [0; 1 << 20];
 
 pub(crate) struct Desk {
@@ -22,7 +22,7 @@ pub(crate) struct Desk {
     pub(crate) store: BTreeMap<Index, Message>,
     pub(crate) loads: VecDeque<Load>,
     pub(crate) effects: Vec<EffectKind>,
-    /// By weight of the body.
+    /// The index of each message, by body size.
     pub(crate) indexes: BTreeMap<usize, Index>,
     pub(crate) committed: Index,
 }
@@ -43,7 +43,7 @@ impl Desk {
         self.say(Command::ChannelOpen);
     }
 
-    /// Another primary, with all messages in the log.
+    /// Replaces the core with a new primary that has no messages in memory.
     pub(crate) fn restart(&mut self) {
         let mut next = Core::new(2);
         let sync_point = self.core.begin_sync();
@@ -125,7 +125,7 @@ impl Desk {
         self.core.assert_consistent();
     }
 
-    /// Of a queue, in order: `r` in memory, `s` stored.
+    /// One letter for each message of the queue, in order: `r` if it is in memory, `s` if it is only in the log.
     pub(crate) fn residency(&self, queue: QueueId) -> String {
         let last = self.core.last_index();
         let chunk = self.core.backlog_chunk(queue, last.next(), last, usize::MAX, usize::MAX);

@@ -1,4 +1,4 @@
-//! Direct reply-to: requests and answers without a queue for the answers.
+//! Direct reply-to: requests and replies without a reply queue.
 
 use expect_test::expect;
 use understudy_core::{Command, EffectKind, MAX_WAITING_ANSWERS_BYTES, Outputs};
@@ -18,7 +18,7 @@ fn mandatory(key: &str, body: &str) -> Command {
     publish_with("", key, body, "mandatory", &BasicProperties::default())
 }
 
-/// What stands in the `reply-to` of the last message that was written.
+/// The `reply-to` property of the last message in the log.
 fn reply_name(story: &Story) -> String {
     let published = story.log.iter().rev().find_map(|(_, record)| match record {
         Record::Publish { message, .. } => Some(Properties::from_raw(message.properties.clone())),
@@ -27,14 +27,14 @@ fn reply_name(story: &Story) -> String {
     published.unwrap().reply_to().unwrap().to_string()
 }
 
-/// `name` is another with each seed.
+/// Takes the transcript and masks `name`, which depends on the seed.
 fn told(story: &mut Story, name: &str) -> String {
     story.take_text().replace(name, "NAME")
 }
 
 /// Case P12.
 #[test]
-fn an_answer_goes_straight_to_the_channel_that_asked() {
+fn a_reply_goes_directly_to_the_requesting_channel() {
     let mut story = story();
     story.say(2, 1, [declare("work", ""), consume("work", "server", "no-ack")]).say(
         1,
@@ -54,7 +54,7 @@ fn an_answer_goes_straight_to_the_channel_that_asked() {
         1/1 > deliver 2 to mine: 'another'
     "#]]
     .assert_eq(&told(&mut story, &name));
-    // Nobody is there any more.
+    // The reply address is no longer valid once its consumer is cancelled.
     story.say(1, 1, [cancel("mine")]).skip();
     story.say(2, 1, [mandatory(&name, "late"), declare(&name, "passive")]);
     expect![[r#"
@@ -66,7 +66,7 @@ fn an_answer_goes_straight_to_the_channel_that_asked() {
 }
 
 #[test]
-fn it_takes_a_consumer_that_gives_no_acknowledgements_one_a_channel() {
+fn direct_reply_to_needs_exactly_one_no_ack_consumer_on_the_channel() {
     story()
         .say(1, 1, [declare("work", ""), request("work", "ask")])
         .say(2, 1, [consume(PSEUDO_QUEUE, "c", "")])
@@ -89,7 +89,7 @@ fn it_takes_a_consumer_that_gives_no_acknowledgements_one_a_channel() {
         "#]]);
 }
 
-/// An answer may come before the consume-ok is out, which waits for another reply.
+/// A reply can arrive while `consume-ok` is still queued behind another response.
 #[test]
 fn the_consume_ok_comes_first() {
     let mut story = uncommitted_story();
@@ -109,7 +109,7 @@ fn the_consume_ok_comes_first() {
 }
 
 #[test]
-fn what_is_published_in_a_transaction_comes_with_its_commit() {
+fn a_reply_in_a_transaction_is_delivered_at_the_commit() {
     let mut story = story();
     story.say(2, 1, [declare("work", "")]);
     story.say(1, 1, [consume(PSEUDO_QUEUE, "c", "no-ack"), request("work", "ask")]);
@@ -128,9 +128,9 @@ fn what_is_published_in_a_transaction_comes_with_its_commit() {
     .assert_eq(&told(&mut story, &name));
 }
 
-/// Answers wait for a client that does not read, up to a bound.
+/// Replies beyond the limit are dropped.
 #[test]
-fn a_client_that_does_not_read_gets_the_first_answers_later_and_not_all() {
+fn replies_to_a_client_that_does_not_read_are_buffered_up_to_a_limit() {
     let mut story = story();
     story.say(2, 1, [declare("work", "")]);
     story.say(1, 1, [consume(PSEUDO_QUEUE, "c", "no-ack"), request("work", "ask")]);
@@ -147,9 +147,9 @@ fn a_client_that_does_not_read_gets_the_first_answers_later_and_not_all() {
     assert!(told(&mut story, &name).contains("'and on'"));
 }
 
-/// The parts stay in the log as long as the answer is on its way.
+/// The parts must stay in the log while the reply is being sent.
 #[test]
-fn a_large_answer_s_parts_are_there_until_it_is_sent() {
+fn the_parts_of_a_large_reply_are_pinned_until_it_is_sent() {
     let mut story = story();
     story.say(2, 1, [declare("work", "")]);
     story.say(1, 1, [consume(PSEUDO_QUEUE, "c", "no-ack"), request("work", "ask")]);

@@ -1,4 +1,4 @@
-//! Each mistake: its code, its words, and whether the channel or the connection closes.
+//! Client errors: the reply code, the reply text, and whether the channel or the connection closes.
 
 use expect_test::expect;
 use understudy_core::Command;
@@ -6,7 +6,7 @@ use understudy_protocol::{BasicProperties, FieldValue};
 
 use crate::harness::*;
 
-/// Each command on a fresh connection.
+/// Runs each command on a new connection.
 fn refusals(commands: impl IntoIterator<Item = Command>) -> String {
     let mut story = story();
     story.say(
@@ -99,7 +99,7 @@ fn refused_403() {
 }
 
 #[test]
-fn other_properties_406() {
+fn inequivalent_properties_406() {
     let commands = [
         declare("q", ""),
         declare("q", "durable auto-delete"),
@@ -125,7 +125,7 @@ fn other_properties_406() {
 }
 
 #[test]
-fn the_same_properties_are_no_mistake() {
+fn redeclaring_with_equivalent_properties_succeeds() {
     let commands = [
         declare_with("q", "durable", arguments(&[("x-queue-type", text_value("classic"))])),
         declare_with("q", "durable", arguments(&[("x-unknown", text_value("other"))])),
@@ -227,7 +227,7 @@ fn a_close_waits_for_the_replies_before_it() {
 }
 
 #[test]
-fn a_failed_connection_gives_back_its_deliveries_and_keeps_its_queues_until_it_is_gone() {
+fn a_failed_connection_requeues_deliveries_and_keeps_its_queues_until_it_closes() {
     story()
         .say(1, 1, [declare("mine", "exclusive"), declare("a", ""), publish("a", "1"), consume("a", "c", "")])
         .say(1, 2, [consume("a", "d", "")])

@@ -1,4 +1,4 @@
-//! Messages and queues that leave by themselves. Cases T1, T2, T6.
+//! Expiry of messages and queues. Cases T1, T2, T6.
 
 use expect_test::expect;
 use understudy_core::{Command, Core, Outputs};
@@ -15,14 +15,14 @@ fn number(name: &str, value: i32) -> (&str, FieldValue) {
     (name, FieldValue::I32(value))
 }
 
-/// It stays for so many milliseconds.
+/// A message with a TTL of `ms` milliseconds.
 fn passing(queue: &str, body: &str, ms: &str) -> Command {
     let expiration = Some(short(ms));
     publish_with("", queue, body, "", &BasicProperties { expiration, ..BasicProperties::default() })
 }
 
 #[test]
-fn it_leaves_after_its_own_time_or_its_queues_whichever_is_shorter() {
+fn the_shorter_of_the_message_ttl_and_the_queue_ttl_applies() {
     let mut story = story();
     story
         .say(1, 1, [with("a", &[number("x-message-ttl", 50)]), declare("b", "durable")])
@@ -60,9 +60,9 @@ fn it_leaves_after_its_own_time_or_its_queues_whichever_is_shorter() {
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
 }
 
-/// Case T1. RabbitMQ keeps it behind the head.
+/// Case T1. RabbitMQ keeps an expired message until it reaches the head of the queue.
 #[test]
-fn it_leaves_wherever_it_is_in_the_queue() {
+fn a_message_expires_at_any_position_in_the_queue() {
     story()
         .say(1, 1, [declare("a", ""), publish("a", "one"), passing("a", "two", "10"), passing("a", "three", "5")])
         .say(1, 1, [passing("a", "four", "7")])
@@ -77,9 +77,9 @@ fn it_leaves_wherever_it_is_in_the_queue() {
         "#]]);
 }
 
-/// Case T1: however late somebody looks at it.
+/// Case T1: this holds even if the expiry check has not run yet.
 #[test]
-fn what_is_due_is_never_delivered() {
+fn an_expired_message_is_never_delivered() {
     let mut story = uncommitted_story();
     story.say(1, 1, [declare("a", ""), passing("a", "one", "10"), publish("a", "two")]).commit().skip();
     story.core.set_time(understudy_core::Time { wall_ms: 1_000_010, steady: std::time::Duration::from_secs(2) });
@@ -92,7 +92,7 @@ fn what_is_due_is_never_delivered() {
 }
 
 #[test]
-fn what_lives_no_time_goes_to_who_waits_for_it() {
+fn a_message_with_a_ttl_of_zero_reaches_only_a_waiting_consumer() {
     story()
         .say(1, 1, [with("a", &[number("x-message-ttl", 0)]), publish("a", "one")])
         .expect(expect![[r#"
@@ -111,9 +111,9 @@ fn what_lives_no_time_goes_to_who_waits_for_it() {
         "#]]);
 }
 
-/// What consumers have does not expire; what comes back late does.
+/// An unacknowledged message does not expire, but it keeps its deadline.
 #[test]
-fn a_delivered_message_is_due_when_it_comes_back() {
+fn a_message_requeued_after_its_deadline_expires_immediately() {
     story()
         .say(1, 1, [declare("a", ""), passing("a", "one", "10"), passing("a", "two", "30"), consume("a", "c", "")])
         .skip()
@@ -132,7 +132,7 @@ fn a_delivered_message_is_due_when_it_comes_back() {
 
 /// Case T2.
 #[test]
-fn what_expires_dies() {
+fn expired_messages_are_dead_lettered() {
     let mut story = story();
     let rules = [("x-dead-letter-exchange", text_value("")), ("x-dead-letter-routing-key", text_value("b"))];
     story
@@ -150,7 +150,7 @@ fn what_expires_dies() {
             log 11 staged 'one' (expired in a x1) for #2
             log 12 transaction of 1 staged, dequeue 4 from #1
         "#]])
-        // It has its own time there, and not the old one.
+        // The dead letter gets the target queue's TTL instead of its original one.
         .wait(89)
         .wait(1)
         .wait(10)
@@ -161,9 +161,9 @@ fn what_expires_dies() {
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
 }
 
-/// Cases T1, T13: a delay queue that returns to where the message was rejected.
+/// Cases T1, T13: a delay queue returns the message to the queue in which it was rejected.
 #[test]
-fn a_retry_comes_round_as_often_as_it_is_rejected() {
+fn a_message_is_retried_after_each_rejection() {
     let to = |queue| [("x-dead-letter-exchange", text_value("")), ("x-dead-letter-routing-key", text_value(queue))];
     story()
         .say(
@@ -201,7 +201,7 @@ fn a_retry_comes_round_as_often_as_it_is_rejected() {
 }
 
 #[test]
-fn many_that_expire_at_once_die_in_order() {
+fn messages_that_expire_together_are_dead_lettered_in_order() {
     let mut story = story();
     let rules = [("x-dead-letter-exchange", text_value("")), ("x-dead-letter-routing-key", text_value("b"))];
     story.say(1, 1, [with("a", &[&rules[..], &[number("x-message-ttl", 10)]].concat()), declare("b", "durable")]);
@@ -228,9 +228,9 @@ fn many_that_expire_at_once_die_in_order() {
     assert!(bodies.is_sorted() && bodies.len() == 5_000);
 }
 
-/// Another primary goes on with the deadlines that were there, by its own clock.
+/// A new primary keeps the deadlines, and compares them with its own clock.
 #[test]
-fn deadlines_survive_the_primary() {
+fn deadlines_survive_a_failover() {
     let mut story = story();
     story.say(1, 1, [with("a", &[number("x-message-ttl", 100)]), publish("a", "one")]).wait(40);
     story.say(1, 1, [publish("a", "two"), passing("a", "three", "10")]);
@@ -242,7 +242,7 @@ fn deadlines_survive_the_primary() {
         let mut next = story.successor(promote(core));
         next.read_from(&story);
         next.commit().skip();
-        // A story begins at the same time.
+        // The successor's clock starts at the same time as the first story's did.
         next.wait(49).expect(expect![[r#""#]]);
         next.wait(1).commit().skip();
         next.wait(49).expect(expect![[r#""#]]);
@@ -259,9 +259,9 @@ fn promote(mut core: Core) -> Core {
     core
 }
 
-/// A replica that does not know the time takes no part in this: nothing expires before all of them do.
+/// Older replicas do not support time records, so nothing expires until all replicas are upgraded.
 #[test]
-fn nothing_expires_in_an_old_cluster() {
+fn nothing_expires_below_cluster_version_3() {
     let mut core = Core::new(1);
     core.set_cluster_version(2);
     core.promote(&mut Outputs::default());
@@ -272,7 +272,7 @@ fn nothing_expires_in_an_old_cluster() {
 
 /// Case T6.
 #[test]
-fn a_queue_goes_when_nobody_uses_it() {
+fn an_unused_queue_expires() {
     let rules = [number("x-expires", 100), ("x-dead-letter-exchange", text_value("amq.fanout"))];
     let mut story = story();
     story

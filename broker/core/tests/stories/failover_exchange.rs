@@ -96,7 +96,7 @@ fn a_full_queue_that_rejects_publishes_stays_within_its_limit() {
 }
 
 #[test]
-fn clients_cannot_publish_to_it_delete_it_or_bind_exchanges_with_it() {
+fn clients_cannot_publish_to_delete_or_bind_exchanges_with_amq_failover() {
     let refused = [
         publish_to(FAILOVER, "", "forged"),
         delete_exchange(FAILOVER, ""),
@@ -112,7 +112,7 @@ fn clients_cannot_publish_to_it_delete_it_or_bind_exchanges_with_it() {
 }
 
 #[test]
-fn it_takes_nothing_as_an_alternate_or_dead_letter_exchange() {
+fn amq_failover_accepts_nothing_as_an_alternate_or_dead_letter_exchange() {
     let mut story = subscribed();
     let front = exchange_with("front", "direct", "", arguments(&[("alternate-exchange", text_value(FAILOVER))]));
     let source = declare_with("source", "", arguments(&[("x-dead-letter-exchange", text_value(FAILOVER))]));
@@ -123,7 +123,7 @@ fn it_takes_nothing_as_an_alternate_or_dead_letter_exchange() {
 }
 
 #[test]
-fn it_does_not_exist_before_cluster_version_4() {
+fn amq_failover_does_not_exist_before_cluster_version_4() {
     let declarations = [
         (exchange(FAILOVER, "fanout", "passive"), "NOT_FOUND"),
         (bind("q", FAILOVER, ""), "NOT_FOUND"),

@@ -32,7 +32,7 @@ fn spread(fields: &[(&str, FieldValue)]) -> Story {
     story
 }
 
-/// What the clients were sent.
+/// The responses that the clients received.
 fn replies(story: &mut Story) -> String {
     let text = story.take_text();
     let lines =
@@ -92,7 +92,7 @@ fn a_declaration_succeeds_once_the_group_has_made_it() {
 }
 
 #[test]
-fn the_group_is_not_asked_for_what_the_client_may_not_do() {
+fn an_unauthorized_or_invalid_request_is_not_forwarded_to_the_group() {
     let mut story = spread(&[]);
     story.administer([add_user("u"), permit("u", "/", ["^own", "^own", "^own"])]).enter(1, "u", "/").skip();
     let dead_letters = declare_with("own", "", arguments(&[("x-dead-letter-exchange", text_value("other"))]));
@@ -121,7 +121,7 @@ fn the_group_is_not_asked_for_what_the_client_may_not_do() {
 }
 
 #[test]
-fn features_that_need_one_place_are_refused() {
+fn features_that_need_a_single_set_are_refused() {
     let mut story = spread(&[]);
     let with = |name, value| declare_with("new", "", arguments(&[(name, value)]));
     let commands = [

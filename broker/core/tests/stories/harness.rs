@@ -1,5 +1,5 @@
-//! A primary with virtual clients, whose story is written down: `log` is a record, `load` what the core wants to read back,
-//! `1/1 >` what a client's channel was told.
+//! A primary with simulated clients, which records a transcript. A `log` line is a record, a `load` line is a request
+//! to read messages from the log, and a `1/1 >` line is output to a client's connection and channel.
 
 mod commands;
 mod describe;
@@ -30,18 +30,18 @@ pub(crate) struct Story {
     open: Vec<(u64, u16)>,
     /// Each step commits and confirms at once.
     auto_commit: bool,
-    /// What was asked for and not answered.
+    /// Pending message loads.
     loads: VecDeque<Load>,
-    /// Parts that were asked for.
+    /// Pending part loads.
     part_loads: Vec<PartLoad>,
     auto_part_load: bool,
     time: Time,
-    /// Loads are answered at once, and not written down.
+    /// Loads are answered immediately and omitted from the transcript.
     auto_load: bool,
     store: Store,
 }
 
-/// What every message says, and every part, by its index: the log, to those who read it.
+/// Every message and part by index. It stands in for the log when the core loads them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Store {
     messages: BTreeMap<Index, Message>,
@@ -115,13 +115,12 @@ impl Story {
         Self { core, log, text, open, auto_commit, loads, part_loads, auto_part_load, auto_load, time, store }
     }
 
-    /// The story goes on with `core`, which has this one's log.
+    /// Continues the story with `core`, which has applied this story's log.
     pub(crate) fn successor(&self, core: Core) -> Self {
         Self { store: self.store.clone(), ..Self::with(core) }
     }
 
-    /// A new primary to which all of this story's log is committed and whose messages are all stored; from here on each step
-    /// commits.
+    /// A new primary that has committed this story's whole log and has no messages in memory. Each later step commits.
     pub(crate) fn restarted(&self) -> Self {
         let mut next = self.successor(promoted(self.replica()));
         next.commit().skip();
@@ -142,19 +141,19 @@ impl Story {
         next
     }
 
-    /// From here on each step commits, or nothing does until [`Self::commit`].
+    /// Sets whether each step commits. If not, records wait for [`Self::commit`].
     pub(crate) fn auto_commit(&mut self, on: bool) -> &mut Self {
         self.auto_commit = on;
         self
     }
 
-    /// A step after a switchover has begun, or has been given up.
+    /// Starts or cancels a switchover, and runs a step.
     pub(crate) fn switchover(&mut self, under_way: bool) -> &mut Self {
         self.core.set_switchover(under_way);
         self.end_step(Outputs::default())
     }
 
-    /// What is read back stays away until [`Self::answer`].
+    /// Keeps message loads pending until [`Self::answer`].
     pub(crate) fn hold_loads(&mut self) -> &mut Self {
         self.auto_load = false;
         self
@@ -168,7 +167,7 @@ impl Story {
         self.end_step(out)
     }
 
-    /// Parts that are read stay away until [`Self::answer_parts`].
+    /// Keeps part loads pending until [`Self::answer_parts`].
     pub(crate) fn hold_parts(&mut self) -> &mut Self {
         self.auto_part_load = false;
         self
@@ -187,20 +186,20 @@ impl Story {
         }
     }
 
-    /// Answers the load that was asked for last.
+    /// Answers the most recent load.
     pub(crate) fn answer_last(&mut self) -> &mut Self {
         self.loads.rotate_right(1);
         self.answer()
     }
 
-    /// Everything that may leave memory does.
+    /// Evicts as many messages from memory as possible.
     pub(crate) fn evict(&mut self) -> &mut Self {
         while self.core.evict(self.core.last_index(), 0) {}
         self.core.assert_consistent();
         self
     }
 
-    /// A client that understands consumer cancel notifications, unless its number is 9.
+    /// Opens the connection and channel if necessary. All connections except 9 support consumer cancel notifications.
     fn open(&mut self, connection: u64, channel: u16) {
         let mut out = Outputs::default();
         if !self.open.iter().any(|(open, _)| *open == connection) {
@@ -215,7 +214,7 @@ impl Story {
         assert!(out.records.is_empty() && out.effects.is_empty(), "{out:?}");
     }
 
-    /// A connection of that user, `+` before the name of one that only the shell knows.
+    /// Opens a connection as `user`. The prefix `+` marks a user that is defined outside the core.
     pub(crate) fn enter(&mut self, connection: u64, user: &str, vhost: &str) -> &mut Self {
         let (user, account) = match user.strip_prefix('+') {
             Some(user) => (user, Account::Elsewhere),
@@ -239,13 +238,13 @@ impl Story {
         self
     }
 
-    /// A step with a channel's opening, which may be refused.
+    /// Runs a step that opens a channel, which the core may refuse.
     pub(crate) fn open_channel(&mut self, connection: u64, channel: u16) -> &mut Self {
         self.open.push((connection, channel));
         self.say(connection, channel, [Command::ChannelOpen])
     }
 
-    /// What an administrator asks for, in one step.
+    /// Runs administrative commands in one step.
     pub(crate) fn administer(&mut self, commands: impl IntoIterator<Item = AdminCommand>) -> &mut Self {
         let mut out = Outputs::default();
         for command in commands {
@@ -278,13 +277,13 @@ impl Story {
         self.end_step(out)
     }
 
-    /// So many milliseconds later.
+    /// Advances the time by `ms` milliseconds, and runs a step.
     pub(crate) fn wait(&mut self, ms: u64) -> &mut Self {
         self.advance_time(ms);
         self.end_step(Outputs::default())
     }
 
-    /// The same, while the process does not run.
+    /// Like [`Self::wait`], but the process is stalled during that time.
     pub(crate) fn stall(&mut self, ms: u64) -> &mut Self {
         self.advance_time(ms);
         self.core.note_stall(Duration::from_millis(ms));
@@ -310,7 +309,7 @@ impl Story {
         self.end_step(out)
     }
 
-    /// The log is committed and confirmable as far as it goes.
+    /// Makes the whole log committed and confirmable.
     pub(crate) fn commit(&mut self) -> &mut Self {
         let last = self.core.last_index();
         self.commit_to(last.0, last.0)
@@ -358,7 +357,7 @@ impl Story {
         panic!("the core still has work after {MAX_TURNS} turns");
     }
 
-    /// What messages say stands in this one's log.
+    /// Answers later loads with the messages in the log of `other`.
     pub(crate) fn read_from(&mut self, other: &Self) {
         self.store = other.store.clone();
     }
@@ -367,7 +366,7 @@ impl Story {
         self.store.clone()
     }
 
-    /// Of a step that was no client's.
+    /// Records the outputs of a direct call to the core.
     pub(crate) fn take_outputs(&mut self, out: Outputs) {
         self.write_down(out);
     }
@@ -401,29 +400,29 @@ impl Story {
         }
     }
 
-    /// Compares what was written down since the last time.
+    /// Compares the transcript with `expected`, and clears it.
     pub(crate) fn expect(&mut self, expected: Expect) -> &mut Self {
         expected.assert_eq(&std::mem::take(&mut self.text));
         self
     }
 
-    /// Skips what was written down: set-up.
+    /// Clears the transcript, usually after setup.
     pub(crate) fn skip(&mut self) -> &mut Self {
         self.text.clear();
         self
     }
 
-    /// What is written down, for tests that look for one thing.
+    /// Takes the transcript, for tests that check only part of it.
     pub(crate) fn take_text(&mut self) -> String {
         std::mem::take(&mut self.text)
     }
 
-    /// A second replica that has applied the whole log, as followers get it.
+    /// A backup that has applied the whole log, in the form in which backups receive it.
     pub(crate) fn replica(&self) -> Core {
         self.replica_at(Index(u64::MAX))
     }
 
-    /// The same with the log up to `last`.
+    /// Like [`Self::replica`], with the log up to `last`.
     pub(crate) fn replica_at(&self, last: Index) -> Core {
         let mut core = Core::new(2);
         let records = self.log.iter().take_while(|(index, _)| *index <= last);
@@ -431,7 +430,7 @@ impl Story {
         core
     }
 
-    /// This replica, started again.
+    /// This replica after a restart from its own log.
     pub(crate) fn own(&self) -> Core {
         let mut core = Core::new(3);
         self.log.iter().for_each(|(index, record)| core.apply(*index, record).unwrap());
@@ -443,13 +442,13 @@ pub(crate) fn as_followed(record: &Record) -> Record {
     record.for_followers().unwrap_or_else(|| record.clone())
 }
 
-/// What is read of it somewhere else: its list of parts is another one.
+/// Copies a message as reading it from the log would: the copy does not share the original's list of parts.
 pub(crate) fn as_read(message: &Message) -> Message {
     let parts = message.parts.as_ref().map(|parts| parts.to_vec().into());
     Message { parts, ..message.clone() }
 }
 
-/// The core's whole state, messages by reference. It is a sync point of its own.
+/// A checkpoint of the core's whole state at `sync_point`. It refers to messages by index.
 pub(crate) fn checkpoint(core: &Core, sync_point: Index) -> Vec<BasePiece> {
     let start = BasePiece::Start { sync_point: Position::new(Epoch(1), sync_point), epochs: vec![], in_sync: vec![] };
     let mut pieces = vec![start];

@@ -1,5 +1,5 @@
-//! Large messages: parts ahead of the message that claims them, on every replica; what becomes of those that nobody claims;
-//! and how long parts stay.
+//! Large messages. On every replica, parts precede the message that claims them. These tests also cover unclaimed
+//! parts, and how long parts stay in the log.
 
 use expect_test::expect;
 use understudy_core::{BacklogChunk, BacklogCursor, BacklogItem, Core, EffectKind, Outputs};
@@ -14,7 +14,7 @@ fn mandatory(exchange: &str, key: &str, body: &str) -> understudy_core::Command 
 }
 
 #[test]
-fn a_large_message_is_its_parts_and_what_follows_them() {
+fn a_large_message_consists_of_its_parts_and_a_final_publish() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), select()]).skip();
     story
@@ -45,18 +45,18 @@ fn a_large_message_is_its_parts_and_what_follows_them() {
 }
 
 #[test]
-fn what_nobody_will_claim_is_discarded() {
+fn parts_that_no_message_will_claim_are_discarded() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), exchange("x", "fanout", "")]).skip();
     story
-        // The channel closes, or the connection.
+        // The channel or the connection closes.
         .say(1, 1, [part("one"), part("two"), understudy_core::Command::ChannelClose])
         .say(2, 1, [part("three")])
         .close_connection(2)
         // The publish fails, or another command of the channel does.
         .say(3, 1, [part("four"), publish_to("nowhere", "", "five")])
         .say(3, 2, [part("six"), get("nowhere", "")])
-        // No queue takes it; a mandatory one comes back, and its parts with it.
+        // The message is unroutable. If it is mandatory, it is returned with its parts.
         .say(4, 1, [select(), part("seven"), publish_to("x", "", "eight")])
         .say(4, 1, [part("nine"), mandatory("x", "", "ten")])
         .expect(expect![[r#"
@@ -85,7 +85,7 @@ fn what_nobody_will_claim_is_discarded() {
 }
 
 #[test]
-fn a_new_primary_knows_nothing_of_uploads_that_were_cut_off() {
+fn a_new_primary_discards_interrupted_uploads() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), part("one"), publish("a", "claimed"), part("two")]);
     story.say(2, 1, [part("three")]);
@@ -96,7 +96,7 @@ fn a_new_primary_knows_nothing_of_uploads_that_were_cut_off() {
     core.promote(&mut out);
     core.assert_consistent();
     assert_eq!(core.unclaimed_parts().len(), 0);
-    // And so does everybody who follows it.
+    // Its backups discard them too.
     let mut backup = story.replica();
     out.records.iter().for_each(|(index, record)| backup.apply(*index, record).unwrap());
     assert_eq!(backup.replicated_text(), core.replicated_text());
@@ -108,7 +108,7 @@ fn a_new_primary_knows_nothing_of_uploads_that_were_cut_off() {
 }
 
 #[test]
-fn a_replica_that_has_not_the_parts_a_message_claims_has_diverged() {
+fn a_replica_rejects_a_message_that_claims_missing_parts() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), part("one"), part("two"), publish("a", "rest")]);
     let Some((_, Record::Publish { targets, message })) = story.log.last().cloned() else { panic!("{:?}", story.log) };
@@ -152,14 +152,14 @@ fn a_checkpoint_names_claimed_and_unclaimed_parts() {
     pieces.into_iter().for_each(|piece| restored.apply_base(piece).unwrap());
     restored.assert_consistent();
     assert_eq!(restored.replicated_text(), story.core.replicated_text());
-    // It goes on from there.
+    // The restored replica can apply the later records.
     story.say(1, 1, [publish("a", "end"), get("a", "no-ack"), get("b", "no-ack")]);
     story.log[sync_point.0 as usize..].iter().for_each(|(index, record)| restored.apply(*index, record).unwrap());
     restored.assert_consistent();
     assert_eq!(restored.replicated_text(), story.core.replicated_text());
 }
 
-/// In words: `p6` a part, `8` a message.
+/// Formats the items of a chunk: `p6` is a part, and `8` is a message.
 fn items(chunk: &BacklogChunk) -> String {
     let item = |item: &BacklogItem| match item {
         BacklogItem::Part(part) => format!("p{}", part.index),
@@ -169,7 +169,7 @@ fn items(chunk: &BacklogChunk) -> String {
 }
 
 #[test]
-fn a_backlog_takes_a_large_message_part_by_part() {
+fn a_large_message_in_a_backlog_is_read_part_by_part() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), publish("a", "x")]);
     story.say(1, 1, (0..5).map(|_| part("four")).chain([publish("a", "end")]));
@@ -186,10 +186,10 @@ fn a_backlog_takes_a_large_message_part_by_part() {
         }
     }
     assert_eq!(chunks, ["p9 p10", "p11 12", "p3 p4", "p5 p6", "p7 8", "2"]);
-    // By number, too.
+    // The number of items also limits a chunk.
     assert_eq!(items(&story.core.backlog_chunk(queue, BacklogCursor::START, last, 1000, 4)), "p9 p10 p11 12");
     assert_eq!(items(&story.core.backlog_chunk(queue, BacklogCursor::START, last, 1000, 3)), "p9 p10 p11");
-    // What leaves half way is not gone on with, and what comes next begins with its own first part.
+    // If a partly read message is removed, its other parts are skipped. The next message starts at its first part.
     let chunk = story.core.backlog_chunk(queue, BacklogCursor::START, last, 8, 100);
     assert_eq!(chunk.next, BacklogCursor { before: Index(u64::MAX), begun: Some((Index(12), 2)) });
     story.say(1, 1, [get("a", "no-ack"), get("a", ""), get("a", "no-ack")]);
@@ -208,7 +208,7 @@ fn unclaimed_parts_are_fetched_in_chunks_too() {
     assert_eq!((items(&first).as_str(), first.done), ("p1 p2 p3", false));
     let second = BacklogChunk::of_parts(&parts, first.next, 9);
     assert_eq!((items(&second).as_str(), second.done), ("p4 p5", true));
-    // They stay in the log as long as somebody may still fetch them.
+    // The parts stay in the log as long as a reader may still fetch them.
     story.say(1, 1, [understudy_core::Command::ChannelClose]);
     assert_eq!(story.core.pinned_parts().len(), 5);
     drop((parts, first, second));
@@ -216,7 +216,7 @@ fn unclaimed_parts_are_fetched_in_chunks_too() {
 }
 
 #[test]
-fn parts_stay_while_somebody_sends_them_though_their_message_is_gone() {
+fn the_parts_of_a_removed_message_are_pinned_while_it_is_being_sent() {
     let mut desk = Desk::new();
     desk.say(declare("a", ""));
     let parts = |desk: &mut Desk| {
@@ -225,7 +225,7 @@ fn parts_stay_while_somebody_sends_them_though_their_message_is_gone() {
         desk.say(part("two"));
         [PartRef { index, bytes: 3 }, PartRef { index: index.next(), bytes: 3 }]
     };
-    // Delivered without acknowledgement, in memory and read back.
+    // The message is delivered with no-ack, once from memory and once from the log.
     for evicted in [false, true] {
         let parts = parts(&mut desk);
         desk.publish("a", 10);
@@ -241,7 +241,7 @@ fn parts_stay_while_somebody_sends_them_though_their_message_is_gone() {
         drop(effects);
         assert_eq!(desk.core.pinned_parts(), []);
     }
-    // Returned.
+    // The message is returned to its publisher.
     let parts = parts(&mut desk);
     desk.say(mandatory("", "nowhere", "three"));
     assert_eq!(desk.core.pinned_parts(), parts);
@@ -264,7 +264,7 @@ fn in_memory_a_large_message_counts_for_no_more_than_a_part() {
     assert_eq!(desk.core.message_bytes(), 3 * (4 << 20) + 1 + 2 + 3);
     desk.evict(count);
     assert_eq!((desk.core.resident_bytes(), desk.core.resident_messages()), (count, 1));
-    // Read back one after the other, without anybody waiting for megabytes.
+    // After a restart, the messages are delivered without waiting for their parts to be loaded.
     desk.restart();
     assert_eq!(desk.core.resident_bytes(), 0);
     desk.say(consume("a", "c", ""));
@@ -273,9 +273,9 @@ fn in_memory_a_large_message_counts_for_no_more_than_a_part() {
     desk.core.assert_consistent();
 }
 
-/// A client may acknowledge what it has not been given yet. With the message its parts may leave the log before they are sent.
+/// A client can acknowledge a message before receiving it. Its parts may then leave the log before they are sent.
 #[test]
-fn a_get_of_a_large_message_that_was_acknowledged_before_it_came_finds_nothing() {
+fn a_get_returns_empty_if_its_large_message_is_acknowledged_while_loading() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), part("one"), publish("a", "rest")]);
     let mut story = story.restarted();

@@ -1,4 +1,4 @@
-//! Queues with a limit on what is ready in them. Case T5.
+//! Queue length limits, which apply to ready messages. Case T5.
 
 use bytes::Bytes;
 use expect_test::expect;
@@ -20,7 +20,7 @@ fn publishes(queue: &str, numbers: std::ops::RangeInclusive<u32>) -> Vec<Command
 }
 
 #[test]
-fn the_oldest_go_and_what_consumers_have_does_not_count() {
+fn the_oldest_messages_are_dropped_and_unacknowledged_ones_do_not_count() {
     story()
         .say(1, 1, [limited("a", &[limit("x-max-length", 2)])])
         .say(1, 1, publishes("a", 1..=4))
@@ -43,7 +43,7 @@ fn the_oldest_go_and_what_consumers_have_does_not_count() {
             log 8 publish '6' to #1
             log 9 dequeue 5 from #1
         "#]])
-        // It comes back to a full queue, as the oldest of it.
+        // The requeued message is the oldest in a full queue, so it is dropped.
         .close_connection(2)
         .expect(expect![[r#"
             log 10 requeue 4 in #1
@@ -51,9 +51,9 @@ fn the_oldest_go_and_what_consumers_have_does_not_count() {
         "#]]);
 }
 
-/// Whoever takes all there is takes it also from a queue that may hold nothing.
+/// A consumer without a prefetch limit receives every message, even if the maximum length is 0.
 #[test]
-fn what_somebody_takes_at_once_is_not_in_the_way() {
+fn immediately_delivered_messages_do_not_count_against_the_limit() {
     story()
         .say(1, 1, [limited("a", &[limit("x-max-length", 0)]), consume("a", "c", "")])
         .skip()
@@ -74,7 +74,7 @@ fn what_somebody_takes_at_once_is_not_in_the_way() {
 }
 
 #[test]
-fn only_what_is_committed_goes() {
+fn only_committed_messages_are_dropped() {
     uncommitted_story()
         .say(1, 1, [limited("a", &[limit("x-max-length", 1)])])
         .say(1, 1, publishes("a", 1..=3))
@@ -91,7 +91,7 @@ fn only_what_is_committed_goes() {
         "#]]);
 }
 
-/// Ten bytes: a body of four is in twice, one of eleven never.
+/// A limit of ten bytes has room for two bodies of four bytes, but never for one of eleven.
 #[test]
 fn bytes_are_limited_too() {
     story()
@@ -109,7 +109,7 @@ fn bytes_are_limited_too() {
 }
 
 #[test]
-fn a_full_queue_refuses_if_it_is_told_to_and_the_others_take_their_copy() {
+fn reject_publish_nacks_a_message_and_other_queues_keep_their_copy() {
     let full = [limit("x-max-length", 1), ("x-overflow", text_value("reject-publish"))];
     story()
         .say(1, 1, [limited("a", &full), declare("b", ""), select()])
@@ -123,7 +123,7 @@ fn a_full_queue_refuses_if_it_is_told_to_and_the_others_take_their_copy() {
             1/1 > refuse 3
             1/1 > confirm 1
         "#]])
-        // One that somebody has been given makes room.
+        // Delivering a message makes room for another.
         .say(2, 1, [get("a", "")])
         .say(1, 1, [publish("a", "4")])
         .say(3, 1, [publish("a", "to nobody's knowledge")])
@@ -134,7 +134,7 @@ fn a_full_queue_refuses_if_it_is_told_to_and_the_others_take_their_copy() {
         "#]]);
 }
 
-/// Case T9: all of it or nothing.
+/// Case T9: the transaction is atomic.
 #[test]
 fn a_transaction_that_a_queue_refuses_is_refused() {
     let full = [limit("x-max-length", 1), ("x-overflow", text_value("reject-publish"))];
@@ -200,9 +200,9 @@ fn a_primary_that_closes_its_clients_drops_nothing() {
     assert_eq!(ready(story.wait(1)), 5);
 }
 
-/// What it took it keeps, though what its consumers had comes back to it.
+/// The queue keeps every message that it accepted, even if requeues take it over its limit.
 #[test]
-fn a_queue_that_refuses_drops_nothing() {
+fn a_reject_publish_queue_drops_nothing() {
     let full = [limit("x-max-length", 1), ("x-overflow", text_value("reject-publish"))];
     let mut story = story();
     story.say(1, 1, [limited("a", &full)]);
@@ -237,9 +237,9 @@ fn a_step_drops_a_bounded_number() {
     assert_eq!(dropped, [MAX_DROPPED_PER_STEP, 10]);
 }
 
-/// The limit holds all the same; where dead letters go is in `dead_letters`.
+/// The limit still applies. The module `dead_letters` tests the routing of dead letters.
 #[test]
-fn a_queue_whose_dead_letter_exchange_is_not_there_drops_its_oldest() {
+fn a_queue_with_a_missing_dead_letter_exchange_drops_its_oldest_messages() {
     let arguments = [limit("x-max-length", 1), ("x-dead-letter-exchange", text_value("dlx"))];
     let mut story = story();
     story.say(1, 1, [limited("a", &arguments)]).say(1, 1, publishes("a", 1..=3)).skip();

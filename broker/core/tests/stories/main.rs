@@ -1,7 +1,7 @@
-//! The core from outside: what clients send, what is written to the log, what clients see and when.
+//! Black-box tests of the core: the commands of clients, the resulting records, and the responses and their timing.
 //!
-//! Stories are golden text (`UPDATE_EXPECT=1` rewrites them); the `random` ones compare replicas after histories that nobody
-//! thought of.
+//! A story compares a transcript with golden text, which `UPDATE_EXPECT=1` rewrites. The `random` tests compare
+//! replicas after generated histories.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 

@@ -1,4 +1,4 @@
-//! What is in memory and what is not: messages leave when there are too many, and come back before somebody gets them.
+//! Messages are evicted from memory when they exceed the budget, and loaded from the log before they are delivered.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,13 +15,13 @@ use crate::harness::*;
 
 const QUEUE: QueueId = QueueId(Index(1));
 
-// ---- what leaves
+// ---- eviction
 
 #[test]
-fn what_is_handed_out_leaves_first_then_the_tail_and_the_head_last() {
+fn eviction_takes_delivered_messages_then_the_tail_then_the_head() {
     let mut desk = Desk::new();
     desk.say(declare("a", ""));
-    // Ten messages of a fifth of what is spared at the head.
+    // Each of the ten messages is a fifth of the size of the head, which is evicted last.
     let weight = HEAD_BYTES as usize / 5;
     (0..10).for_each(|number| _ = desk.publish("a", weight + number));
     desk.say(qos(2, false));
@@ -34,7 +34,7 @@ fn what_is_handed_out_leaves_first_then_the_tail_and_the_head_last() {
         desk.evict(total.saturating_sub(gone * weight as u64));
         seen.push(desk.residency(QUEUE));
     }
-    // The first five that are ready are the head. The very next stays: the queue has a consumer.
+    // The first five ready messages are the head. The first of them stays, because the queue has a consumer.
     expect![[r#"
         rrrrrrrrrr
         srrrrrrrrr
@@ -71,7 +71,8 @@ fn heads_stay_while_any_queue_has_a_tail() {
         desk.evict(left * (weight as u64 + 10));
         seen.push(all(&desk));
     }
-    // Tails and what b's consumer has; then the heads of a and c. Of b's there is only what must stay.
+    // Tails and b's unacknowledged message are evicted first, then the heads of a and c. Queue b keeps only the next
+    // message for its consumer.
     expect![[r#"
         rrrrss rr rr
         rrrrss sr rr
@@ -84,7 +85,7 @@ fn heads_stay_while_any_queue_has_a_tail() {
 }
 
 #[test]
-fn what_is_not_in_the_log_yet_stays() {
+fn messages_are_not_evicted_before_they_are_in_the_log() {
     let mut desk = Desk::new();
     desk.say(declare("a", ""));
     let indexes: Vec<_> = (1..=6).map(|bytes| desk.publish("a", bytes)).collect();
@@ -99,7 +100,7 @@ fn what_is_not_in_the_log_yet_stays() {
 }
 
 #[test]
-fn queues_take_turns_and_a_step_does_a_bounded_share() {
+fn eviction_rotates_over_queues_and_is_bounded_per_step() {
     let mut desk = Desk::new();
     let names: Vec<_> = (0..8).map(|number| format!("q{number}")).collect();
     names.iter().for_each(|name| desk.say(declare(name, "")));
@@ -125,7 +126,7 @@ fn queues_take_turns_and_a_step_does_a_bounded_share() {
 }
 
 #[test]
-fn a_message_of_several_queues_counts_once_and_is_shared_when_it_comes_back() {
+fn a_message_in_several_queues_counts_once_and_is_shared_after_loading() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), declare("b", ""), exchange("x", "fanout", "")]);
     story.say(1, 1, [bind("a", "x", ""), bind("b", "x", ""), publish_to("x", "", "1234")]);
@@ -153,10 +154,10 @@ fn a_message_of_several_queues_counts_once_and_is_shared_when_it_comes_back() {
     assert_eq!((story.core.resident_bytes(), story.core.message_bytes()), (0, 0));
 }
 
-// ---- what comes back
+// ---- loading
 
-/// A consumer of a long backlog gets it all, in order, and once it has begun it never waits for a disk that answers within
-/// a step.
+/// A consumer receives a long backlog completely and in order. After the first delivery it never waits for the disk,
+/// provided that each load completes within one step.
 #[test]
 fn messages_are_read_back_ahead_of_their_consumer() {
     let mut desk = Desk::new();
@@ -168,7 +169,7 @@ fn messages_are_read_back_ahead_of_their_consumer() {
     desk.say(consume("a", "c", ""));
     let (mut got, mut loads, mut most) = (Vec::new(), 0, 0);
     while got.len() < indexes.len() {
-        // What was asked for before this step comes with it, after the client's acknowledgement.
+        // A load requested before this step completes during it, after the client's acknowledgement.
         let on_the_way = desk.loads.pop_front();
         let delivered = desk.deliveries();
         assert!(!delivered.is_empty() || got.is_empty(), "nothing came after {} messages", got.len());
@@ -189,7 +190,7 @@ fn messages_are_read_back_ahead_of_their_consumer() {
 }
 
 #[test]
-fn a_consumer_goes_on_however_little_may_stay_in_memory() {
+fn a_consumer_makes_progress_with_a_memory_budget_of_zero() {
     let mut desk = Desk::new();
     desk.say(declare("a", ""));
     let indexes: Vec<_> = (1..=50).map(|bytes| desk.publish("a", bytes)).collect();
@@ -213,9 +214,9 @@ fn a_consumer_goes_on_however_little_may_stay_in_memory() {
     assert_eq!(got, indexes);
 }
 
-/// What a queue read ahead leaves again before its consumer has room for it.
+/// Messages that were read ahead are evicted again before the consumer has room for them.
 #[test]
-fn little_is_read_for_each_message_where_memory_is_short() {
+fn read_amplification_is_bounded_when_memory_is_short() {
     let mut desk = Desk::new();
     desk.say(declare("a", ""));
     let indexes: Vec<_> = (1..=3000).map(|bytes| desk.publish("a", bytes)).collect();
@@ -224,7 +225,7 @@ fn little_is_read_for_each_message_where_memory_is_short() {
     desk.say(consume("a", "c", ""));
     let (mut got, mut read) = (Vec::new(), 0);
     while got.len() < indexes.len() {
-        // Nobody does anything: it ends by itself.
+        // While the client is idle, the cycle of loading and eviction must stop.
         while let Some(load) = desk.loads.pop_front() {
             read += load.indexes.len();
             assert!(read < 8 * (got.len() + LOAD_MESSAGES), "{read} messages were read and {} delivered", got.len());
@@ -240,7 +241,7 @@ fn little_is_read_for_each_message_where_memory_is_short() {
 }
 
 #[test]
-fn what_all_queues_read_back_together_is_bounded_and_each_has_its_turn() {
+fn concurrent_loads_are_bounded_and_every_queue_is_served() {
     let mut desk = Desk::new();
     let queues = 100;
     let mut bytes = 100_000;
@@ -269,9 +270,9 @@ fn what_all_queues_read_back_together_is_bounded_and_each_has_its_turn() {
     assert_eq!(got.len(), queues * 6);
 }
 
-/// Where a queue that waits goes, its place on the way is another's.
+/// A deleted queue's share of the limit on concurrent loads passes to another queue.
 #[test]
-fn queues_that_are_deleted_make_room_for_those_that_wait() {
+fn deleting_queues_makes_room_for_the_loads_of_other_queues() {
     let mut desk = Desk::new();
     for number in 0..50 {
         desk.say(declare(&number.to_string(), ""));
@@ -283,14 +284,14 @@ fn queues_that_are_deleted_make_room_for_those_that_wait() {
     assert!(waiting > 0);
     let old: Vec<_> = desk.loads.iter().cloned().collect();
     (0..old.len()).for_each(|number| desk.say(delete(&number.to_string(), "")));
-    // Answers for queues that are gone mean nothing.
+    // Completed loads for deleted queues are ignored.
     while desk.answer_next() {}
     assert_eq!(desk.deliveries().len(), waiting);
     desk.core.assert_consistent();
 }
 
 #[test]
-fn what_did_not_come_is_asked_for_again() {
+fn a_message_missing_from_a_load_is_requested_again() {
     let mut desk = Desk::new();
     desk.say(declare("a", ""));
     (1..=3).for_each(|bytes| _ = desk.publish("a", bytes));
@@ -322,7 +323,7 @@ fn a_get_of_a_stored_message_keeps_its_place_among_the_replies() {
         load 4 for #2
         2/1 > get-empty
     "#]]);
-    // The second first: it waits for the first.
+    // The second load completes first, and its reply waits for the first reply.
     story.answer_last().expect(expect![[r#"
         log 6 dequeue 4 from #2
     "#]]);
@@ -368,9 +369,9 @@ fn a_get_finds_nothing_if_its_queue_is_deleted_first_and_is_spared_by_a_purge() 
     story.answer().expect(expect![""]);
 }
 
-/// Without acknowledgement too: nobody has seen it.
+/// This also applies to a no-ack get, because the client has not received the message.
 #[test]
-fn a_message_whose_getter_is_gone_is_ready_again() {
+fn the_message_of_a_pending_get_is_requeued_when_the_connection_closes() {
     let mut old = story();
     old.say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2")]);
     let mut story = old.restarted();
@@ -385,9 +386,9 @@ fn a_message_whose_getter_is_gone_is_ready_again() {
     "#]]);
 }
 
-/// A new primary's inheritance is stored before it is committed.
+/// A new primary can inherit messages that are not in memory and not yet committed.
 #[test]
-fn a_get_of_what_is_not_committed_waits_for_that_before_it_is_read() {
+fn a_get_loads_an_uncommitted_message_only_after_its_commit() {
     let mut old = uncommitted_story();
     old.say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2")]);
     let mut story = old.successor(promoted(old.replica()));
@@ -406,9 +407,9 @@ fn a_get_of_what_is_not_committed_waits_for_that_before_it_is_read() {
     "#]]);
 }
 
-/// Everything unacknowledged, before its tag was even told.
+/// The client acknowledges all deliveries before it has received the tag of the get.
 #[test]
-fn a_get_that_is_acknowledged_before_it_is_answered_is_answered_all_the_same() {
+fn a_get_that_is_acknowledged_early_is_still_answered() {
     let mut old = story();
     old.say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2")]);
     let mut story = old.restarted();
@@ -422,7 +423,7 @@ fn a_get_that_is_acknowledged_before_it_is_answered_is_answered_all_the_same() {
 }
 
 #[test]
-fn what_comes_back_after_it_left_memory_is_read_again_and_keeps_its_place() {
+fn an_evicted_message_that_is_requeued_is_loaded_and_keeps_its_position() {
     let mut story = story();
     story.hold_loads();
     story.say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2"), publish("a", "3")]);
@@ -440,7 +441,7 @@ fn what_comes_back_after_it_left_memory_is_read_again_and_keeps_its_place() {
     "#]]);
 }
 
-// ---- whatever happens
+// ---- random histories
 
 #[derive(Clone, Debug)]
 enum Event {
@@ -448,7 +449,7 @@ enum Event {
     Get(bool),
     Consume(u16),
     Cancel,
-    /// Of the deliveries that wait, modulo their number.
+    /// An index into the unacknowledged deliveries, modulo their number.
     Ack(usize),
     Nack(usize),
     Purge,
@@ -461,7 +462,7 @@ enum Event {
 
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        // Light ones, so that there are many, and heavy ones, so that a few fill a batch.
+        // Many small messages fit into one batch, and a few large ones fill it.
         10 => prop_oneof![Just(1_000), Just(60_000), Just(400_000), Just(900_000)].prop_map(Event::Publish),
         2 => any::<bool>().prop_map(Event::Get),
         2 => (0..6_u16).prop_map(Event::Consume),
@@ -474,7 +475,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// What the queue should do: messages in order, each to one place.
+/// The expected behaviour of the queue: messages are delivered in order, each to one recipient.
 #[derive(Default)]
 struct Model {
     ready: BTreeSet<Index>,
@@ -510,7 +511,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn messages_come_in_order_wherever_they_have_been(events in proptest::collection::vec(event(), 1..300)) {
+    fn eviction_and_loading_preserve_the_delivery_order(events in proptest::collection::vec(event(), 1..300)) {
         let (mut desk, mut model, mut weight) = (Desk::new(), Model::default(), 0);
         desk.say(declare("a", ""));
         let mut consuming = false;

@@ -76,7 +76,7 @@ fn a_transaction_waits_for_the_commit() {
     "#]]);
 }
 
-/// The second publish enters only the transient queue, but its confirm also speaks for the original in the durable one.
+/// The second publish enters only the transient queue, but its confirm also covers the original in the durable one.
 #[test]
 fn the_duplicate_of_a_persistent_message_waits_for_the_commit() {
     let mut story = from_memory(true);

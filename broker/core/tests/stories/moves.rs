@@ -231,7 +231,7 @@ fn a_long_queue_is_selected_in_slices_and_moved_in_batches() {
 }
 
 #[test]
-fn heavy_messages_make_smaller_batches_and_wait_for_the_commit_of_earlier_ones() {
+fn larger_messages_make_smaller_batches_and_wait_for_the_commit_of_earlier_ones() {
     let mut story = with_messages(&["m".repeat(1 << 20).as_str(); 9]);
     let mut batch = story.first_batch(&request("a", "b"));
     story.evict().auto_commit(false);

@@ -34,7 +34,7 @@ fn a_paused_queue_or_stream_accepts_messages_and_delivers_them_when_resumed() {
 }
 
 #[test]
-fn its_consumers_make_no_room_for_messages() {
+fn the_consumers_of_a_paused_queue_make_no_room_for_messages() {
     let mut story = with_queue(&[("x-max-length", FieldValue::I32(1))]);
     story.say(1, 1, [consume("q", "c", "")]).administer([pause(true)]);
     let text = story.say(2, 1, [publish_with("", "q", "x", "immediate", &BasicProperties::default())]).take_text();

@@ -1,4 +1,4 @@
-//! Who may do what: RabbitMQ's table and words, at once for who is connected.
+//! Permissions follow RabbitMQ's rules and error texts. Changes apply immediately to open connections.
 
 use bytes::Bytes;
 use expect_test::expect;
@@ -30,9 +30,9 @@ fn exchange_with(name: &str, arguments: Bytes) -> Command {
     Command::ExchangeDeclare { name, kind, passive, durable, auto_delete, internal, no_wait, arguments }
 }
 
-/// The answers of RabbitMQ 3.10.8 to the same, asked in the same order.
+/// The expected text has the responses of RabbitMQ 3.10.8 to the same commands in the same order.
 #[test]
-fn each_operation_needs_what_it_needs_in_rabbitmq() {
+fn each_operation_needs_the_same_permissions_as_in_rabbitmq() {
     let mut story = of_anna();
     let commands = [
         declare("q", ""),
@@ -115,7 +115,7 @@ fn each_operation_needs_what_it_needs_in_rabbitmq() {
 }
 
 #[test]
-fn every_routing_key_of_a_message_is_a_topic() {
+fn topic_permissions_apply_to_every_routing_key_of_a_message() {
     let mut story = of_anna();
     let keys = FieldValue::Array(["w.2", "x.3"].map(text_value).to_vec());
     let headers = Some(FieldTable::new().with("CC", keys));
@@ -128,7 +128,7 @@ fn every_routing_key_of_a_message_is_a_topic() {
 }
 
 #[test]
-fn a_message_is_its_publishers_unless_that_one_may_impersonate() {
+fn user_id_must_match_the_publisher_unless_it_is_an_impersonator() {
     let mut story = of_anna();
     let properties = BasicProperties { user_id: Some(short("bob")), ..BasicProperties::default() };
     let publish = || publish_with("", "a1", "", "", &properties);
@@ -143,7 +143,7 @@ fn a_message_is_its_publishers_unless_that_one_may_impersonate() {
 }
 
 #[test]
-fn changes_hold_at_once_for_who_is_connected() {
+fn permission_changes_apply_immediately_to_open_connections() {
     let mut story = of_anna();
     story.enter(2, "anna", "shop").say(2, 1, [publish("a1", "1"), publish_to("alt", "", "")]).skip();
     story.administer([permit("anna", "shop", ["", "^z", ""])]).say(2, 2, [publish("a1", "2")]);
@@ -171,7 +171,7 @@ fn changes_hold_at_once_for_who_is_connected() {
 }
 
 #[test]
-fn a_user_is_let_in_where_it_has_a_permission() {
+fn a_user_can_connect_only_to_vhosts_where_it_has_permissions() {
     let mut story = of_anna();
     story.enter(2, "anna", "/").enter(3, "nobody", "/").enter(4, "guest", "shop").enter(5, "anna", "shop");
     story.expect(expect![[r#"
@@ -181,7 +181,7 @@ fn a_user_is_let_in_where_it_has_a_permission() {
 }
 
 #[test]
-fn a_deleted_user_is_gone_with_its_connections_once_that_is_committed() {
+fn deleting_a_user_closes_its_connections_after_the_commit() {
     let mut story = of_anna();
     let mut story = {
         let mut next = story.successor(promoted(story.replica()));
@@ -210,9 +210,9 @@ fn a_deleted_user_is_gone_with_its_connections_once_that_is_committed() {
     "#]]);
 }
 
-/// Nothing but a password makes a record of it: one without would shut out everybody.
+/// Only setting a password stores the built-in guest. A stored guest without a password would lock every client out.
 #[test]
-fn the_guest_without_a_password_of_its_own_keeps_what_it_has() {
+fn the_built_in_guest_cannot_be_changed_until_it_has_a_password() {
     let mut story = story();
     story.administer([add_vhost("shop")]).skip();
     let tags = AdminCommand::SetTags { user: short("guest"), tags: Vec::new() };
@@ -234,7 +234,7 @@ fn a_refused_password_leaves_the_built_in_guest_as_it_is() {
 }
 
 #[test]
-fn the_guest_without_a_record_may_do_everything_until_a_record_names_it() {
+fn the_built_in_guest_has_full_access_until_it_is_stored_or_deleted() {
     let mut story = story();
     story.administer([add_vhost("shop")]).enter(1, "guest", "/").enter(2, "guest", "shop").skip();
     story.administer([add_user("guest"), add_user("anna")]).say(1, 1, [declare("q", "")]);
@@ -275,7 +275,7 @@ fn the_guest_without_a_record_may_do_everything_until_a_record_names_it() {
 }
 
 #[test]
-fn limits_of_a_user_hold_for_what_comes_after_them() {
+fn user_limits_apply_to_new_connections_and_channels() {
     let mut story = of_anna();
     story.administer([permit("anna", "/", [".*", ".*", ".*"])]).enter(2, "anna", "shop").enter(3, "anna", "/").skip();
     let set = |limit, value| AdminCommand::SetLimit { of: LimitOf::User(short("anna")), limit, value };
@@ -297,7 +297,7 @@ fn limits_of_a_user_hold_for_what_comes_after_them() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_and_what_is_so_already_is_not_written() {
+fn invalid_changes_are_refused_and_redundant_ones_are_not_logged() {
     let mut story = of_anna();
     story.administer([add_user("anna"), permit("anna", "none", ["", "", ""]), permit("bob", "shop", ["", "", ""])]);
     story.administer([permit("anna", "shop", ["(", "", ""]), permit("anna", "shop", ["^a", "^w|^a", "^r|^a"])]);

@@ -1,4 +1,4 @@
-//! Policies: what they set holds at once, for what they match, and on every replica.
+//! Policies apply immediately to the queues and exchanges that they match, on every replica.
 
 use expect_test::expect;
 use understudy_core::{AdminCommand, Core};
@@ -23,7 +23,7 @@ fn publishes(queue: &str, numbers: std::ops::RangeInclusive<u32>) -> Vec<underst
 }
 
 #[test]
-fn a_shorter_limit_drops_at_once_and_a_longer_one_gives_nothing_back() {
+fn lowering_a_limit_drops_messages_and_lifting_it_restores_none() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), declare("b", "")]).say(1, 1, publishes("a", 1..=4));
     story.say(1, 1, publishes("b", 1..=3)).skip();
@@ -51,7 +51,7 @@ fn a_shorter_limit_drops_at_once_and_a_longer_one_gives_nothing_back() {
 }
 
 #[test]
-fn only_the_highest_priority_counts_and_an_operator_s_bounds_it() {
+fn only_the_highest_priority_policy_applies_and_an_operator_policy_caps_it() {
     let mut story = story();
     story.administer([
         policy("low", "", 1, &[("max-length", number(1)), ("message-ttl", number(5))]),
@@ -59,7 +59,7 @@ fn only_the_highest_priority_counts_and_an_operator_s_bounds_it() {
         policy("same", "^a", 2, &[("max-length", number(9))]),
     ]);
     story.say(1, 1, [declare("a", ""), declare("b", "")]).say(1, 1, publishes("a", 1..=4)).skip();
-    // What the lower one sets besides does not count, and no message expires.
+    // The other keys of the lower-priority policy are ignored, so no message expires.
     story.say(1, 1, [get("a", "no-ack")]).wait(10).say(1, 1, [declare("a", "passive")]);
     story.expect(expect![[r#"
         log 11 dequeue 7 from #4
@@ -75,7 +75,7 @@ fn only_the_highest_priority_counts_and_an_operator_s_bounds_it() {
         log 15 dequeue 8 from #4
         log 16 dequeue 14 from #4
     "#]]);
-    // Without any other's it stands alone; one that is larger bounds nothing.
+    // An operator policy also applies on its own. It does not raise a lower limit that another policy sets.
     story.administer([clear_policy("high"), clear_policy("same"), clear_policy("low")]).skip();
     story.administer([operator(policy("bound", "^a", 0, &[("max-length", number(1))]))]);
     story.administer([operator(policy("bound", "^a", 0, &[("max-length", number(5))]))]);
@@ -110,7 +110,8 @@ fn arguments_and_policies_together() {
     let quorum = [&own[..], &[("x-queue-type", text_value("quorum"))]].concat();
     story.say(1, 1, [declare_with("c", "", arguments(&own)), declare_with("q", "durable", arguments(&quorum))]);
     story.administer([policy("p", "", 0, &[("max-length", number(3)), ("overflow", text_value("drop-head"))])]).skip();
-    // The smaller number; how it overflows is the argument's, of a quorum queue the policy's.
+    // The smaller limit applies. For the overflow mode, a classic queue uses the argument and a quorum queue the
+    // policy.
     story.say(1, 1, [select()]).say(1, 1, publishes("c", 1..=3)).say(1, 1, publishes("q", 1..=3));
     story.expect(expect![[r#"
         1/1 > confirm.select-ok
@@ -131,12 +132,12 @@ fn arguments_and_policies_together() {
     "#]]);
 }
 
-/// More than RabbitMQ 4 lets a message come back unless told otherwise.
+/// More than the default delivery limit of RabbitMQ 4.
 const OFTEN: u64 = 25;
 
 /// As in RabbitMQ 4.
 #[test]
-fn a_negative_delivery_limit_is_none_and_any_other_goes_before_it() {
+fn a_negative_delivery_limit_is_unlimited_and_any_other_limit_overrides_it() {
     let none: Option<i32> = None;
     for (own, users, operators, limit) in [
         (none, none, none, none),
@@ -162,14 +163,14 @@ fn a_negative_delivery_limit_is_none_and_any_other_goes_before_it() {
             returns += 1;
             story.say(1, 1, [nack(returns, false, true)]).skip();
         }
-        // The return beyond the limit is the last.
+        // The first requeue beyond the limit removes the message.
         let expected = limit.map_or(OFTEN, |limit: i32| u64::from(limit.unsigned_abs()) + 1);
         assert_eq!(returns, expected, "argument {own:?}, policies {users:?} and {operators:?}");
     }
 }
 
 #[test]
-fn a_policy_applies_to_kinds_and_not_where_it_sets_what_the_type_does_not_have() {
+fn a_policy_applies_only_to_selected_queue_types_that_support_its_keys() {
     let mut story = story();
     let quorum = arguments(&[("x-queue-type", text_value("quorum"))]);
     let drop = [("max-length", number(0))];
@@ -201,7 +202,7 @@ fn a_policy_applies_to_kinds_and_not_where_it_sets_what_the_type_does_not_have()
 }
 
 #[test]
-fn dead_letters_and_what_no_binding_takes_go_where_a_policy_says() {
+fn policies_set_the_dead_letter_and_alternate_exchanges() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), declare("dead", ""), declare("more", ""), exchange("x", "fanout", "")]);
     story.say(1, 1, [bind("more", "x", "")]).administer([
@@ -229,9 +230,9 @@ fn dead_letters_and_what_no_binding_takes_go_where_a_policy_says() {
     "#]]);
 }
 
-/// The letter's parts that are written by then are dropped.
+/// The parts that have already been copied are discarded.
 #[test]
-fn a_large_letter_may_be_wanted_no_more() {
+fn clearing_the_policy_cancels_a_large_dead_letter_in_progress() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), declare("dead", "")]);
     let letters = [("dead-letter-exchange", text_value("")), ("dead-letter-routing-key", text_value("dead"))];
@@ -248,10 +249,10 @@ fn a_large_letter_may_be_wanted_no_more() {
 }
 
 #[test]
-fn a_queue_lives_as_long_as_policies_say_from_then_on() {
+fn queue_expiry_follows_policy_changes() {
     let mut story = story();
     story.say(1, 1, [declare("a", "")]).administer([policy("p", "", 0, &[("expires", number(100))])]).wait(60);
-    // The time begins anew with the change, and not with one that changes something else.
+    // Changing `expires` restarts the timer. Changing another key does not.
     story.administer([policy("p", "", 0, &[("expires", number(50))])]).wait(40);
     story.administer([policy("p", "", 0, &[("expires", number(50)), ("max-length", number(9))])]).skip().wait(10);
     story.expect(expect![[r#"
@@ -266,9 +267,9 @@ fn a_queue_lives_as_long_as_policies_say_from_then_on() {
     "#]]);
 }
 
-/// What is declared stays as it is; an argument counts before the policy.
+/// Policy changes do not affect existing queues, and an argument overrides the policy.
 #[test]
-fn how_a_queue_is_replicated_is_said_at_its_declare() {
+fn the_replication_mode_is_fixed_when_a_queue_is_declared() {
     let mut story = story();
     story.administer([policy("p", "", 0, &[("understudy-replicate", text_value("configuration"))])]).skip();
     let own = arguments(&[("x-understudy-replicate", text_value("none"))]);
@@ -290,7 +291,7 @@ fn how_a_queue_is_replicated_is_said_at_its_declare() {
 }
 
 #[test]
-fn a_consumer_has_as_long_as_a_policy_says() {
+fn a_policy_sets_the_consumer_timeout() {
     let mut story = story();
     story.administer([policy("p", "", 0, &[("consumer-timeout", number(60_000))])]);
     story.say(1, 1, [declare("a", ""), publish("a", "1"), consume("a", "c", "")]).skip();
@@ -303,7 +304,7 @@ fn a_consumer_has_as_long_as_a_policy_says() {
 }
 
 #[test]
-fn what_is_wrong_is_refused_and_in_another_virtual_host_nothing_matches() {
+fn invalid_policies_are_refused_and_policies_match_only_in_their_vhost() {
     let mut story = story();
     story.administer([
         policy("p", "(", 0, &[("max-length", number(1))]),
@@ -335,9 +336,9 @@ fn what_is_wrong_is_refused_and_in_another_virtual_host_nothing_matches() {
     assert!(story.take_text().contains("get-ok 1: '1'"));
 }
 
-/// Case: a replica that starts from a base, or from a checkpoint, has the policies before what they are for.
+/// A replica that loads a snapshot or a checkpoint gets the policies before the objects that they apply to.
 #[test]
-fn a_base_brings_them_and_a_scrub_compares_them() {
+fn a_snapshot_includes_policies_and_a_scrub_compares_them() {
     let mut story = story();
     story.administer([
         add_vhost("shop"),
@@ -351,7 +352,7 @@ fn a_base_brings_them_and_a_scrub_compares_them() {
     assert_eq!(copy.replicated_text(), story.core.replicated_text());
     assert!(copy.replicated_text().contains("max-length"), "{}", copy.replicated_text());
     copy.assert_consistent();
-    // The rules are there too: the copy's messages expire, and its queue is as short.
+    // The policies are in effect on the copy: its messages expire, and its queue has the same length limit.
     let mut next = story.successor(promoted(copy));
     next.commit().skip().say(1, 1, publishes("q", 2..=4)).commit();
     next.wait(1000).commit();
@@ -373,7 +374,7 @@ fn a_base_brings_them_and_a_scrub_compares_them() {
     let mut same = story.replica();
     same.apply(index, &scrub).unwrap();
     assert_eq!(same.take_difference(), None);
-    // One that has another priority.
+    // The scrub detects a replica whose policies have different priorities.
     let mut other = Core::new(4);
     for (at, record) in &story.log {
         let mut record = record.clone();

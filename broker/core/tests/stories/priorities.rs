@@ -1,4 +1,4 @@
-//! Which consumer of a queue is preferred: by `x-priority`, or the one that is active alone.
+//! Consumer priorities (`x-priority`) and single active consumers.
 
 use expect_test::expect;
 use understudy_core::Command;
@@ -20,9 +20,9 @@ fn single_active(name: &str) -> Command {
     declare_with(name, "", arguments(&[("x-single-active-consumer", FieldValue::Bool(true))]))
 }
 
-/// Those of a lower priority get what the higher ones cannot take; consumers of one priority take turns.
+/// A consumer gets messages only while those of higher priority are full. Consumers of equal priority take turns.
 #[test]
-fn the_highest_priority_that_may_take_messages_gets_them() {
+fn messages_go_to_the_highest_priority_consumer_with_room() {
     story()
         .say(1, 1, [declare("a", ""), qos(2, false)])
         .say(1, 1, [consume("a", "plain", ""), with_priority("a", "high", 5), with_priority("a", "low", -1)])
@@ -43,7 +43,7 @@ fn the_highest_priority_that_may_take_messages_gets_them() {
             1/1 > deliver 3 to plain: '5'
             1/1 > deliver 4 to plain: '6'
         "#]])
-        // Both take again, and are before the one that is in the middle of its turn.
+        // The two acks make room at `high`, which again takes precedence over the lower priorities.
         .say(1, 1, [ack(1), ack(2)])
         .say(3, 1, [publish("a", "7"), publish("a", "8"), publish("a", "9")])
         .expect(expect![[r#"
@@ -58,7 +58,7 @@ fn the_highest_priority_that_may_take_messages_gets_them() {
 }
 
 #[test]
-fn one_consumer_is_active_until_it_goes_and_then_the_next() {
+fn the_next_consumer_becomes_active_when_the_active_one_leaves() {
     story()
         .say(1, 1, [single_active("a"), consume("a", "x", ""), consume("a", "y", "")])
         .say(2, 1, [with_priority("a", "z", 1), publish("a", "1"), publish("a", "2")])
@@ -73,7 +73,7 @@ fn one_consumer_is_active_until_it_goes_and_then_the_next() {
             1/1 > deliver 1 to x: '1'
             1/1 > deliver 2 to x: '2'
         "#]])
-        // The next one waits until its deliveries are settled.
+        // The next consumer waits until the cancelled consumer's deliveries are settled.
         .say(1, 1, [cancel("x"), publish("a", "3")])
         .expect(expect![[r#"
             log 4 publish '3' to #1
@@ -93,7 +93,7 @@ fn one_consumer_is_active_until_it_goes_and_then_the_next() {
         "#]]);
 }
 
-/// The next one's consume-ok is not out yet.
+/// The next consumer's `consume-ok` is still waiting for a commit.
 #[test]
 fn the_next_active_consumer_begins_after_its_consume_ok() {
     uncommitted_story()
@@ -117,9 +117,9 @@ fn the_next_active_consumer_begins_after_its_consume_ok() {
         "#]]);
 }
 
-/// Who ends is out of turn, whoever's it was; the others' turns are as they were.
+/// A cancelled consumer leaves the rotation, whether or not it was next. The others keep their order.
 #[test]
-fn turns_go_on_when_consumers_end() {
+fn round_robin_order_is_kept_when_consumers_are_cancelled() {
     story()
         .say(1, 1, [declare("a", "")])
         .say(1, 1, ["1", "2", "3", "4"].map(|tag| with_priority("a", tag, 7)))

@@ -1,6 +1,6 @@
-//! Histories nobody thought of. Whatever clients send, nothing panics, the books agree, and every replica ends in the same
-//! state: one that applied all records, one that started over from a sync point in the middle of it, and one that recovered
-//! from a checkpoint; whatever leaves memory meanwhile, and however late it is read back.
+//! Property tests with random histories. No client input may cause a panic or inconsistent accounting. Every replica
+//! must end in the same state, whether it applied all records, did a full resync midway or recovered from a checkpoint.
+//! This holds regardless of evictions and of how late loads complete.
 
 mod events;
 
@@ -25,18 +25,18 @@ fn said(message: &Message) -> (Bytes, Bytes) {
     (message.body.to_contiguous(), message.properties.clone())
 }
 
-/// A replica that is starting over, and what is on its way to it.
+/// A replica in a full resync, and the data in flight to it.
 struct Sync {
     replica: Core,
     sync_point: Index,
-    /// Queues whose backlog is not sent in full, with the place where it goes on.
+    /// Queues whose backlog is not completely sent, each with the cursor at which to continue.
     to_read: Vec<(QueueId, BacklogCursor)>,
-    /// Parts that no message had claimed at the sync point; they are read like a queue's backlog, of queue 0.
+    /// Parts that were unclaimed at the snapshot position. They are read as the backlog of queue 0.
     unclaimed: Arc<[PartRef]>,
     pieces: VecDeque<BasePiece>,
     records: VecDeque<(Index, Record)>,
     topology_received: bool,
-    /// The last record when the backlog was read last: the base shows effects up to there.
+    /// The last record at the latest backlog read. The snapshot may reflect records up to this index.
     floor: Index,
     ended: bool,
     /// Parts that the replica's log has.
@@ -46,7 +46,7 @@ struct Sync {
 const UNCLAIMED: QueueId = QueueId(Index(0));
 
 impl Sync {
-    /// `own`: for this very replica.
+    /// With `own`, the snapshot is for the primary's own store and includes unreplicated state.
     fn start(core: &mut Core, own: bool) -> Self {
         let sync_point = core.begin_sync();
         let start =
@@ -199,12 +199,12 @@ impl Checkpoint {
         }
     }
 
-    /// What a restart makes of it: the checkpoint, then the log.
+    /// Recovers as a restart does: loads the checkpoint, then replays the log.
     fn recover(mut self, core: &mut Core, sending: &[Arc<Message>]) -> Core {
         while !self.to_read.is_empty() {
             self.take_slice(core, 3);
         }
-        // What it does not name is gone with the segments before the sync point.
+        // Parts that are neither in the checkpoint nor pinned are deleted with the segments before its position.
         let mut live: BTreeSet<Index> = parts_named_by(&self.pieces).collect();
         live.extend(core.pinned_parts().iter().map(|part| part.index));
         let needed = sending.iter().flat_map(|message| parts_of(message));
@@ -224,15 +224,15 @@ impl Checkpoint {
 
 struct World {
     core: Core,
-    /// A follower.
+    /// A backup.
     plain: Core,
-    /// What the primary's own log gives again.
+    /// The state that results from replaying the primary's own log.
     own: Core,
     sync: Option<Sync>,
     checkpoint: Option<Checkpoint>,
     scrub: ScrubPass,
     store: Store,
-    /// Asked for and not answered; one for each queue at most.
+    /// Pending loads, at most one for each queue.
     loads: Vec<Load>,
     part_loads: Vec<PartLoad>,
     committed: Index,
@@ -240,12 +240,13 @@ struct World {
     published: u64,
     /// Large messages that are on their way to clients.
     sending: Vec<Arc<Message>>,
-    /// By body, each of which is unique, and properties, which say how it died.
+    /// Message indexes by body and properties. Each publish has a unique body, and its dead letters differ in their
+    /// properties.
     indexes: HashMap<(Bytes, Bytes), Index>,
-    /// Of each message of a transaction.
+    /// For each staged message, the index of the record that commits its transaction.
     decisions: HashMap<Index, Index>,
     staged: Vec<Index>,
-    /// Everything written and told, in order.
+    /// All records, effects and loads, in order.
     story: Vec<String>,
     /// Each is read one item per event.
     topologies: Vec<SlicedTopology>,
@@ -325,7 +326,7 @@ impl World {
             }
             Event::EndStep => _ = self.core.deliver(&mut out),
             Event::StartSync => {
-                // Everything applied so far is what the sync point shows.
+                // The snapshot includes every record applied so far.
                 self.drain(std::mem::take(&mut out));
                 self.finish_sync();
                 self.sync = Some(Sync::start(&mut self.core, false));
@@ -472,7 +473,7 @@ impl World {
         }
     }
 
-    /// A whole pass finds no difference.
+    /// Asserts that a full scrub pass finds no divergence.
     fn scrub_all(&mut self, mut replica: Core) {
         let (mut pass, mut out) = (self.core.begin_scrub(), Outputs::default());
         while self.core.scrub(&mut pass, 3, &mut out).is_some() {}
@@ -481,7 +482,7 @@ impl World {
         self.drain(out);
     }
 
-    /// Whoever waits for a message gets it.
+    /// Commits and answers loads until none are pending.
     fn settle_loads(&mut self) {
         for _ in 0..10_000 {
             let last = self.core.last_index();
@@ -537,7 +538,7 @@ proptest! {
         prop_assert_eq!(world.plain.digest(), world.core.digest());
         prop_assert_eq!(world.own.own_text(), world.core.own_text());
         world.plain.assert_consistent();
-        // When all clients are gone nothing is held back.
+        // Once all connections are closed, their resources are released.
         (1..4).for_each(|connection| world.happen(Event::CloseConnection(connection)));
         world.settle_loads();
         let stats = world.core.stats();
@@ -558,7 +559,7 @@ proptest! {
         }
     }
 
-    /// Whatever differs is found within one pass.
+    /// One scrub pass must detect any divergence.
     #[test]
     fn a_replica_whose_state_differs_in_one_place_is_found(
         events in proptest::collection::vec(event(), 1..150),
@@ -576,7 +577,7 @@ proptest! {
         }
     }
 
-    /// One seed replays a whole cluster only if no hash map's order shows.
+    /// A simulated cluster is reproducible from its seed only if no output depends on the order of a hash map.
     #[test]
     fn the_same_history_gives_the_same_records_and_effects(events in proptest::collection::vec(event(), 1..100)) {
         let stories = [events.clone(), events].map(|events| {

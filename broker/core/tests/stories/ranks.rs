@@ -27,7 +27,7 @@ fn mixed() -> Vec<Command> {
 }
 
 #[test]
-fn the_highest_priority_comes_first_and_the_oldest_of_it() {
+fn messages_are_delivered_by_priority_and_then_oldest_first() {
     story()
         .say(1, 1, [ranked("a", &[])])
         .say(1, 1, mixed())
@@ -75,9 +75,9 @@ fn priorities_are_the_same_on_every_replica() {
     }
 }
 
-/// What is read back is what comes next, whatever is on the other lanes.
+/// Loads follow the delivery order across all priorities.
 #[test]
-fn what_has_left_memory_comes_in_the_same_order() {
+fn evicted_messages_are_delivered_in_the_same_order() {
     story()
         .say(1, 1, [ranked("a", &[])])
         .say(1, 1, mixed())
@@ -104,9 +104,9 @@ fn what_has_left_memory_comes_in_the_same_order() {
         "#]]);
 }
 
-/// Unlike in RabbitMQ, where what is most urgent would go first.
+/// RabbitMQ would drop the messages of the highest priority first.
 #[test]
-fn the_least_urgent_go_from_a_full_queue() {
+fn a_full_queue_drops_the_lowest_priority_first() {
     story().say(1, 1, [ranked("a", &[("x-max-length", FieldValue::I32(3))])]).skip().say(1, 1, mixed()).expect(
         expect![[r#"
             log 2 publish 'none' to #1
@@ -121,7 +121,7 @@ fn the_least_urgent_go_from_a_full_queue() {
 }
 
 #[test]
-fn a_purge_takes_all_priorities_but_what_is_delivered() {
+fn a_purge_removes_all_priorities_and_keeps_unacknowledged_messages() {
     let mut story = story();
     story
         .say(1, 1, [ranked("a", &[])])

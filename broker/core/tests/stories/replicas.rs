@@ -1,4 +1,4 @@
-//! Replicas: by records, by a sync point, and as the next primary.
+//! Replicas: applying records, loading a snapshot, and promotion to primary.
 
 use bytes::Bytes;
 use expect_test::expect;
@@ -15,8 +15,7 @@ pub(crate) fn start(sync_point: Index) -> BasePiece {
     BasePiece::Start { sync_point: position(sync_point), epochs: vec![], in_sync: vec![] }
 }
 
-/// Of a message that is in memory.
-/// All of them small, so each item is a message.
+/// The messages of a chunk, and whether it is the last chunk. The messages must be small, so that no item is a part.
 pub(crate) fn messages(chunk: BacklogChunk) -> (Vec<BacklogMessage>, bool) {
     let messages = chunk.items.into_iter().map(|item| match item {
         BacklogItem::Message(message) => message,
@@ -79,7 +78,7 @@ fn without_delivery_marks_a_new_primary_flags_all_it_has_and_clears_exclusive_qu
 }
 
 #[test]
-fn a_promoted_replica_waits_for_the_commit_of_what_it_inherited() {
+fn a_promoted_replica_waits_for_the_commit_of_inherited_records() {
     let mut old = uncommitted_story();
     old.say(1, 1, [declare("a", ""), publish("a", "1")]);
     let mut new = old.successor(promoted(old.replica()));
@@ -92,7 +91,7 @@ fn a_promoted_replica_waits_for_the_commit_of_what_it_inherited() {
 }
 
 #[test]
-fn records_that_do_not_fit_are_refused_and_change_nothing() {
+fn inconsistent_records_are_refused_and_change_nothing() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), exchange("x", "fanout", ""), bind("a", "x", "")]);
     let mut core = story.replica();
@@ -123,7 +122,7 @@ fn records_that_do_not_fit_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn pieces_out_of_place_are_refused() {
+fn snapshot_pieces_out_of_order_are_refused() {
     let message = |index| BasePiece::Message {
         queue: QueueId(Index(1)),
         index: Index(index),
@@ -186,7 +185,7 @@ fn catch_up_mixes_the_backlog_with_live_records() {
     story.core.snapshot_topology().into_iter().for_each(|piece| replica.apply_base(piece).unwrap());
     replica.apply_base(BasePiece::TopologyEnd).unwrap();
 
-    // The first chunk is read, then the primary goes on, and all of that arrives before the chunk.
+    // The first chunk is read, and then the primary writes more records, which arrive before the chunk.
     let (newest, done) = messages(story.core.backlog_chunk(a, sync_point.next(), sync_point, 1000, 3));
     assert!(!done && newest.len() == 3);
     story.say(1, 1, [nack(5, false, true), ack(6), ack_to(2), publish_to("x", "", "7")]).say(2, 1, [purge("b")]);
@@ -213,7 +212,7 @@ fn catch_up_mixes_the_backlog_with_live_records() {
 }
 
 #[test]
-fn a_queue_deleted_during_catch_up_ignores_what_still_comes_for_it() {
+fn snapshot_pieces_for_a_queue_deleted_during_catch_up_are_ignored() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), publish("a", "1")]);
     let sync_point = story.core.begin_sync();
@@ -232,7 +231,8 @@ fn a_queue_deleted_during_catch_up_ignores_what_still_comes_for_it() {
     assert_eq!(replica.replicated_text(), story.core.replicated_text());
 }
 
-/// Returned by nack, reject, recover, a transaction and a channel's end, before a sync point, while it is read, and after it.
+/// The message is requeued by nack, reject, recover, a transaction and a channel close. This happens before the
+/// snapshot position, while the snapshot is being read, and afterwards.
 #[test]
 fn delivery_counts_survive_failover_restart_checkpoint_and_catch_up() {
     let mut story = story();
@@ -274,7 +274,7 @@ fn delivery_counts_survive_failover_restart_checkpoint_and_catch_up() {
 }
 
 #[test]
-fn the_shell_s_own_records_take_their_place() {
+fn a_record_appended_by_the_caller_gets_the_next_index() {
     let mut core = promoted(Core::new(1));
     let mut out = Outputs::default();
     assert_eq!(core.next_index(), Index(1));
@@ -283,9 +283,9 @@ fn the_shell_s_own_records_take_their_place() {
     assert_eq!(core.last_index(), Index(1));
 }
 
-/// A catch-up and a checkpoint, or two catch-ups.
+/// The readers can be a catch-up and a checkpoint, or two catch-ups.
 #[test]
-fn two_readers_of_one_sync_point_see_the_same_delivery_counts() {
+fn two_readers_of_one_snapshot_position_see_the_same_delivery_counts() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), publish("a", "1"), consume("a", "c", "")]);
     let sync_point = story.core.begin_sync();

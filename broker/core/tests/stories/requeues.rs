@@ -80,7 +80,7 @@ fn an_interruption_does_not_count() {
 }
 
 #[test]
-fn nothing_counts_that_a_link_or_an_administrators_request_returns() {
+fn requeues_by_a_link_or_an_administrative_request_do_not_count() {
     for holder in [LINK, ADMINISTRATOR, PULL] {
         for (case, release) in OWN_FAILURES.into_iter().chain(INTERRUPTIONS) {
             let mut story = held(holder, &limited(0));

@@ -1,4 +1,4 @@
-//! Scrubs: what is written down of a state, what is compared with it, and what is not.
+//! Scrubs: the digests that the primary logs, and when replicas compare their state with them.
 
 use bytes::Bytes;
 use expect_test::expect;
@@ -15,7 +15,7 @@ fn pass(core: &mut Core, max_messages: usize) -> Vec<(Index, Record)> {
     out.records
 }
 
-/// Two queues, a binding, an exchange, a message that came back, and a large one.
+/// Two queues, a binding, an exchange, a requeued message and a large message.
 fn some_state() -> Story {
     let mut story = story();
     story.say(1, 1, [declare("a", "durable"), declare("b", ""), exchange("x", "topic", ""), bind("b", "x", "k.#")]);
@@ -24,9 +24,9 @@ fn some_state() -> Story {
     story
 }
 
-/// The numbers are part of the log's format: a replica of another build makes the same ones.
+/// The digests are part of the log format, so every build must compute the same values.
 #[test]
-fn what_a_state_is_as_numbers() {
+fn the_digests_of_a_state_are_pinned() {
     let mut story = some_state();
     let text: String =
         pass(&mut story.core, 2).iter().map(|(index, record)| format!("{index} {record:#x?}\n")).collect();
@@ -83,11 +83,12 @@ fn what_a_state_is_as_numbers() {
 }
 
 #[test]
-fn a_replica_compares_only_once_it_shows_nothing_of_later_records() {
+fn a_replica_compares_digests_only_after_the_floor_of_its_snapshot() {
     let mut story = some_state();
     let sync_point = story.core.begin_sync();
     let mut base = checkpoint(&story.core, sync_point);
-    // The base is read when the second message has left: until the replica has applied that, it lacks a message.
+    // The snapshot is read after the second message was removed. The replica therefore appears to lack a message until
+    // it has applied the removal.
     let BasePiece::Held { messages, .. } =
         base.iter_mut().find(|piece| matches!(piece, BasePiece::Held { .. })).unwrap()
     else {
@@ -111,7 +112,7 @@ fn a_replica_compares_only_once_it_shows_nothing_of_later_records() {
     early.iter().chain(between).chain(&late).for_each(|(index, record)| replica.apply(*index, record).unwrap());
     assert_eq!(replica.take_difference(), None);
 
-    // With a floor that is too low the same replica would have found itself wrong.
+    // With a floor that is too low, the same replica reports a false divergence.
     base.pop();
     base.push(BasePiece::End { floor: sync_point });
     let mut replica = recovered(&base);
@@ -129,7 +130,7 @@ fn a_queue_that_a_replica_lacks_is_named() {
     let mut replica = Core::new(2);
     base.into_iter().for_each(|piece| replica.apply_base(piece).unwrap());
     let records = pass(&mut story.core, 9);
-    // The first record speaks of the queues' number, the second of the queue.
+    // The first record reveals the wrong number of queues, and the second identifies the queue.
     let found = records.iter().filter_map(|(index, record)| {
         replica.apply(*index, record).unwrap();
         replica.take_difference().map(|difference| difference.to_string() + "\n")
@@ -141,7 +142,7 @@ fn a_queue_that_a_replica_lacks_is_named() {
 }
 
 #[test]
-fn nothing_is_written_that_an_older_replica_does_not_know() {
+fn scrub_records_need_cluster_version_2() {
     let mut core = Core::new(1);
     let mut out = Outputs::default();
     core.append(epoch_start(), &mut out);
@@ -155,7 +156,7 @@ fn nothing_is_written_that_an_older_replica_does_not_know() {
 }
 
 #[test]
-fn a_pass_goes_on_over_queues_that_come_and_go() {
+fn a_pass_advances_in_slices_that_a_replica_can_verify() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), declare("b", ""), declare("c", "")]);
     (0..5).for_each(|_| _ = story.say(1, 1, [publish("a", ""), publish("c", "")]));
@@ -172,9 +173,9 @@ fn a_pass_goes_on_over_queues_that_come_and_go() {
     assert!(pass.progress() > half);
 }
 
-/// Changes one thing that a checkpoint says; `None` if there is nothing of the kind.
+/// Changes one detail of a checkpoint. Returns `None` if it has no item of the chosen kind.
 pub(crate) fn alter(pieces: &mut Vec<BasePiece>, whichever: usize) -> Option<()> {
-    // What a queue that is not replicated holds is compared with nobody's.
+    // The contents of unreplicated queues are not compared.
     let shared = |queue: &QueueId| {
         let spec = |piece: &BasePiece| matches!(piece, BasePiece::Queue { id, spec } if id == queue && spec.replicate == Replicate::All);
         pieces.iter().any(spec)

@@ -1,4 +1,4 @@
-//! Queues and exchanges of which the backups have less than all: what is written for whom, and what a failover leaves.
+//! Selective replication of queues and exchanges: which records backups receive, and which state survives a failover.
 
 use bytes::{Bytes, BytesMut};
 use expect_test::expect;
@@ -34,7 +34,7 @@ fn epoch_of(store: u128) -> Record {
     Record::EpochStart { primary, in_sync: Vec::new() }
 }
 
-/// The primary of an epoch, as the shell makes one.
+/// Starts an epoch and promotes `core`, as the node does.
 fn elected(mut core: Core, store: u128, log: &[(Index, Record)]) -> Story {
     let mut out = Outputs::default();
     core.set_cluster_version(2);
@@ -56,7 +56,7 @@ fn three_queues() -> Story {
     story
 }
 
-/// What its followers' log has.
+/// Takes the transcript, and formats its records as backups receive them.
 fn followed(story: &mut Story) -> String {
     let from = story.take_text().lines().filter(|line| line.starts_with("log ")).count();
     let records = &story.log[story.log.len() - from..];
@@ -110,7 +110,7 @@ fn records_text(log: &[(Index, Record)]) -> String {
 }
 
 #[test]
-fn another_store_s_primary_has_them_empty_or_not_at_all_and_so_has_everybody_then() {
+fn a_failover_empties_or_deletes_unreplicated_queues_on_every_replica() {
     let mut story = three_queues();
     story.say(1, 1, [exchange_as("y", "", "none"), exchange_as("z", "auto-delete", "configuration")]);
     story.say(1, 1, [bind("all", "y", ""), bind("conf", "z", ""), bind_exchange("y", "z", "")]);
@@ -138,7 +138,7 @@ fn another_store_s_primary_has_them_empty_or_not_at_all_and_so_has_everybody_the
         1/2 > get-ok 2: '1' redelivered, 1 left
         1/2 > get-ok 3: 'still bound', 0 left
     "#]]);
-    // The old primary follows: what only it had is gone there too.
+    // The old primary becomes a backup, and loses its unreplicated messages too.
     let mut old = story.own();
     assert_eq!(old.queues().iter().map(|(_, messages, _)| *messages).collect::<Vec<_>>(), [1, 1, 2]);
     next.log.iter().for_each(|(index, record)| old.apply(*index, &as_followed(record)).unwrap());
@@ -147,9 +147,9 @@ fn another_store_s_primary_has_them_empty_or_not_at_all_and_so_has_everybody_the
     old.assert_consistent();
 }
 
-/// From its log, and from a checkpoint.
+/// The primary restarts once from its log and once from a checkpoint.
 #[test]
-fn the_same_store_s_primary_still_has_them_if_no_other_was_between() {
+fn unreplicated_messages_survive_a_restart_unless_another_store_was_primary() {
     let mut story = three_queues();
     story.say(1, 1, [publish_to("x", "", "1"), publish("none", "2")]).commit();
     let checkpoint = checkpoint(&story.core, story.core.last_index());
@@ -160,7 +160,7 @@ fn the_same_store_s_primary_still_has_them_if_no_other_was_between() {
         let mut again = elected(core, 1, &log);
         assert_eq!(again.take_text(), format!("log {} epoch start\n", log.len() + 1));
         assert_eq!(again.core.queues().iter().map(|(_, messages, _)| *messages).collect::<Vec<_>>(), [1, 1, 2]);
-        // Between this epoch and the next another's: then they are gone.
+        // The messages are lost if another store is the primary in between.
         let mut core = again.own();
         let mut other = elected(again.replica(), 2, &[]);
         other.commit();
@@ -171,7 +171,7 @@ fn the_same_store_s_primary_still_has_them_if_no_other_was_between() {
 }
 
 #[test]
-fn transactions_are_one_decision_over_replicated_and_other_queues() {
+fn a_transaction_is_atomic_across_replicated_and_unreplicated_queues() {
     let mut story = three_queues();
     story.say(2, 1, [publish("none", "in"), publish("all", "in")]).commit();
     story.say(1, 1, [TxSelect, get("none", ""), get("all", "")]).skip();
@@ -213,7 +213,7 @@ fn transactions_are_one_decision_over_replicated_and_other_queues() {
 }
 
 #[test]
-fn a_follower_that_starts_over_gets_no_message_of_theirs_and_a_checkpoint_has_them_all() {
+fn unreplicated_messages_are_in_a_checkpoint_but_not_in_a_full_resync() {
     let mut story = three_queues();
     story.say(1, 1, [publish_to("x", "", "1"), publish("none", "2")]).commit();
     let sync_point = story.core.begin_sync();
@@ -242,7 +242,7 @@ fn a_follower_that_starts_over_gets_no_message_of_theirs_and_a_checkpoint_has_th
 }
 
 #[test]
-fn what_an_unreplicated_load_costs_the_network_is_next_to_nothing() {
+fn unreplicated_messages_cause_little_replication_traffic() {
     let mut story = three_queues();
     let before = story.log.len();
     let body = "x".repeat(1000);
@@ -259,7 +259,7 @@ fn what_an_unreplicated_load_costs_the_network_is_next_to_nothing() {
 }
 
 #[test]
-fn exclusive_queues_are_never_replicated_and_the_default_is_the_cluster_s() {
+fn exclusive_queues_are_never_replicated_and_others_use_the_cluster_default() {
     let mut story = elected(Core::new(1), 1, &[]);
     let spec = |story: &Story| match &story.log.last().unwrap().1 {
         Record::QueueDeclare(spec) => spec.replicate,
@@ -279,7 +279,7 @@ fn exclusive_queues_are_never_replicated_and_the_default_is_the_cluster_s() {
     assert_eq!(spec(&story), Replicate::Configuration);
     story.say(1, 1, [declare_as("c", "all")]);
     assert_eq!(spec(&story), Replicate::All);
-    // Who says nothing means the queue that is there, whatever the default was then.
+    // A declaration without the argument matches the existing queue, whichever default it was created with.
     story.commit().skip().say(1, 1, [declare("a", ""), declare("b", "")]).expect(expect![[r#"
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > queue.declare-ok b, 0 messages, 0 consumers
@@ -307,7 +307,7 @@ fn the_argument_is_checked_and_compared() {
 }
 
 #[test]
-fn nothing_of_it_is_written_before_every_replica_knows_it() {
+fn selective_replication_needs_cluster_version_2() {
     let mut core = Core::new(1);
     core.promote(&mut Outputs::default());
     core.set_default_replication(Replicate::Nothing);

@@ -1,4 +1,4 @@
-//! What a session's client may not do. `broker/session/tests` has the conversations of well-behaved ones.
+//! Restrictions on the client of a session. `broker/session/tests` covers well-behaved clients.
 
 use expect_test::expect;
 use understudy_core::{

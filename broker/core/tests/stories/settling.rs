@@ -1,4 +1,4 @@
-//! What clients say about their deliveries, and what comes back when they say nothing.
+//! Acknowledgements, rejections, and the requeuing of unacknowledged deliveries.
 
 use expect_test::expect;
 use understudy_core::Command;
@@ -25,7 +25,7 @@ fn acks_of_a_step_become_one_record_for_each_queue() {
     "#]]);
 }
 
-/// Case T8: the same message, its original place, redelivered.
+/// Case T8: the same message returns to its original position, and is flagged as redelivered.
 #[test]
 fn a_requeued_message_keeps_its_place() {
     story()
@@ -46,7 +46,7 @@ fn a_requeued_message_keeps_its_place() {
 }
 
 #[test]
-fn a_requeue_and_a_get_in_one_step_find_each_other() {
+fn a_get_finds_a_message_requeued_in_the_same_step() {
     story()
         .say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2"), get("a", "")])
         .skip()
@@ -59,7 +59,7 @@ fn a_requeue_and_a_get_in_one_step_find_each_other() {
 }
 
 #[test]
-fn unknown_and_repeated_tags_close_the_channel_and_give_everything_back() {
+fn unknown_and_repeated_tags_close_the_channel_and_requeue_its_deliveries() {
     let mut story = with_deliveries();
     story.say(1, 1, [ack(2), ack(2)]).expect(expect![[r#"
         log 9 dequeue 5 from #1
@@ -78,9 +78,9 @@ fn unknown_and_repeated_tags_close_the_channel_and_give_everything_back() {
     "#]]);
 }
 
-/// Cases H9 and T12: what a lost client held is delivered again, marked.
+/// Cases H9 and T12: the messages are flagged as redelivered.
 #[test]
-fn what_a_lost_connection_held_is_redelivered_to_others() {
+fn unacknowledged_messages_of_a_lost_connection_are_redelivered_to_others() {
     let mut story = with_deliveries();
     story.say(1, 1, [ack(1)]).close_connection(1).expect(expect![[r#"
         log 9 dequeue 3 from #1
@@ -96,7 +96,7 @@ fn what_a_lost_connection_held_is_redelivered_to_others() {
 }
 
 #[test]
-fn recover_gives_everything_back_and_without_requeue_it_is_not_implemented() {
+fn recover_requeues_everything_and_is_not_implemented_without_requeue() {
     let mut story = with_deliveries();
     story.say(1, 1, [ack_to(4), Command::BasicRecover { requeue: true }]).expect(expect![[r#"
         log 9 dequeue 3 5 7 from #1
@@ -129,7 +129,7 @@ fn recover_async_is_recover_without_an_answer() {
 }
 
 #[test]
-fn nothing_is_held_back_by_a_reject_without_requeue() {
+fn a_reject_without_requeue_frees_the_messages() {
     let mut story = with_deliveries();
     story.say(1, 1, [nack(0, true, false)]).expect(expect![[r#"
         log 9 dequeue 3 5 7 from #1
@@ -138,7 +138,7 @@ fn nothing_is_held_back_by_a_reject_without_requeue() {
     assert_eq!(story.core.message_bytes(), 0);
 }
 
-/// A delivery that nobody acknowledges goes to somebody else in the end.
+/// The consumer timeout makes an unacknowledged message available to other consumers again.
 #[test]
 fn a_channel_that_holds_a_delivery_for_too_long_is_closed() {
     let mut story = story();
@@ -151,7 +151,7 @@ fn a_channel_that_holds_a_delivery_for_too_long_is_closed() {
         .say(2, 1, [qos(1, false), consume("a", "c", "")])
         .say(3, 1, [qos(1, false), consume("b", "d", "")])
         .skip()
-        // One that is at work holds none for long, and each later one has its own time.
+        // Each delivery has its own deadline, so a consumer that keeps acknowledging does not time out.
         .wait(50_000)
         .expect(expect![[r#"
             log 7 requeue 6 in #2

@@ -1,4 +1,4 @@
-//! The memory of virtual hosts: what is counted, who waits, and how each wait ends.
+//! The memory of virtual hosts: how it is counted, which clients are blocked, and how they are unblocked.
 
 use std::iter::repeat_n;
 

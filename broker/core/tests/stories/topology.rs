@@ -1,4 +1,4 @@
-//! Exchanges, queues, bindings, and where messages go.
+//! Exchanges, queues, bindings and routing.
 
 use bytes::Bytes;
 use expect_test::expect;
@@ -9,7 +9,7 @@ use understudy_record::Record;
 use crate::harness::*;
 
 #[test]
-fn a_reply_waits_for_the_record_it_follows_from_and_for_the_replies_before_it() {
+fn a_reply_waits_for_the_commit_of_its_record_and_for_earlier_replies() {
     uncommitted_story()
         .say(1, 1, [declare("a", "durable"), declare("a", "durable passive"), qos(10, false), declare("b", "")])
         .expect(expect![[r#"
@@ -28,7 +28,7 @@ fn a_reply_waits_for_the_record_it_follows_from_and_for_the_replies_before_it() 
             committed 2, confirmable 0
             1/1 > queue.declare-ok b, 0 messages, 0 consumers
         "#]])
-        // Another channel sees an object only once it is committed; what needs no record is told at once.
+        // Another channel sees an object only once it is committed. A command that needs no record is answered at once.
         .say(2, 1, [qos(1, false), declare("c", "")])
         .say(3, 1, [exchange("x", "fanout", ""), exchange("x", "fanout", "passive")])
         .say(4, 1, [exchange("x", "fanout", "passive")])
@@ -48,7 +48,7 @@ fn a_reply_waits_for_the_record_it_follows_from_and_for_the_replies_before_it() 
 }
 
 #[test]
-fn no_wait_is_silent_and_errors_are_not() {
+fn no_wait_suppresses_replies_but_not_errors() {
     story()
         .say(1, 1, [declare("a", "no-wait"), exchange("x", "topic", "no-wait"), declare("a", "passive no-wait")])
         .say(1, 1, [declare("missing", "passive no-wait")])
@@ -77,7 +77,7 @@ fn server_named_queues_and_the_empty_name() {
 }
 
 #[test]
-fn the_seed_names_the_queue() {
+fn generated_queue_names_depend_on_the_seed() {
     let name = |seed| {
         let mut story = Story::with(promoted(understudy_core::Core::new(seed)));
         story.say(1, 1, [declare("", "")]);
@@ -90,7 +90,7 @@ fn the_seed_names_the_queue() {
 }
 
 #[test]
-fn exchanges_route_as_their_kind_says() {
+fn exchanges_route_according_to_their_type() {
     let mut story = story();
     story
         .say(1, 1, [declare("a", ""), declare("b", ""), declare("c", "")])
@@ -166,7 +166,7 @@ fn exchanges_bind_to_exchanges_and_cycles_end() {
 }
 
 #[test]
-fn a_binding_made_twice_is_one_and_goes_once() {
+fn bind_and_unbind_are_idempotent() {
     story()
         .say(1, 1, [declare("a", ""), bind("a", "amq.direct", "k"), bind("a", "amq.direct", "k")])
         .say(1, 1, [unbind("a", "amq.direct", "k"), unbind("a", "amq.direct", "k"), publish_to("amq.direct", "k", "x")])
@@ -185,9 +185,9 @@ fn a_binding_made_twice_is_one_and_goes_once() {
         "#]]);
 }
 
-/// Clients that keep arguments in a map write them in another order each time.
+/// Clients that keep arguments in a map may send them in a different order each time.
 #[test]
-fn the_order_of_a_binding_s_arguments_says_nothing() {
+fn the_order_of_binding_arguments_is_ignored() {
     let (a, b, all) = (("a", text_value("1")), ("b", text_value("2")), ("x-match", text_value("all")));
     let unbind = Command::QueueUnbind {
         queue: short("q"),
@@ -211,7 +211,7 @@ fn the_order_of_a_binding_s_arguments_says_nothing() {
 }
 
 #[test]
-fn deleting_what_does_not_exist_succeeds() {
+fn deleting_a_missing_queue_or_exchange_succeeds() {
     story()
         .say(1, 1, [delete("missing", ""), delete_exchange("missing", ""), delete("missing", "if-empty if-unused")])
         .expect(expect![[r#"
@@ -222,7 +222,7 @@ fn deleting_what_does_not_exist_succeeds() {
 }
 
 #[test]
-fn an_auto_delete_exchange_goes_with_its_last_binding_and_takes_the_next() {
+fn removing_the_last_binding_deletes_auto_delete_exchanges_in_a_cascade() {
     story()
         .say(1, 1, [exchange("x", "fanout", "auto-delete"), exchange("y", "fanout", "auto-delete"), declare("a", "")])
         .say(1, 1, [bind_exchange("y", "x", ""), bind("a", "y", ""), bind("a", "y", "2")])
@@ -240,7 +240,7 @@ fn an_auto_delete_exchange_goes_with_its_last_binding_and_takes_the_next() {
 }
 
 #[test]
-fn an_auto_delete_queue_goes_with_its_last_consumer_and_not_before_its_first() {
+fn an_auto_delete_queue_is_deleted_only_when_its_last_consumer_leaves() {
     story()
         .say(1, 1, [declare("a", "auto-delete"), declare("b", "auto-delete"), consume("a", "1", "")])
         .say(2, 1, [consume("a", "2", ""), consume("b", "b", "")])
@@ -256,12 +256,12 @@ fn an_auto_delete_queue_goes_with_its_last_consumer_and_not_before_its_first() {
         "#]]);
 }
 
-/// Case P8: an exclusive queue is its connection's alone and goes with it.
+/// Case P8: an exclusive queue belongs to one connection, and is deleted when that connection closes.
 #[test]
 fn an_exclusive_queue_is_locked_to_others_until_its_connection_ends() {
     let mut story = story();
     story.say(1, 1, [declare("mine", "exclusive durable"), bind("mine", "amq.fanout", "")]).skip();
-    // What is not bound can be unbound by anyone.
+    // Removing a binding that does not exist succeeds on any connection.
     story.say(2, 1, [unbind("mine", "amq.direct", "")]).expect(expect![[r#"
         2/1 > queue.unbind-ok
     "#]]);
@@ -297,7 +297,7 @@ fn an_exclusive_queue_is_locked_to_others_until_its_connection_ends() {
 }
 
 #[test]
-fn a_connection_s_exclusive_queue_can_be_used_by_it_and_published_to_by_all() {
+fn an_exclusive_queue_serves_its_connection_and_accepts_publishes_from_others() {
     story()
         .say(1, 1, [declare("mine", "exclusive")])
         .say(1, 2, [declare("mine", "exclusive"), consume("mine", "c", "no-ack")])
@@ -314,7 +314,7 @@ fn a_connection_s_exclusive_queue_can_be_used_by_it_and_published_to_by_all() {
 }
 
 #[test]
-fn persistent_is_what_asks_for_it_and_reaches_a_durable_queue() {
+fn persistence_needs_delivery_mode_2_and_a_durable_queue() {
     story()
         .say(1, 1, [declare("durable", "durable"), declare("transient", "")])
         .skip()
@@ -336,7 +336,7 @@ fn the_longest_name_and_the_empty_body() {
 }
 
 #[test]
-fn purge_takes_the_ready_and_spares_the_delivered() {
+fn purge_removes_ready_messages_and_keeps_unacknowledged_ones() {
     story()
         .say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2"), publish("a", "3")])
         .say(1, 1, [qos(1, false), consume("a", "c", "")])
@@ -355,7 +355,7 @@ fn purge_takes_the_ready_and_spares_the_delivered() {
 }
 
 #[test]
-fn delete_minds_its_conditions() {
+fn delete_enforces_if_empty_and_if_unused() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), publish("a", "1"), exchange("x", "fanout", ""), bind("a", "x", "")]).skip();
     story.say(2, 1, [delete("a", "if-empty")]).say(2, 1, [delete_exchange("x", "if-unused")]);
@@ -414,9 +414,9 @@ fn with_alternate(name: &str, kind: &str, alternate: &str) -> Command {
     Command::ExchangeDeclare { name, kind, passive, durable, auto_delete, internal, no_wait, arguments }
 }
 
-/// Each exchange on a message's way has its own alternate; one that is not there, or that was visited, takes nothing.
+/// Each exchange on a message's route uses its own alternate. A missing or already visited alternate is skipped.
 #[test]
-fn what_no_binding_takes_goes_to_the_alternate_exchange() {
+fn unroutable_messages_go_to_the_alternate_exchange() {
     story()
         .say(1, 1, [with_alternate("x", "direct", "y"), with_alternate("y", "topic", "x")])
         .say(1, 1, [declare("a", ""), bind("a", "x", "a"), declare("b", ""), bind("b", "y", "b.#")])
@@ -441,7 +441,7 @@ fn what_no_binding_takes_goes_to_the_alternate_exchange() {
 }
 
 #[test]
-fn copies_go_where_their_keys_lead_and_nobody_sees_the_blind_ones() {
+fn cc_and_bcc_keys_are_routed_and_the_bcc_header_is_removed() {
     let list = |keys: &[&str]| FieldValue::Array(keys.iter().map(|key| text_value(key)).collect());
     let to = |cc: FieldValue, bcc: FieldValue| BasicProperties {
         headers: Some(FieldTable::new().with("CC", cc).with("BCC", bcc)),

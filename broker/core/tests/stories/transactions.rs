@@ -1,4 +1,4 @@
-//! Transactions: all of it or nothing, for clients, for replicas, and for whoever comes after a crash.
+//! Transactions are atomic for clients, on replicas and across crashes.
 
 use expect_test::expect;
 use understudy_core::Command::{ChannelClose, TxCommit, TxRollback, TxSelect};
@@ -21,7 +21,7 @@ fn in_transaction() -> Story {
 }
 
 #[test]
-fn what_is_published_comes_with_the_commit_and_all_at_once() {
+fn publishes_become_visible_together_at_the_commit() {
     let mut story = uncommitted_story();
     story.say(1, 1, [declare("a", ""), declare("b", "durable"), TxSelect]);
     story.say(2, 1, [consume("a", "c", ""), get("b", "")]).commit().skip();
@@ -32,9 +32,9 @@ fn what_is_published_comes_with_the_commit_and_all_at_once() {
         log 5 staged '3' for #1
         log 6 transaction of 3 staged
     "#]]);
-    // A get finds what is published and not committed, and waits for it.
+    // A get finds a message whose record is not committed yet, and waits for it.
     story.say(2, 1, [get("b", "")]).expect(expect![[""]]);
-    // Not even the commit of most of its records shows anything.
+    // Nothing is visible until the transaction's last record is committed.
     story.commit_to(5, 5).expect(expect![[r#"
         committed 5, confirmable 5
     "#]]);
@@ -67,7 +67,7 @@ fn the_next_transaction_begins_with_the_commit() {
 }
 
 #[test]
-fn a_rollback_drops_what_was_published_and_takes_back_what_was_settled() {
+fn a_rollback_discards_publishes_and_undoes_settlements() {
     let mut story = in_transaction();
     story.say(2, 1, (1..=4).map(|n| publish("a", &n.to_string())));
     story.say(1, 1, [qos(4, false), consume("a", "c", "")]).skip();
@@ -76,7 +76,7 @@ fn a_rollback_drops_what_was_published_and_takes_back_what_was_settled() {
         .expect(expect![[r#"
             log 7 part 'part'
         "#]]);
-    // A delivery is settled once, in a transaction too, and is as unacknowledged as before when it is rolled back.
+    // A delivery can be settled only once, even in a transaction, but a rollback makes it unacknowledged again.
     story.say(1, 1, [TxRollback]).expect(expect![[r#"
         log 8 discard 7
         1/1 > tx.rollback-ok
@@ -120,7 +120,7 @@ fn a_delivery_is_settled_once_and_recover_leaves_settled_ones_alone() {
         1/1 > deliver 4 to c: '2' redelivered x1
         1/1 > deliver 5 to c: '3' redelivered x1
     "#]]);
-    // The channel's end rolls back: all of it is somebody's again.
+    // Closing the channel rolls the transaction back and requeues all its deliveries.
     story.say(1, 1, [publish("b", "lost"), ack(1)]).expect(expect![[r#"
         log 7 requeue 4 5 3 in #1
         1/1 > channel.close 406 PRECONDITION_FAILED - unknown delivery tag 1 (60,80)
@@ -132,7 +132,7 @@ fn a_delivery_is_settled_once_and_recover_leaves_settled_ones_alone() {
 }
 
 #[test]
-fn a_connection_s_end_rolls_back() {
+fn closing_the_connection_rolls_back() {
     let mut story = in_transaction();
     story.say(1, 1, [publish("a", "1"), part("part"), publish("a", "2"), part("cut off")]).close_connection(1);
     story.expect(expect![[r#"
@@ -144,9 +144,9 @@ fn a_connection_s_end_rolls_back() {
     assert_eq!(story.core.transaction_bytes(), 0);
 }
 
-/// As RabbitMQ: the route is that of the publish, less what has gone since.
+/// As in RabbitMQ, a message goes to the queues that matched at its publish, except those deleted since then.
 #[test]
-fn routing_and_its_refusals_are_the_publish_s_and_returns_the_commit_s() {
+fn routing_happens_at_the_publish_and_returns_are_sent_at_the_commit() {
     let mut story = in_transaction();
     story.say(1, 1, [publish_to("x", "", "nowhere")]).expect(expect![[r#"
         1/1 > channel.close 404 NOT_FOUND - no exchange 'x' in vhost '/' (60,40)
@@ -161,9 +161,10 @@ fn routing_and_its_refusals_are_the_publish_s_and_returns_the_commit_s() {
     "#]]);
 }
 
-/// What went with its queue is no part of the commit any more, and `persistent` is what reaches a durable queue then.
+/// The commit omits the acks and copies for a deleted queue. A message stays persistent only if it still reaches a
+/// durable queue.
 #[test]
-fn queues_that_go_before_the_commit_take_their_share_along() {
+fn a_commit_omits_queues_that_were_deleted_before_it() {
     let mut story = in_transaction();
     story.say(2, 1, [exchange("x", "fanout", ""), bind("a", "x", ""), bind("b", "x", ""), publish("b", "old")]);
     story.say(1, 1, [get("b", "")]);
@@ -177,9 +178,9 @@ fn queues_that_go_before_the_commit_take_their_share_along() {
     "#]]);
 }
 
-/// It must not be told before the topology by which nobody takes it can no longer be undone.
+/// `commit-ok` must wait until a failover can no longer undo the topology that made the message unroutable.
 #[test]
-fn a_commit_of_what_nobody_takes_waits_for_the_topology() {
+fn a_commit_of_unroutable_messages_waits_for_the_topology() {
     let mut story = uncommitted_story();
     story.say(1, 1, [declare("a", ""), TxSelect, publish("nowhere", "1"), TxCommit]);
     story.commit_to(1, 0).expect(expect![[r#"
@@ -195,7 +196,7 @@ fn a_commit_of_what_nobody_takes_waits_for_the_topology() {
 }
 
 #[test]
-fn modes_exclude_each_other_and_there_is_nothing_to_commit_without_one() {
+fn tx_and_confirm_modes_are_exclusive_and_commit_needs_tx_mode() {
     let mut story = story();
     story.say(1, 1, [select(), TxSelect]).say(1, 2, [TxSelect, TxSelect, select()]);
     story.say(1, 3, [TxCommit]).say(1, 4, [TxRollback]).expect(expect![[r#"
@@ -210,7 +211,7 @@ fn modes_exclude_each_other_and_there_is_nothing_to_commit_without_one() {
 }
 
 #[test]
-fn no_transaction_is_written_before_every_replica_knows_them() {
+fn transactions_need_cluster_version_2() {
     let mut core = Core::new(1);
     core.promote(&mut Outputs::default());
     let mut story = Story::with(core);
@@ -233,7 +234,7 @@ fn publish_bytes(queue: &str, body: &Body) -> Command {
 }
 
 #[test]
-fn a_transaction_is_bounded_in_messages_and_bytes_and_so_are_all_together() {
+fn transactions_are_limited_individually_and_in_total() {
     let mut story = in_transaction();
     let many = std::iter::repeat_n(publish("a", ""), MAX_TRANSACTION_MESSAGES);
     story.say(1, 1, many.chain([TxCommit]));
@@ -247,7 +248,7 @@ fn a_transaction_is_bounded_in_messages_and_bytes_and_so_are_all_together() {
         1/1 > channel.close 406 PRECONDITION_FAILED - transaction too large: at most 32768 messages and 16 MiB can wait for one commit; commit more often (60,40)
     "#]]);
     assert_eq!(story.core.transaction_bytes(), 0);
-    // Nobody's own is too large, and together they are: whoever comes last is refused, and the others commit.
+    // Each transaction is within its limit, but their total is not. The last one is refused, and the others commit.
     let fit = (MAX_OPEN_TRANSACTIONS_BYTES / (3 * (body.len() as u64 + 258))) as u16;
     for channel in 1..=fit {
         story.say(2, channel, [TxSelect]).say(2, channel, std::iter::repeat_n(publish_bytes("b", &body), 3));
@@ -263,7 +264,7 @@ fn a_transaction_is_bounded_in_messages_and_bytes_and_so_are_all_together() {
 
 // ---- replicas, and crashes
 
-/// Two transactions with all that may be in one, and records of others around them.
+/// Two transactions with every kind of operation, interleaved with another client's records.
 fn busy() -> Story {
     let mut story = in_transaction();
     story.say(2, 1, (1..=4).map(|n| publish("a", &n.to_string())));
@@ -276,7 +277,7 @@ fn busy() -> Story {
     story
 }
 
-/// Where the log may end: at each record. Second: how much of it takes effect.
+/// Each possible length of the log, paired with the number of records that take effect at that length.
 fn ends(log: &[(Index, Record)]) -> Vec<(usize, usize)> {
     let mut whole = 0;
     let mut ends = vec![(0, 0)];
@@ -325,9 +326,9 @@ fn expected_unclaimed(core: &mut Core) -> u64 {
     core.unclaimed_parts().len() as u64
 }
 
-/// A replica that writes its state down whenever it may, and starts from that and the log after it.
+/// A replica takes a checkpoint at every permitted position, and recovers from it and the later records.
 #[test]
-fn a_checkpoint_never_parts_a_transaction() {
+fn a_checkpoint_never_splits_a_transaction() {
     let story = busy();
     let mut replica = Core::new(2);
     let mut taken = 0;
@@ -348,7 +349,7 @@ fn a_checkpoint_never_parts_a_transaction() {
 }
 
 #[test]
-fn a_transaction_that_does_not_fit_is_refused_and_changes_nothing() {
+fn inconsistent_transaction_records_are_refused_and_change_nothing() {
     let story = busy();
     let first = story.log.iter().position(|(_, record)| matches!(record, Record::Staged { .. })).unwrap();
     let mut core = Core::new(2);
@@ -363,7 +364,7 @@ fn a_transaction_that_does_not_fit_is_refused_and_changes_nothing() {
             "names queue 99, which does not exist on this replica",
         ),
         (Record::Part { body: Body::default() }, "is between a transaction's messages and its decision"),
-        // The part that the first message has set aside.
+        // The first staged message has already claimed this part.
         (story.log[first].1.clone(), "names part 7, which is missing, is already claimed, or has another length"),
     ] {
         let refused = core.apply(next, &record).unwrap_err().to_string();

@@ -165,7 +165,7 @@ fn replicas_agree_through_requeues_limits_expiry_and_purges() {
 }
 
 #[test]
-fn a_restart_keeps_them_and_another_store_ends_them_everywhere() {
+fn unreplicated_messages_survive_a_restart_but_not_a_failover() {
     let mut story = primary_with(&[]);
     story.say(1, 1, [local("q", "a"), persistent("q", "b"), local("q", "c")]);
     let next = elected(&story, story.replica(), 2);
@@ -182,7 +182,7 @@ fn a_restart_keeps_them_and_another_store_ends_them_everywhere() {
 }
 
 #[test]
-fn a_checkpoint_from_before_the_first_one_still_names_their_store() {
+fn a_checkpoint_before_any_unreplicated_message_still_names_the_store() {
     let mut story = primary_with(&[]);
     let (mut restarted, covered) = (from_checkpoint(&story.own()), story.log.len());
     story.say(1, 1, [local("q", "a")]);
@@ -216,7 +216,7 @@ fn the_logged_rejection_of_a_lost_message_is_removed() {
 }
 
 #[test]
-fn a_snapshot_for_a_backup_omits_them_in_bounded_steps() {
+fn a_snapshot_for_a_backup_omits_unreplicated_messages_in_bounded_steps() {
     let mut story = primary_with(&[]);
     story.say(1, 1, [persistent("q", "old")]).say(1, 1, (0..4).map(|_| local("q", "m"))).say(
         1,

@@ -1,4 +1,4 @@
-//! Virtual hosts: what is in one is in no other, and ends with it.
+//! Virtual hosts are isolated from each other, and deleting one deletes its contents.
 
 use expect_test::expect;
 use understudy_core::{AdminCommand, Core, Limit, LimitOf, Outputs};
@@ -11,7 +11,7 @@ fn limit(of: LimitOf, limit: Limit, value: u64) -> AdminCommand {
 }
 
 #[test]
-fn what_is_in_one_is_in_no_other() {
+fn virtual_hosts_are_isolated() {
     let mut story = story();
     story.administer([add_vhost("shop")]).enter(1, "+root", "/").enter(2, "+root", "shop");
     for connection in [1, 2] {
@@ -76,7 +76,7 @@ fn what_is_in_one_is_in_no_other() {
 }
 
 #[test]
-fn one_that_is_there_is_left_and_one_that_is_not_cannot_be_entered() {
+fn adding_a_vhost_is_idempotent_and_a_missing_vhost_refuses_connections() {
     let mut story = story();
     story.administer([add_vhost("/"), add_vhost("shop"), add_vhost("shop"), add_vhost("")]);
     story.administer([delete_vhost("/"), delete_vhost("none")]);
@@ -93,7 +93,7 @@ fn one_that_is_there_is_left_and_one_that_is_not_cannot_be_entered() {
 }
 
 #[test]
-fn one_that_is_not_committed_is_not_there_for_clients() {
+fn an_uncommitted_vhost_is_invisible_to_clients() {
     let mut story = uncommitted_story();
     story.administer([add_vhost("shop")]).enter(1, "+root", "shop").commit().enter(1, "+root", "shop");
     story.expect(expect![[r#"
@@ -104,7 +104,7 @@ fn one_that_is_not_committed_is_not_there_for_clients() {
 }
 
 #[test]
-fn with_its_deletion_go_its_queues_its_connections_and_nothing_else() {
+fn deleting_a_vhost_removes_only_its_own_queues_and_connections() {
     let mut story = uncommitted_story();
     story.administer([add_vhost("shop")]).commit().enter(1, "+root", "/").enter(2, "+root", "shop");
     for connection in [1, 2] {
@@ -130,7 +130,7 @@ fn with_its_deletion_go_its_queues_its_connections_and_nothing_else() {
         1/1 > get-ok 3: '2', 0 left
     "#]]);
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
-    // The name is free for another one.
+    // The name can be reused for a new, empty virtual host.
     story.administer([add_vhost("shop")]).commit().enter(4, "+root", "shop").say(4, 1, [declare("q", "passive")]);
     story.expect(expect![[r#"
         log 22 create vhost shop
@@ -140,7 +140,7 @@ fn with_its_deletion_go_its_queues_its_connections_and_nothing_else() {
 }
 
 #[test]
-fn a_queue_whose_message_is_being_read_back_may_go_with_its_virtual_host() {
+fn a_vhost_can_be_deleted_while_its_messages_are_being_loaded() {
     let mut story = story();
     story.administer([add_vhost("shop")]).enter(1, "+root", "shop");
     story.say(1, 1, [declare("q", ""), publish("q", "1"), publish("q", "2")]).evict().hold_loads();
@@ -153,7 +153,7 @@ fn a_queue_whose_message_is_being_read_back_may_go_with_its_virtual_host() {
 }
 
 #[test]
-fn a_replica_of_a_sync_point_has_them_and_a_scrub_sees_what_differs() {
+fn a_snapshot_includes_vhosts_and_a_scrub_detects_their_divergence() {
     let mut story = story();
     story.administer([add_vhost("shop"), add_user("anna"), permit("anna", "shop", ["^a", ".*", ""])]);
     story.administer([limit(LimitOf::Vhost(short("shop")), Limit::MaxQueues, 3)]);
@@ -184,7 +184,7 @@ fn a_replica_of_a_sync_point_has_them_and_a_scrub_sees_what_differs() {
         replica.take_difference().is_some()
     };
     assert!(!differs(replica));
-    // Each piece that is missing, or stands in the other virtual host, is noticed.
+    // The scrub detects a missing administrative piece, and a missing binding of `shop`.
     let mut noticed = 0;
     for at in 1..base.len() {
         let of_admin = matches!(base[at], BasePiece::Admin(_));
@@ -203,7 +203,7 @@ fn a_replica_of_a_sync_point_has_them_and_a_scrub_sees_what_differs() {
 }
 
 #[test]
-fn the_default_one_is_written_as_ever() {
+fn the_default_vhost_needs_no_vhost_records() {
     let mut story = story();
     story.say(1, 1, [declare("q", ""), exchange("x", "fanout", ""), bind("q", "x", ""), unbind("q", "x", "")]);
     story.say(1, 1, [delete_exchange("x", ""), delete("q", "")]);
@@ -213,7 +213,7 @@ fn the_default_one_is_written_as_ever() {
 }
 
 #[test]
-fn limits_of_a_virtual_host_hold_for_what_comes_after_them() {
+fn vhost_limits_apply_to_new_queues_and_connections() {
     let mut story = story();
     story.administer([add_vhost("shop")]).enter(1, "+root", "shop").enter(2, "+root", "shop");
     story.say(1, 1, [declare("a", ""), declare("b", "")]).skip();
@@ -239,7 +239,7 @@ fn limits_of_a_virtual_host_hold_for_what_comes_after_them() {
 }
 
 #[test]
-fn nothing_of_it_is_written_while_a_replica_does_not_know_it() {
+fn vhosts_and_users_need_cluster_version_3() {
     let mut core = Core::new(1);
     core.set_cluster_version(2);
     let mut out = Outputs::default();

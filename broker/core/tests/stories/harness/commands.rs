@@ -20,7 +20,7 @@ pub(crate) fn text_value(text: &str) -> FieldValue {
     FieldValue::Text(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// `flags`: of `durable`, `exclusive`, `auto-delete`, `passive`, `no-wait`.
+/// `flags` may contain `durable`, `exclusive`, `auto-delete`, `passive` and `no-wait`.
 pub(crate) fn declare_with(name: &str, flags: &str, arguments: Bytes) -> Command {
     let has = |flag: &str| flags.split(' ').any(|word| word == flag);
     Command::QueueDeclare {
@@ -119,7 +119,7 @@ pub(crate) fn publish_to(exchange: &str, key: &str, body: &str) -> Command {
     publish_with(exchange, key, body, "", &BasicProperties::default())
 }
 
-/// Straight to a queue.
+/// Publishes to a queue through the default exchange.
 pub(crate) fn publish(queue: &str, body: &str) -> Command {
     publish_to("", queue, body)
 }
@@ -128,7 +128,7 @@ pub(crate) fn persistent(queue: &str, body: &str) -> Command {
     publish_with("", queue, body, "", &BasicProperties { delivery_mode: Some(2), ..BasicProperties::default() })
 }
 
-/// `flags`: of `no-ack`, `exclusive`, `no-wait`.
+/// `flags` may contain `no-ack`, `exclusive` and `no-wait`.
 pub(crate) fn consume(queue: &str, tag: &str, flags: &str) -> Command {
     Command::BasicConsume {
         queue: short(queue),
@@ -174,7 +174,7 @@ pub(crate) fn epoch_start() -> Record {
     Record::EpochStart { primary, in_sync: Vec::new() }
 }
 
-// ---- what administrators ask for
+// ---- administrative commands
 
 pub(crate) fn add_vhost(name: &str) -> AdminCommand {
     AdminCommand::AddVhost(VhostSpec { name: short(name), description: String::new(), tags: Vec::new() })
@@ -199,7 +199,7 @@ pub(crate) fn permit_topics(user: &str, vhost: &str, exchange: &str, [write, rea
     AdminCommand::SetTopicPermission { user: short(user), vhost: short(vhost), exchange: short(exchange), permission }
 }
 
-/// In `/`, for all.
+/// A policy in `/` that applies to queues and exchanges.
 pub(crate) fn policy(name: &str, pattern: &str, priority: i64, definition: &[(&str, FieldValue)]) -> AdminCommand {
     let definition = arguments(definition);
     let policy =
@@ -207,7 +207,7 @@ pub(crate) fn policy(name: &str, pattern: &str, priority: i64, definition: &[(&s
     AdminCommand::SetPolicy { vhost: short("/"), operator: false, policy }
 }
 
-/// The same, an operator's.
+/// Turns a policy into an operator policy.
 pub(crate) fn operator(mut policy: AdminCommand) -> AdminCommand {
     if let AdminCommand::SetPolicy { operator, .. } = &mut policy {
         *operator = true;

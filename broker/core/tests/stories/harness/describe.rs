@@ -1,4 +1,4 @@
-//! Records and effects as the text of a story.
+//! Formats records and effects for a story's transcript.
 
 use std::fmt::Write;
 
@@ -67,7 +67,7 @@ pub(crate) fn describe_record(record: &Record) -> String {
         Record::Admin(change) => describe_admin(change),
         Record::QueueDeclare(spec) => {
             let flags = [("durable", spec.durable), ("exclusive", spec.exclusive), ("auto-delete", spec.auto_delete)];
-            // An exclusive one never is.
+            // Exclusive queues are never replicated, so the transcript omits their mode.
             let replicate = if spec.exclusive { Replicate::All } else { spec.replicate };
             format!("declare queue {}{}{}", spec.name, self::flags(&flags), replication(replicate))
         }
@@ -255,7 +255,7 @@ fn describe_message(message: &Message) -> String {
     format!("{parts}'{}'{deaths}", String::from_utf8_lossy(&message.body.to_contiguous()))
 }
 
-/// The newest first.
+/// Formats the `x-death` entries, newest first.
 fn describe_deaths(message: &Message) -> String {
     let headers = Properties::from_raw(message.properties.clone()).headers().unwrap_or_default();
     let deaths = headers.get("x-death").and_then(FieldValue::as_array).unwrap_or_default();

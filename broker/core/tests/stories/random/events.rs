@@ -14,30 +14,30 @@ pub(super) enum Event {
     CloseConnection(u64),
     Administer(AdminCommand),
     Writable(u64, bool),
-    /// So many of the records that wait for their commit are committed.
+    /// Commits up to this many pending records.
     Commit(usize),
     EndStep,
-    /// A replica starts over from here.
+    /// Starts a full resync of a replica.
     StartSync,
-    /// It gets the next part of the backlog, or reads so many pieces or records of what was sent.
+    /// Reads the next backlog chunk of the resync. The next two events deliver this many pieces or records.
     ReadBacklog(usize),
     ReceivePieces(usize),
     ReceiveRecords(usize),
-    /// So many messages too much are in memory; so many of the last records are not in the log yet.
+    /// Evicts messages down to `budget` bytes. The last `unwritten` records are not in the log yet.
     Evict {
         budget: u64,
         unwritten: u64,
     },
-    /// One of the loads that wait is answered: which, modulo their number.
+    /// Answers the pending load with this index, modulo their number.
     Answer(usize),
-    /// A checkpoint begins, and takes so many messages at a time.
+    /// Starts a checkpoint. Each `TakeSlice` adds up to the given number of messages to it.
     StartCheckpoint,
     TakeSlice(usize),
-    /// What the next slice of a pass over the state is, of so many messages at most, is written down.
+    /// Logs the next slice of a scrub pass, which covers at most this many messages.
     Scrub(usize),
-    /// So many milliseconds go by.
+    /// Advances the time by this many milliseconds.
     Wait(u64),
-    /// So many of the large messages that are on their way to clients have been sent.
+    /// Finishes sending up to this many large messages to clients.
     Sent(usize),
 }
 
@@ -77,7 +77,7 @@ fn flags() -> impl Strategy<Value = &'static str> {
     ]
 }
 
-/// Kept the same for one name, or most declares would fail.
+/// Each exchange name has a fixed type, because most declarations would otherwise fail.
 fn kind_of(name: &str) -> &'static str {
     match name {
         "x" => "fanout",
@@ -92,14 +92,14 @@ fn declared(name: &str, flags: &str) -> Command {
     exchange_with(name, kind_of(name), flags, arguments)
 }
 
-/// A queue that drops duplicates, by the messages in it or by the last two.
+/// A queue that drops duplicates of the messages that it holds or, if `sized`, of the last two keys.
 fn deduplicating(name: &str, flags: &str, sized: bool, more: &[(&str, FieldValue)]) -> Command {
     let size = ("x-cache-size", FieldValue::I32(2));
     let known = [("x-message-deduplication", FieldValue::Bool(true))].into_iter().chain(sized.then_some(size));
     declare_with(name, flags, arguments(&known.chain(more.iter().cloned()).collect::<Vec<_>>()))
 }
 
-/// A message with a key.
+/// A message with a deduplication key.
 fn keyed(exchange: &str, routing_key: &str, key: i32, ttl: Option<i32>) -> Command {
     let mut headers = FieldTable::new().with("x-deduplication-header", key);
     if let Some(ttl) = ttl {
@@ -114,7 +114,7 @@ fn keyed(exchange: &str, routing_key: &str, key: i32, ttl: Option<i32>) -> Comma
     )
 }
 
-/// A queue with dead letters.
+/// A queue with a dead-letter exchange.
 fn dying(name: &str, to: &str, full: bool) -> Command {
     let limit = if full { ("x-max-length", FieldValue::I32(2)) } else { ("x-delivery-limit", FieldValue::I32(1)) };
     let ranks = ("x-max-priority", FieldValue::I32(3));
@@ -201,7 +201,7 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// What a policy may set; with some of it an operator's is refused.
+/// Policy settings. Some of them are invalid in an operator policy.
 fn settings() -> impl Strategy<Value = Vec<(&'static str, FieldValue)>> {
     let number = |value: i32| FieldValue::I32(value);
     let setting = prop_oneof![
