@@ -70,7 +70,7 @@ fn a_report_counts_only_if_it_names_the_current_blank_lease() {
 
 /// Rule 7: a create request may take effect late, so it has no content. It waits for the same replicas as the election.
 #[test]
-fn a_blank_lease_is_created_once_somebody_could_be_elected_in_it() {
+fn a_blank_lease_is_created_once_a_replica_is_electable() {
     let case = || healthy(&["a", "b", "c"]).lease_deleted().none_created();
     case().check(expect![[r#"
         create a blank Lease, for a/a/1

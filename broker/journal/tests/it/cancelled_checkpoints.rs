@@ -66,7 +66,7 @@ fn assert_readable(journal: &Journal, live: &[u64]) {
 
 /// A checkpoint may be discarded while its successor is being written or waits to be installed.
 #[test]
-fn discarding_one_leaves_its_successor_alone() {
+fn discarding_a_checkpoint_does_not_affect_its_successor() {
     for whole in [false, true] {
         let (_storage, mut journal) = opened();
         let maker = journal.checkpointer();
@@ -90,7 +90,7 @@ fn discarding_one_leaves_its_successor_alone() {
 /// A backup applies committed records as they arrive, so a checkpoint may include records that its log does not have
 /// yet, while an older epoch's records still hold those indexes. Truncating them invalidates its segment list.
 #[test]
-fn one_that_was_made_before_a_cut_does_not_come_into_force_after_it() {
+fn a_checkpoint_made_before_a_truncation_is_not_installed_after_it() {
     let (storage, mut journal) = opened();
     let maker = journal.checkpointer();
     write(&mut journal, 1..=40);
@@ -132,7 +132,7 @@ fn dropping_a_draft_leaves_its_successor_alone() {
 
 /// A full resync can be abandoned, so discarding a checkpoint during one must leave the old log's segments intact.
 #[test]
-fn discarding_one_while_a_base_is_filled_leaves_the_log_in_force_whole() {
+fn discarding_a_checkpoint_during_a_resync_leaves_the_old_log_intact() {
     let (storage, mut journal) = opened();
     let maker = journal.checkpointer();
     write(&mut journal, 1..=20);
@@ -151,7 +151,7 @@ fn discarding_one_while_a_base_is_filled_leaves_the_log_in_force_whole() {
 
 /// Completing a full resync must not fail on files that a discarded checkpoint has deleted.
 #[test]
-fn a_base_is_completed_after_one_was_discarded() {
+fn a_resync_completes_after_a_checkpoint_was_discarded() {
     let (storage, mut journal) = opened();
     let maker = journal.checkpointer();
     write(&mut journal, 1..=20);
@@ -169,7 +169,7 @@ fn a_base_is_completed_after_one_was_discarded() {
 
 /// This includes compacted segments, so that failed attempts do not fill a nearly full disk.
 #[test]
-fn one_that_fails_or_is_given_up_leaves_no_file() {
+fn a_failed_or_cancelled_checkpoint_leaves_no_file() {
     let (storage, mut journal) = opened();
     let maker = journal.checkpointer();
     write(&mut journal, 1..=40);
@@ -211,7 +211,7 @@ fn one_that_fails_or_is_given_up_leaves_no_file() {
 
 /// Segments without live messages are deleted even if there is no room to compact the others.
 #[test]
-fn a_full_disk_gets_back_what_needs_no_room() {
+fn dead_segments_are_deleted_on_a_full_disk() {
     let (storage, mut journal) = opened();
     let maker = journal.checkpointer();
     write(&mut journal, 1..=100);
@@ -232,7 +232,7 @@ fn a_full_disk_gets_back_what_needs_no_room() {
 
 /// A frame that names many queues is much longer than its estimated size. It must not be copied by every checkpoint.
 #[test]
-fn what_is_whole_is_not_moved_again_and_again() {
+fn fully_live_segments_are_not_compacted_repeatedly() {
     let (_storage, mut journal) = opened();
     let maker = journal.checkpointer();
     let targets: Vec<QueueId> = (1..=60).map(|queue| QueueId(Index(queue))).collect();

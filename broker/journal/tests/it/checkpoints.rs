@@ -314,7 +314,7 @@ fn run(storage: &SimStorage, seed: u64, steps: u64, history: &mut History, count
 }
 
 #[test]
-fn every_message_is_there_whenever_power_fails() {
+fn every_message_survives_a_power_loss_at_any_point() {
     const STORIES: u64 = 4;
     const STEPS: u64 = 220;
     let (mut points, mut crashes) = (0, 0_u32);
@@ -363,7 +363,7 @@ fn every_message_is_there_whenever_power_fails() {
 /// After a full resync, the first segment may hold the topology and new records but no snapshot message. Its range must
 /// not extend back over the snapshot's messages.
 #[test]
-fn a_segment_of_live_records_before_the_first_message_of_a_base_keeps_its_own_range() {
+fn a_segment_of_records_before_the_first_snapshot_message_keeps_its_range() {
     let storage = SimStorage::new();
     let (mut history, mut counts) = (History::default(), Counts::default());
     let (journal, _) = Journal::open(Arc::new(storage.clone()), SMALL, STORE, &mut |_| Ok(())).expect("opens");
@@ -413,7 +413,7 @@ fn a_segment_of_live_records_before_the_first_message_of_a_base_keeps_its_own_ra
 
 /// Corruption in the checkpoint or a segment is detected when it is read, and the error names the file.
 #[test]
-fn damage_is_told_with_its_place() {
+fn damage_is_reported_with_its_location() {
     let ended_on_a_checkpoint = |seed| {
         let (storage, mut history) = (SimStorage::new(), History::default());
         assert!(run(&storage, seed, 300, &mut history, &mut Counts::default()));

@@ -32,7 +32,7 @@ fn with_an_unsynced_end() -> (SimStorage, usize) {
 }
 
 #[test]
-fn the_last_record_cut_at_every_byte_is_cut_off() {
+fn a_last_record_torn_at_any_byte_is_truncated() {
     let (storage, end) = with_an_unsynced_end();
     let whole = storage.read(FIRST).unwrap();
     assert!(whole.len() > end + 100);
@@ -47,7 +47,7 @@ fn the_last_record_cut_at_every_byte_is_cut_off() {
 }
 
 #[test]
-fn a_tail_of_zeros_or_of_rubbish_is_cut_off() {
+fn a_tail_of_zeros_or_garbage_is_truncated() {
     let (storage, end) = with_an_unsynced_end();
     let durable = storage.read(FIRST).unwrap()[..end].to_vec();
     for tail in [vec![0; 5000], vec![0xa5; 5000], vec![1; 300_000]] {
@@ -77,7 +77,7 @@ fn a_hole_in_a_batch_that_was_never_durable_is_a_torn_tail() {
 }
 
 #[test]
-fn a_message_that_looks_like_a_log_is_only_a_message() {
+fn a_message_body_is_never_mistaken_for_log_frames() {
     // The torn message's body is a copy of a segment, including its sync marks.
     let inner = synced_one_by_one(2).read(FIRST).unwrap();
     let (storage, end) = with_an_unsynced_end();
@@ -87,7 +87,7 @@ fn a_message_that_looks_like_a_log_is_only_a_message() {
 }
 
 #[test]
-fn every_flipped_bit_of_what_was_durable_is_noticed() {
+fn every_flipped_bit_in_durable_data_is_detected() {
     let storage = synced_one_by_one(12);
     let names = segments(&storage);
     assert_eq!(names.len(), 3, "{names:?}");
@@ -120,7 +120,7 @@ proptest! {
 
     /// Arbitrary corruption causes no panic, and never yields a frame that was not written.
     #[test]
-    fn rot_never_yields_what_was_not_written(at in 0usize..1500, junk in prop::collection::vec(any::<u8>(), 1..80), cut in any::<bool>()) {
+    fn corruption_never_yields_an_unwritten_frame(at in 0usize..1500, junk in prop::collection::vec(any::<u8>(), 1..80), cut in any::<bool>()) {
         let storage = synced_one_by_one(7);
         let written = open(storage.fork()).frames;
         let mut bytes = storage.read(FIRST).unwrap();
@@ -148,7 +148,7 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
-fn a_failed_sync_ends_all_trust() {
+fn a_failed_sync_fails_every_later_write() {
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;
     journal.append(&records(1, 1..=2)).unwrap();
@@ -168,7 +168,7 @@ fn a_failed_sync_ends_all_trust() {
 /// After a failed sync, the kernel marks pages as clean that may exist only in its cache, and the next sync skips them.
 /// A new process can read that data, but must write it again before it counts as durable.
 #[test]
-fn what_a_failed_sync_left_in_the_cache_is_written_again() {
+fn data_left_in_the_cache_by_a_failed_sync_is_rewritten() {
     for before in 0..4 {
         let storage = SimStorage::new();
         let mut journal = open(storage.clone()).journal;
@@ -193,7 +193,7 @@ fn what_a_failed_sync_left_in_the_cache_is_written_again() {
 }
 
 #[test]
-fn a_disk_that_hangs_holds_the_report_and_not_the_readers() {
+fn a_hanging_sync_delays_durability_but_not_readers() {
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;
     journal.append(&records(1, 1..=3)).unwrap();
@@ -216,7 +216,7 @@ fn a_disk_that_hangs_holds_the_report_and_not_the_readers() {
 }
 
 #[test]
-fn a_disk_that_cannot_be_read_is_told_and_nothing_is_changed() {
+fn a_read_error_is_reported_and_changes_nothing() {
     let storage = synced_one_by_one(40);
     let names = segments(&storage);
     let bytes: Vec<_> = names.iter().map(|name| storage.read(name)).collect();
@@ -244,7 +244,7 @@ fn a_disk_that_cannot_be_read_is_told_and_nothing_is_changed() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_leaves_the_log_intact() {
+fn a_full_disk_is_reported_and_leaves_the_log_intact() {
     for space in 0..900 {
         let storage = SimStorage::new();
         let mut journal = open(storage.clone()).journal;
@@ -263,7 +263,7 @@ fn a_full_disk_is_told_and_leaves_the_log_intact() {
 }
 
 #[test]
-fn a_write_that_fails_is_told_once_and_for_all() {
+fn a_write_error_is_permanent_and_loses_no_durable_record() {
     for writes in 0..12 {
         let storage = SimStorage::new();
         let mut journal = open(storage.clone()).journal;
@@ -285,7 +285,7 @@ fn a_write_that_fails_is_told_once_and_for_all() {
 
 /// A backup receives every intact record, and its primary learns exactly which record is damaged.
 #[test]
-fn records_before_a_damaged_one_are_given_and_the_damage_is_told_at_its_own() {
+fn a_read_returns_intact_records_and_then_reports_the_damaged_one() {
     const LAST: u64 = 9;
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;

@@ -38,7 +38,7 @@ fn a_closed_directory_is_free_while_another_thread_starts_processes() {
 }
 
 #[test]
-fn a_log_on_a_real_disk_is_there_again() {
+fn a_log_on_a_real_disk_can_be_reopened() {
     let dir = tempfile::tempdir().unwrap();
     let written = records(1, 1..=50);
     {
@@ -53,7 +53,7 @@ fn a_log_on_a_real_disk_is_there_again() {
 }
 
 #[test]
-fn a_directory_with_other_things_is_left_alone() {
+fn a_directory_with_unrelated_files_is_not_changed() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("thesis.tex"), "x").unwrap();
     let error = try_open(take(dir.path())).err().unwrap();
@@ -90,7 +90,7 @@ fn with_store_file(change: impl FnOnce(String) -> Option<String>) -> OpenError {
 }
 
 #[test]
-fn a_lost_damaged_or_newer_store_file_is_told_apart() {
+fn missing_damaged_and_newer_store_files_have_distinct_errors() {
     let lost = with_store_file(|_| None);
     assert!(matches!(lost, OpenError::StoreMissing { .. }), "{lost}");
     let damaged = with_store_file(|text| Some(text.replace("epoch 1", "epoch 0")));
@@ -138,7 +138,7 @@ fn a_store_remembers_the_version_of_the_cluster() {
 }
 
 #[test]
-fn a_store_of_a_version_that_this_build_does_not_know_is_left_to_a_newer_one() {
+fn a_store_with_an_unsupported_cluster_version_is_refused() {
     let next = ClusterVersion(ClusterVersion::NEWEST.0 + 1);
     let error = refused(|journal| journal.persist_version(next).unwrap());
     assert!(matches!(&error, OpenError::Version { why, .. } if why.cluster == next), "{error}");
@@ -147,7 +147,7 @@ fn a_store_of_a_version_that_this_build_does_not_know_is_left_to_a_newer_one() {
 
 /// At the end of the log, only its valid checksum distinguishes such a record from a torn tail.
 #[test]
-fn a_record_of_an_unknown_kind_is_no_damage_and_is_not_cut() {
+fn a_record_of_an_unknown_kind_is_neither_damage_nor_truncated() {
     for at_the_end in [true, false] {
         let error = refused(|journal| {
             journal.append(&[of_unknown_kind(records(1, 4..=4).remove(0))]).unwrap();
@@ -172,14 +172,14 @@ fn of_unknown_kind(frame: Frame) -> Frame {
 }
 
 #[test]
-fn a_path_that_is_no_directory_is_told() {
+fn a_path_that_is_not_a_directory_is_reported() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let error = DirStorage::open(file.path()).unwrap_err().to_string();
     assert!(error.contains(file.path().to_str().unwrap()), "{error}");
 }
 
 #[test]
-fn a_segment_of_another_store_is_told() {
+fn a_segment_of_another_store_is_reported() {
     let (mine, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     drop(open(take(mine.path())));
     let storage = std::sync::Arc::new(take(other.path()));

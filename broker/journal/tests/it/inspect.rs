@@ -142,7 +142,7 @@ fn a_healthy_store_is_described_and_left_as_it_is() {
 }
 
 #[test]
-fn frames_are_counted_and_the_share_that_lives() {
+fn frame_counts_and_the_live_share_are_reported() {
     let found = look(&rich(), Depth::Everything);
     let all_of = |role| found.segments.iter().filter(move |segment| segment.role == role);
     let messages = |role| all_of(role).filter_map(|segment| segment.counts).map(|counts| counts.messages).sum::<u64>();
@@ -172,7 +172,7 @@ fn assert_told(found: &Inspection, name: &str, at: usize) {
 }
 
 #[test]
-fn a_flipped_bit_is_found_in_every_file_and_a_broker_judges_alike() {
+fn a_flipped_bit_is_found_in_every_file_and_recovery_agrees() {
     const STEP: usize = 3;
     let storage = rich();
     let tail = segments(&storage).into_iter().rfind(|name| name.starts_with("log-")).expect("a tail");
@@ -207,7 +207,7 @@ fn a_flipped_bit_is_found_in_every_file_and_a_broker_judges_alike() {
 
 /// Damage in the middle of a segment does not hide later damage.
 #[test]
-fn every_place_of_several_is_listed() {
+fn every_damaged_location_is_listed() {
     let storage = rich();
     let found = look(&storage, Depth::Everything);
     let kept = of_role(&found, SegmentRole::Kept)[0].to_owned();
@@ -252,7 +252,7 @@ fn make_newer(storage: &SimStorage, name: &str) {
 }
 
 #[test]
-fn each_kind_of_damage_has_its_name() {
+fn each_kind_of_damage_is_identified() {
     let healthy = look(&rich(), Depth::Opening);
     let kept = of_role(&healthy, SegmentRole::Kept)[0].to_owned();
     let log: Vec<String> = of_role(&healthy, SegmentRole::Log).into_iter().map(str::to_owned).collect();
@@ -310,7 +310,7 @@ fn each_kind_of_damage_has_its_name() {
 }
 
 #[test]
-fn a_segment_that_ends_early_is_missed_at_the_next() {
+fn a_truncated_segment_is_reported_as_a_gap_before_the_next() {
     let storage = rich();
     let log = of_role(&look(&storage, Depth::Opening), SegmentRole::Log)[0].to_owned();
     // Keep only the header, which is a valid segment on its own.
@@ -321,7 +321,7 @@ fn a_segment_that_ends_early_is_missed_at_the_next() {
 }
 
 #[test]
-fn a_message_that_the_checkpoint_names_and_nobody_has_is_missed() {
+fn a_missing_message_that_the_checkpoint_refers_to_is_reported() {
     let storage = SimStorage::new();
     let (mut journal, _) = Journal::open(Arc::new(storage.clone()), RETAINING, STORE, &mut |_| Ok(())).expect("opens");
     journal.append(&records(1, 1..=9)).expect("a disk without faults");
@@ -337,7 +337,7 @@ fn a_message_that_the_checkpoint_names_and_nobody_has_is_missed() {
 }
 
 #[test]
-fn a_torn_tail_is_foretold_and_no_damage() {
+fn a_torn_tail_is_reported_but_not_as_damage() {
     let storage = rich();
     let tail = segments(&storage).into_iter().rfind(|name| name.starts_with("log-")).expect("a tail");
     let whole = storage.read(&tail).expect("there");
@@ -354,7 +354,7 @@ fn a_torn_tail_is_foretold_and_no_damage() {
 }
 
 #[test]
-fn leftovers_are_told_with_what_becomes_of_them() {
+fn leftover_files_are_listed_with_whether_recovery_removes_them() {
     let storage = rich();
     let rubbish =
         ["checkpoint.new", "store.new", "kept-00000000-00000fff.seg", "log-00000001-00000000.seg", "notes.txt"];
@@ -377,7 +377,7 @@ fn leftovers_are_told_with_what_becomes_of_them() {
 }
 
 #[test]
-fn a_log_that_begins_with_a_base_is_described_before_and_after_it_counts() {
+fn a_store_is_described_during_and_after_a_full_resync() {
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;
     journal.append(&records(1, 1..=4)).unwrap();
@@ -409,7 +409,7 @@ fn a_log_that_begins_with_a_base_is_described_before_and_after_it_counts() {
 }
 
 #[test]
-fn what_is_no_store_is_told_apart() {
+fn a_path_without_a_store_is_reported_with_the_reason() {
     let storage = SimStorage::new();
     let why = |storage: &dyn Storage| match inspect(storage, Depth::Everything, UNUSED) {
         Err(InspectError::NotAStore { why, .. }) => why,
@@ -427,7 +427,7 @@ fn what_is_no_store_is_told_apart() {
 
 /// Power fails at every disk change. Inspection must report no damage, and must predict the result of recovery.
 #[test]
-fn after_every_power_loss_the_opening_is_foretold() {
+fn inspection_predicts_recovery_after_every_power_loss() {
     let (mut points, mut cuts, mut fresh) = (0, 0, 0);
     for point in 0.. {
         let storage = SimStorage::new();
@@ -516,7 +516,7 @@ fn be_busy(storage: &SimStorage, stop: &AtomicBool) -> Result<u64, Failed> {
 }
 
 #[test]
-fn a_broker_at_work_is_never_taken_for_damage() {
+fn concurrent_writes_are_never_reported_as_damage() {
     const LOOKS: u32 = 400;
     let storage = SimStorage::new();
     let stop = AtomicBool::new(false);
@@ -556,7 +556,7 @@ fn a_broker_at_work_is_never_taken_for_damage() {
 }
 
 #[test]
-fn who_uses_a_directory_is_known_without_taking_its_lock() {
+fn the_process_using_a_directory_is_identified_without_taking_its_lock() {
     let dir = tempfile::tempdir().unwrap();
     let looked_at = ReadOnlyDir::new(dir.path());
     assert_eq!(looked_at.user(), User::Nobody);

@@ -23,7 +23,7 @@ fn an_empty_directory_becomes_a_store_and_keeps_its_id() {
 }
 
 #[test]
-fn what_is_written_is_what_is_read_in_bytes_and_in_order() {
+fn records_are_read_back_unchanged_and_in_order() {
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;
     let written: Vec<Frame> = [records(1, 1..=20), records(3, 21..=30)].concat();
@@ -46,7 +46,7 @@ fn what_is_written_is_what_is_read_in_bytes_and_in_order() {
 }
 
 #[test]
-fn what_does_not_continue_the_log_is_refused_and_changes_nothing() {
+fn a_frame_that_does_not_continue_the_log_is_refused_and_changes_nothing() {
     let mut journal = open(SimStorage::new()).journal;
     journal.append(&records(2, 1..=2)).unwrap();
     let gap = JournalError::Order(OrderError::Gap { expected: Index(3), found: Index(4) });
@@ -63,7 +63,7 @@ fn what_does_not_continue_the_log_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn an_epoch_never_goes_back() {
+fn the_epoch_never_decreases() {
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;
     journal.persist_epoch(Epoch(7)).unwrap();
@@ -74,7 +74,7 @@ fn an_epoch_never_goes_back() {
 }
 
 #[test]
-fn a_divergent_tail_is_cut_at_any_place_and_replaced() {
+fn a_divergent_tail_is_truncated_at_any_position_and_replaced() {
     for keep in 0..=20 {
         let storage = SimStorage::new();
         let mut journal = open(storage.clone()).journal;
@@ -132,7 +132,7 @@ fn a_new_store_replaces_the_old_one_once_it_is_whole() {
 }
 
 #[test]
-fn a_cut_never_takes_a_piece_of_the_base() {
+fn truncation_never_removes_a_snapshot_piece() {
     let mut journal = open(SimStorage::new()).journal;
     let s = position(1, 10);
     journal.begin_base().unwrap();
@@ -143,7 +143,7 @@ fn a_cut_never_takes_a_piece_of_the_base() {
 }
 
 #[test]
-fn a_reader_starts_anywhere_and_goes_on() {
+fn a_reader_starts_at_any_index_and_continues() {
     let mut journal = open(SimStorage::new()).journal;
     let mut reader = journal.reader();
     assert_eq!(reader.read_from(Index(1), 1000).unwrap(), []);
@@ -168,7 +168,7 @@ fn a_reader_starts_anywhere_and_goes_on() {
 }
 
 #[test]
-fn a_reader_sees_no_base_piece_and_nothing_before_it_but_replay_does() {
+fn reads_start_after_the_snapshot_and_replay_includes_its_pieces() {
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;
     journal.append(&records(1, 1..=3)).unwrap();
@@ -233,7 +233,7 @@ fn a_reader_beside_a_busy_writer_reads_what_was_written_or_an_error() {
 }
 
 #[test]
-fn what_opening_reports_is_durable_even_if_its_writer_died_before_the_sync() {
+fn recovered_records_are_durable_even_if_the_writer_died_before_the_sync() {
     for seed in 0..40 {
         let storage = SimStorage::new();
         let mut journal = open(storage.clone()).journal;
@@ -246,7 +246,7 @@ fn what_opening_reports_is_durable_even_if_its_writer_died_before_the_sync() {
 }
 
 #[test]
-fn a_reader_that_stood_in_a_cut_tail_reads_the_new_one() {
+fn a_reader_positioned_in_a_truncated_tail_reads_the_new_tail() {
     let mut journal = open(SimStorage::new()).journal;
     journal.append(&records(1, 1..=20)).unwrap();
     let mut reader = journal.reader();
@@ -347,7 +347,7 @@ fn read_interrupted_by(
 }
 
 #[test]
-fn a_log_that_changes_under_a_reader_is_told() {
+fn a_truncation_or_resync_during_a_read_is_reported() {
     for replay in [false, true] {
         let cut = read_interrupted_by(|journal| journal.truncate_after(Index(2)).unwrap(), replay);
         assert!(matches!(cut, Err(ReadError::Changed)), "{cut:?}");
@@ -366,7 +366,7 @@ fn a_log_that_changes_under_a_reader_is_told() {
 
 /// A full resync reads a queue's messages in this pattern when many queues are interleaved.
 #[test]
-fn a_message_far_from_the_others_comes_with_one_read_and_holds_on_to_no_more_than_itself() {
+fn an_isolated_message_takes_one_read_and_retains_no_extra_memory() {
     let reads = Arc::<AtomicUsize>::default();
     let disk = Interrupted { reads: reads.clone(), ..Interrupted::default() };
     let (mut journal, _) = Journal::open(Arc::new(disk), Options::default(), STORE, &mut |_| Ok(())).expect("opens");
@@ -407,7 +407,7 @@ fn scattered_messages_are_prefetched_and_adjacent_ones_are_not() {
 
 /// After a full resync, a snapshot message may be stored after records with higher indexes.
 #[test]
-fn messages_of_a_base_and_records_between_them_are_read_in_one_go() {
+fn interleaved_snapshot_messages_and_records_are_read_in_one_call() {
     let Found { mut journal, .. } = open(SimStorage::new());
     let sync_point = position(1, 5);
     journal.begin_base().expect("begins");

@@ -183,12 +183,12 @@ fn follow_up(last: Position) -> Frame {
 }
 
 #[test]
-fn what_was_durable_is_there_whenever_power_fails() {
+fn durable_records_survive_a_power_loss_at_any_point() {
     lose_power_everywhere(0);
 }
 
 #[test]
-fn what_was_durable_is_there_whenever_power_fails_in_preallocated_space() {
+fn durable_records_survive_a_power_loss_in_preallocated_space() {
     lose_power_everywhere(64 << 10);
 }
 
@@ -249,7 +249,7 @@ fn recover_with_failures(storage: &SimStorage, promises: &Promises, seed: u64, a
 }
 
 #[test]
-fn the_same_seed_tells_the_same_story() {
+fn the_same_seed_gives_the_same_result() {
     let story = |seed| {
         let storage = SimStorage::new();
         storage.set_faults(Faults { power_loss_at: Some(60), ..Faults::default() });

@@ -70,7 +70,7 @@ async fn writes_the_documented_fields() {
 }
 
 #[tokio::test]
-async fn keeps_what_others_have_put_on_the_object() {
+async fn keeps_metadata_set_by_other_writers() {
     let api = FakeApi::default();
     let store = store(&api);
     begin(&store, &first_lease()).await;
@@ -119,7 +119,7 @@ async fn a_restored_copy_counts_after_an_election_by_version_0_1_0() {
 }
 
 #[tokio::test]
-async fn a_swap_is_one_request_if_the_version_was_seen_and_two_if_not() {
+async fn an_update_is_one_request_if_the_version_was_seen_and_two_if_not() {
     let api = FakeApi::default();
     let (one, two) = (store(&api), store(&api));
     let mut version = begin(&one, &first_lease()).await;
@@ -189,7 +189,7 @@ async fn a_create_conflicts_with_a_lease_and_is_refused_without_a_namespace() {
 }
 
 #[tokio::test]
-async fn a_swap_of_a_deleted_lease_is_a_conflict() {
+async fn an_update_of_a_deleted_lease_is_a_conflict() {
     let api = FakeApi::default();
     let store = store(&api);
     let version = begin(&store, &first_lease()).await;
@@ -199,7 +199,7 @@ async fn a_swap_of_a_deleted_lease_is_a_conflict() {
 }
 
 #[tokio::test]
-async fn a_swap_that_cannot_read_first_has_written_nothing() {
+async fn an_update_whose_initial_read_fails_writes_nothing() {
     let api = FakeApi::default();
     let version = begin(&store(&api), &first_lease()).await;
     for fault in [Fault::Status(500), Fault::Silence, Fault::Reset] {

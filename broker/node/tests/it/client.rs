@@ -56,7 +56,7 @@ impl Client {
         }
     }
 
-    /// Its connection's task would not read.
+    /// Whether the connection's task would stop reading from the socket.
     pub(crate) fn is_paused(&self) -> bool {
         self.outbox.upload.is_full()
     }

@@ -1,4 +1,4 @@
-//! A primary with a damaged or stalled disk: when it gives up the role, and to whom.
+//! A primary with a damaged or stalled disk: when it steps down, and which replica succeeds it.
 
 use std::time::Duration;
 
@@ -25,10 +25,10 @@ fn a_damaged_log_that_a_member_needs_ends_the_role() {
 
 /// The old primary leaves the set, so its successor must be able to write.
 #[test]
-fn a_primary_whose_disk_hangs_switches_over_to_one_that_writes_or_to_nobody() {
+fn a_primary_whose_disk_hangs_switches_over_only_to_a_backup_that_can_write() {
     let mut scene = Scene::of_primary(&[1, 2, 3]);
     [2, 3].iter().for_each(|n| scene.connect_backup(*n, LOG_END));
-    // They answer, and make nothing of this epoch durable.
+    // The backups respond, but make no record of this epoch durable.
     for _ in 0..4 {
         scene.wait(600);
         [2, 3].iter().for_each(|n| scene.acknowledges(*n, Index(LOG_END)));

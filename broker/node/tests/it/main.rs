@@ -1,4 +1,4 @@
-//! One node, event by event, where a whole cluster in simulated time would come to the moment too rarely.
+//! Tests that drive one node event by event, for situations that a simulated cluster reaches too rarely.
 
 mod client;
 mod closing;

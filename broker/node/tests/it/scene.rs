@@ -1,4 +1,4 @@
-//! A node that has just been elected, event by event: journal, Lease and backups are played by the test.
+//! Drives a newly elected node event by event. The test acts as the journal, the Lease store and the backups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use understudy_replication::{Acknowledge, Hello, History, LeaseAnswer, LeaseRequ
 
 use crate::io::RecordingIo;
 
-/// The epoch that it was elected for; its log is of the one before.
+/// The epoch for which the node was elected. Its log is from the previous epoch.
 pub(crate) const EPOCH: Epoch = Epoch(2);
-/// Where that log ends.
+/// The last index of that log.
 pub(crate) const LOG_END: u64 = 9;
 
 pub(crate) struct Scene {
@@ -29,7 +29,7 @@ pub(crate) struct Scene {
     revision: u64,
     replicated_only: bool,
     cluster_version: ClusterVersion,
-    /// What backups are sent is dropped with these.
+    /// Keeps the backups' streams open. The messages sent on them are never read.
     streams: Vec<mpsc::UnboundedReceiver<understudy_replication::PrimaryMessage>>,
 }
 
@@ -65,7 +65,7 @@ fn config(replicated_only: bool) -> NodeConfig {
 }
 
 impl Scene {
-    /// Replica 1 is the primary of a set of these; its epoch is on its disk, and it has written the Lease once.
+    /// Replica 1 is the primary, with the in-sync set `set`. It has stored its epoch and written the Lease once.
     pub(crate) fn of_primary(set: &[u64]) -> Self {
         Self::of_primary_at(ClusterVersion::FIRST, set)
     }
@@ -166,7 +166,7 @@ impl Scene {
         self.node.settle();
     }
 
-    /// Everything that was ordered is on the disk.
+    /// Reports all pending journal commands as durable.
     pub(crate) fn journal_completes(&mut self) {
         let orders = std::mem::take(&mut self.io.requests().orders);
         let ends = orders.iter().filter_map(|order| match order {
@@ -178,7 +178,7 @@ impl Scene {
         }
     }
 
-    /// The Lease's store does what it was asked for. Returns the Leases that were written.
+    /// Completes all pending Lease requests. Returns the Leases that were written.
     pub(crate) fn answer_lease(&mut self) -> Vec<Lease> {
         let mut written = Vec::new();
         loop {
@@ -195,7 +195,7 @@ impl Scene {
         }
     }
 
-    /// A backup comes, on a stream of its own number, with a log of the epoch before that ends there.
+    /// Connects a backup whose log is from the previous epoch and ends at `log_end`. Its number is also its stream ID.
     pub(crate) fn connect_backup(&mut self, backup: u64, log_end: u64) {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.streams.push(receiver);

@@ -112,7 +112,7 @@ fn garbage_before_the_login_is_dropped_without_an_answer() {
 
 /// RabbitMQ sends the close frame only to clients that declared `authentication_failure_close`.
 #[test]
-fn a_refused_login_is_told_to_those_who_can_hear_it() {
+fn a_refused_login_is_reported_only_to_clients_with_the_capability() {
     for (declared, expected) in [(true, 1), (false, 0)] {
         let mut raw = Raw::new(ServerConfig::default());
         raw.send(&PROTOCOL_HEADER);
@@ -180,7 +180,7 @@ fn malformed_frames_are_501() {
 }
 
 #[test]
-fn after_lost_framing_the_socket_goes_soon() {
+fn the_socket_closes_one_second_after_framing_is_lost() {
     let mut raw = Raw::with_channels(1);
     raw.send(&[4, 0, 1, 0, 0, 0, 0, 0xce]);
     let start = raw.now;
@@ -266,7 +266,7 @@ fn flow_off_and_only_off_is_540() {
 }
 
 #[test]
-fn old_clients_get_their_ticket() {
+fn access_request_is_answered_with_a_ticket() {
     let mut raw = Raw::with_channels(1);
     raw.send_method(1, access::Request::default());
     assert_eq!(raw.answered(), [(1, access::RequestOk { ticket: 1 }.into())]);
@@ -274,13 +274,13 @@ fn old_clients_get_their_ticket() {
 }
 
 #[test]
-fn a_close_is_over_with_its_answer() {
+fn a_close_completes_on_close_ok() {
     check_closes_after_close_ok(&method_frame(9, queue::Declare::default()));
     check_closes_after_close_ok(&frame(8, 1, &[]));
 }
 
 #[test]
-fn a_close_without_an_answer_is_over_at_the_deadline() {
+fn an_unanswered_close_completes_at_the_deadline() {
     let mut raw = Raw::with_channels(1);
     raw.server.close_connection(raw.now, ReplyCode::ConnectionForced, "", MethodId::NONE);
     assert_eq!(raw.refusal(), (0, 320, "CONNECTION_FORCED".into(), (0, 0)));
@@ -385,7 +385,7 @@ fn frames_between_a_client_s_close_and_close_ok_are_discarded() {
 
 /// Commands for a closed channel never reach a later channel with the same number.
 #[test]
-fn a_reopened_number_hears_nothing_from_its_earlier_life() {
+fn a_reopened_channel_gets_no_commands_meant_for_its_predecessor() {
     let mut raw = Raw::with_channels(1);
     raw.answers = false;
     raw.send_method(1, channel::Close::default());
@@ -413,7 +413,7 @@ fn a_reopened_number_hears_nothing_from_its_earlier_life() {
 
 /// Messages of several channels may be interleaved frame by frame.
 #[test]
-fn channels_assemble_side_by_side() {
+fn interleaved_messages_are_assembled_per_channel() {
     let mut raw = Raw::with_channels(2);
     let publish =
         |channel| [method_frame(channel, basic::Publish::default()), header_frame(channel, 4, &[0, 0])].concat();
@@ -433,7 +433,7 @@ fn channels_assemble_side_by_side() {
 }
 
 #[test]
-fn an_empty_message_is_whole_with_its_header() {
+fn an_empty_message_is_complete_after_its_header() {
     let mut raw = Raw::with_channels(1);
     raw.send(&publish_frames(1, "e", "k", b""));
     let [Event::Publish(ONE, publish)] = &raw.events[..] else { panic!("{:?}", raw.events) };
@@ -443,7 +443,7 @@ fn an_empty_message_is_whole_with_its_header() {
 
 /// The body is not copied out of the read buffer.
 #[test]
-fn a_body_stays_where_it_was_read() {
+fn a_body_shares_the_read_buffer() {
     let mut raw = Raw::with_channels(1);
     let mut buffer = bytes::BytesMut::from(&publish_frames(1, "e", "k", &[5; 2000])[..]);
     let range = buffer.as_ptr_range();
@@ -455,7 +455,7 @@ fn a_body_stays_where_it_was_read() {
 
 /// Client properties live as long as the connection, so they must not keep the read buffer alive.
 #[test]
-fn what_the_client_said_about_itself_is_a_copy() {
+fn client_properties_are_copied_out_of_the_read_buffer() {
     let mut raw = Raw::new(ServerConfig::default());
     raw.send(&PROTOCOL_HEADER);
     let properties = FieldTable::new().with("product", "test");
@@ -469,7 +469,7 @@ fn what_the_client_said_about_itself_is_a_copy() {
 
 /// Any byte counts as a heartbeat, so a slow upload needs none. An interval of 0 disables them in both directions.
 #[test]
-fn a_slow_upload_lives_and_zero_means_no_heartbeats() {
+fn a_slow_upload_does_not_time_out_and_zero_disables_heartbeats() {
     let tune_ok = connection::TuneOk { channel_max: 1, frame_max: 131_072, heartbeat: 2 };
     let mut raw = Raw::open_with(ServerConfig::default(), &tune_ok);
     let upload = [method_frame(1, channel::Open {}), publish_frames(1, "", "q", &[0; 300])].concat();
@@ -490,7 +490,7 @@ fn a_slow_upload_lives_and_zero_means_no_heartbeats() {
 
 /// A client does not time out while the server is deliberately not reading from it.
 #[test]
-fn a_client_that_is_not_read_lives() {
+fn a_client_does_not_time_out_while_reading_is_paused() {
     let tune_ok = connection::TuneOk { channel_max: 1, frame_max: 4096, heartbeat: 2 };
     let mut raw = Raw::open_with(ServerConfig::default(), &tune_ok);
     for _ in 0..10 {
@@ -525,7 +525,7 @@ fn a_quiet_server_sends_heartbeats() {
 }
 
 #[test]
-fn a_socket_that_ends_ends_the_connection_once() {
+fn a_closed_socket_ends_the_connection_once() {
     let mut raw = Raw::with_channels(1);
     raw.server.handle_eof();
     raw.server.handle_eof();
@@ -548,7 +548,7 @@ fn a_connection_closed_by_the_client_waits_for_its_state_to_be_freed() {
 }
 
 #[test]
-fn a_new_secret_is_the_callers_to_judge() {
+fn update_secret_is_passed_to_the_caller() {
     let mut raw = Raw::open();
     raw.send_method(0, connection::UpdateSecret { new_secret: "s".into(), reason: ShortStr::from_static("old") });
     assert_eq!(raw.events, [Event::UpdateSecret { secret: "s".into(), reason: ShortStr::from_static("old") }]);
@@ -558,7 +558,7 @@ fn a_new_secret_is_the_callers_to_judge() {
 
 /// This crate does not track whether a channel is transactional.
 #[test]
-fn transactions_are_methods_like_others() {
+fn transaction_methods_are_passed_to_the_caller() {
     let mut raw = Raw::with_channels(1);
     let before = raw.events.len();
     raw.send_method(1, tx::Commit {});

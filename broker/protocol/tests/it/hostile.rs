@@ -53,7 +53,7 @@ fn survive(octets: &[u8], step: usize) -> usize {
 }
 
 #[test]
-fn an_ordinary_session_is_understood_at_every_cut() {
+fn an_ordinary_session_is_parsed_however_it_is_split() {
     let session = ordinary_session();
     let expected = survive(&session, usize::MAX);
     assert_eq!(expected, 11);

@@ -126,7 +126,7 @@ fn a_message_goes_in_and_out_and_is_confirmed() {
 }
 
 #[test]
-fn what_comes_back_and_what_was_got_arrive_whole() {
+fn returned_and_fetched_messages_arrive_intact() {
     let mut pair = Pair::connected();
     let body = Body::new("hello".into());
     let (exchange, routing_key, properties) = (&short("amq.topic"), &short("k"), &persistent()[..]);
@@ -155,7 +155,7 @@ fn what_comes_back_and_what_was_got_arrive_whole() {
 }
 
 #[test]
-fn a_refused_publish_of_the_channel_leaves_other_channels_and_the_number_usable() {
+fn a_channel_error_spares_other_channels_and_frees_the_channel_number() {
     let mut pair = Pair::connected();
     pair.client.open_channel(ChannelId(2));
     pair.drive();
@@ -205,7 +205,7 @@ fn closing_from_the_servers_side_is_answered() {
 
 /// Heartbeats keep an idle connection open in both directions.
 #[test]
-fn an_idle_connection_lives() {
+fn an_idle_connection_stays_open() {
     let mut pair = Pair::connected();
     let start = pair.now;
     while pair.now < start + Duration::from_secs(600) {
@@ -216,7 +216,7 @@ fn an_idle_connection_lives() {
 
 /// The timeout uses the heartbeat interval that the client chose.
 #[test]
-fn a_silent_client_is_given_up_after_two_intervals() {
+fn a_silent_client_times_out_after_two_intervals() {
     let mut pair = Pair::connected();
     let start = pair.now;
     pair.client_is_mute = true;
@@ -229,7 +229,7 @@ fn a_silent_client_is_given_up_after_two_intervals() {
 }
 
 #[test]
-fn a_client_that_asked_for_blocked_is_told_once() {
+fn a_client_that_supports_connection_blocked_is_notified_once() {
     let mut pair = Pair::connected();
     pair.server.block("low on in-sync replicas");
     pair.server.block("still");

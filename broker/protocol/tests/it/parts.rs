@@ -84,7 +84,7 @@ fn only_a_body_in_parts_is_announced_and_before_its_first_part() {
 }
 
 #[test]
-fn a_part_is_handed_over_as_soon_as_it_has_come() {
+fn a_part_is_emitted_as_soon_as_it_has_arrived() {
     let mut raw = raw();
     raw.send(&[publish(1), header_frame(1, 300, &[0, 0])].concat());
     assert!(!raw.server.is_amid_publish());
@@ -138,7 +138,7 @@ proptest! {
 }
 
 #[test]
-fn mistakes_in_the_middle_of_a_long_body_are_what_they_always_were() {
+fn errors_within_a_long_body_get_the_usual_reply_codes() {
     let begun = [publish(1), header_frame(1, 200, &[0, 0]), frame(3, 1, &text(70))].concat();
     // Longer than announced.
     let mut raw = raw();
@@ -191,7 +191,7 @@ fn body(bytes: &[u8]) -> Body {
 }
 
 #[test]
-fn a_content_begun_goes_out_piece_by_piece_and_what_is_said_meanwhile_after_it() {
+fn a_body_is_sent_in_pieces_before_later_frames_of_its_channel() {
     let (empty, none) = (ShortStr::EMPTY, Body::default());
     let deliver = DeliverRef {
         consumer_tag: &empty,
@@ -282,7 +282,7 @@ fn sending() -> Pair {
 }
 
 #[test]
-fn a_channel_that_is_closed_here_closes_after_its_content() {
+fn a_channel_that_the_server_closes_finishes_its_content_first() {
     let mut pair = sending();
     pair.server.close_channel(ONE, ReplyCode::NotFound, "no queue", MethodId::NONE);
     pair.drive();
@@ -314,7 +314,7 @@ fn a_channel_that_the_peer_closes_is_answered_after_its_content() {
 }
 
 #[test]
-fn a_number_reopened_too_early_hears_the_rest_of_its_earlier_content_first() {
+fn a_channel_reopened_early_first_receives_the_rest_of_its_earlier_content() {
     let mut raw = raw();
     let (empty, none) = (ShortStr::EMPTY, Body::default());
     let deliver = DeliverRef {
@@ -341,7 +341,7 @@ fn a_number_reopened_too_early_hears_the_rest_of_its_earlier_content_first() {
 }
 
 #[test]
-fn a_closed_connection_says_nothing_more_of_it() {
+fn a_closed_connection_sends_no_more_of_the_body() {
     let mut pair = sending();
     pair.drive();
     pair.server.close_connection(pair.now, ReplyCode::ConnectionForced, "over", MethodId::NONE);
@@ -352,7 +352,7 @@ fn a_closed_connection_says_nothing_more_of_it() {
 }
 
 #[test]
-fn a_client_takes_a_long_body_as_one() {
+fn a_client_reassembles_a_long_body() {
     let mut pair = pair();
     let whole = body(&text(10_000));
     let message = PublishRef { exchange: b"", routing_key: b"q", mandatory: false, properties: &[], body: &whole };

@@ -986,7 +986,7 @@ fn a_detached_message_does_not_keep_the_list_of_its_queues() {
 }
 
 #[test]
-fn a_frame_knows_its_message() {
+fn a_frame_exposes_its_message() {
     let position = Position::new(Epoch(3), Index(7));
     let publish = Record::Publish { targets: vec![queue(5)], message: message() };
     let frame = Frame::record(position, Index(0), &publish, &mut BytesMut::new());
@@ -1015,7 +1015,7 @@ fn a_frame_knows_its_message() {
 }
 
 #[test]
-fn a_frame_knows_its_part_and_a_large_message_its_length() {
+fn a_frame_exposes_its_part_and_a_large_message_its_length() {
     let position = Position::new(Epoch(3), Index(7));
     let body = Body::new(Bytes::from_static(b"hell"));
     let part = Record::Part { body: body.clone() };
@@ -1049,7 +1049,7 @@ fn a_frame_knows_its_part_and_a_large_message_its_length() {
 }
 
 #[test]
-fn a_body_stays_beside_the_meta() {
+fn the_body_is_separate_from_the_metadata() {
     let record = Record::Publish { targets: vec![queue(5)], message: message() };
     assert_eq!(record.body(), Body::new(Bytes::from_static(b"hello")));
     assert!(Record::QueueDelete { queue: queue(1) }.body().is_empty());

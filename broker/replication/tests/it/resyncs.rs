@@ -399,7 +399,7 @@ fn an_incomplete_snapshot_expires() {
 
 /// The backup's unreplicated tail is truncated, and it catches up from the log without a snapshot.
 #[test]
-fn a_backup_that_missed_two_failovers_gets_what_it_missed_and_no_more() {
+fn a_backup_that_missed_two_failovers_gets_only_the_missing_records() {
     let config =
         BackupConfig { knows: VersionRange::OWN, me: id(2, 2), replicated_only: false, backup_timeout: at(2000) };
     let log = RecoveredLog {

@@ -30,7 +30,7 @@ pub(crate) enum Fault {
 pub(crate) struct Client {
     pub(crate) session: Session,
     pub(crate) user: &'static str,
-    /// It does nothing, like a gateway that has died.
+    /// The client does nothing, like a gateway that has crashed.
     pub(crate) is_away: bool,
     pub(crate) reply_to: ShortStr,
     /// Set for an AMQP 1.0 client.
@@ -56,7 +56,7 @@ pub(crate) struct Pair {
     /// A client reads everything that has been sent at once, instead of frame by frame.
     pub(crate) joins_frames: bool,
     pub(crate) has_extensions: bool,
-    /// Of long commands, without their last.
+    /// The number of slices that long commands took, excluding the last slice of each.
     pub(crate) slices: usize,
     replica: Core,
     out: Outputs,
