@@ -1,4 +1,5 @@
-//! `/healthz` and `/metrics`. Health is local: the process runs and answers, whatever the API server does.
+//! Serves `/healthz` and `/metrics`. The health check shows only that the process responds, and does not depend on the
+//! API server.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -21,10 +21,10 @@ const NAME: &str = "understudy-operator";
 const DURATION: Duration = Duration::from_secs(15);
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// A request that is not answered by then has failed; several fit into [`DURATION`].
+/// The timeout of one request. Several attempts fit into [`DURATION`].
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A Lease that is ours, as last written.
+/// The leader Lease that this process holds, as last written.
 pub(crate) struct Leadership {
     api: Api<Lease>,
     me: String,
@@ -32,7 +32,7 @@ pub(crate) struct Leadership {
     renewed_at: Instant,
 }
 
-/// What to do about the Lease as it was read.
+/// The action to take after reading the Lease.
 #[derive(Debug, PartialEq)]
 enum Step {
     Create(Box<Lease>),
@@ -40,7 +40,7 @@ enum Step {
     Wait,
 }
 
-/// Waits until this process leads.
+/// Waits until this process has acquired the leader Lease.
 pub(crate) async fn stand(client: Client, namespace: &str, me: &str) -> Leadership {
     let api: Api<Lease> = Api::namespaced(client, namespace);
     let mut seen: Option<(Option<String>, Instant)> = None;
@@ -83,7 +83,7 @@ pub(crate) async fn stand(client: Client, namespace: &str, me: &str) -> Leadersh
 }
 
 impl Leadership {
-    /// Renews until that fails for as long as the Lease lasts, or another one has taken it.
+    /// Renews the Lease until it is lost, or until renewals have failed for its whole duration. Returns the reason.
     pub(crate) async fn lost(&mut self) -> String {
         loop {
             sleep(RENEW_EVERY).await;
@@ -92,7 +92,8 @@ impl Leadership {
             match timeout(REQUEST_TIMEOUT, self.api.replace(NAME, &PostParams::default(), &next)).await {
                 Ok(Ok(lease)) => (self.lease, self.renewed_at) = (lease, Instant::now()),
                 Ok(Err(kube::Error::Api(status))) if status.code == 409 || status.code == 404 => {
-                    // Ours was written and its answer lost, or it is another one's.
+                    // Either an earlier renewal succeeded and its response was lost, or this process no longer holds
+                    // the Lease.
                     match timeout(REQUEST_TIMEOUT, self.api.get_opt(NAME)).await {
                         Ok(Ok(Some(live))) if holder(&live) == Some(self.me.as_str()) => self.lease = live,
                         Ok(Ok(live)) => {
@@ -111,7 +112,7 @@ impl Leadership {
         }
     }
 
-    /// In good order: whoever stands by need not wait.
+    /// Releases the Lease on a graceful shutdown, so that a standby operator need not wait for it to expire.
     pub(crate) async fn release(mut self) {
         self.lease.spec.get_or_insert_default().holder_identity = Some(String::new());
         let _ = timeout(REQUEST_TIMEOUT, self.api.replace(NAME, &PostParams::default(), &self.lease)).await;
@@ -128,7 +129,8 @@ fn holder(lease: &Lease) -> Option<&str> {
     lease.spec.as_ref()?.holder_identity.as_deref()
 }
 
-/// With the version that was read: of two that take it one is refused.
+/// The Lease with `me` as its holder. It keeps the resource version that was read, so only one of two competing updates
+/// succeeds.
 fn taken(live: Option<&Lease>, me: &str) -> Lease {
     let metadata = match live {
         Some(live) => live.metadata.clone(),
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_taken_when_it_is_free_or_abandoned() {
+    fn the_lease_is_acquired_when_it_is_free_or_expired() {
         let taken_by_me = |step: &Step, transitions: i32| match step {
             Step::Create(lease) | Step::Take(lease) => {
                 let spec = lease.spec.as_ref().unwrap();

@@ -43,10 +43,10 @@ use futures::FutureExt;
 
 use crate::clients::Clients;
 
-/// Runs until the process is told to end.
+/// Runs until the process receives a termination signal.
 ///
 /// # Errors
-/// If there is no way to an API server, or the HTTP address cannot be listened on.
+/// If the Kubernetes client cannot be configured, the HTTP address cannot be bound, or the leader Lease is lost.
 pub async fn run(config: config::Config) -> anyhow::Result<()> {
     let connection = kube::Config::infer()
         .await
@@ -57,7 +57,8 @@ pub async fn run(config: config::Config) -> anyhow::Result<()> {
     }
 }
 
-/// Works as long as this process leads. One that runs outside a cluster leads always: there is no namespace for a Lease.
+/// Runs the controller while this process is the leader. Outside Kubernetes it is always the leader, because it has no
+/// namespace for a Lease.
 async fn lead(connection: &kube::Config, config: &config::Config) -> anyhow::Result<()> {
     let clients = |limit| Clients::new(connection, limit).context("cannot create the Kubernetes client");
     // Only the active operator's work counts towards --stop-after-writes.

@@ -1,4 +1,4 @@
-//! The operator's own metrics, in Prometheus' text form. One registry for the process: the default one.
+//! The operator's metrics, in the Prometheus text format. They all use the default registry.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -206,7 +206,7 @@ fn gauges(name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
     registered(IntGaugeVec::new(Opts::new(name, help), labels).expect("a constant name is valid"))
 }
 
-/// Some are there only while a replica catches up.
+/// A gauge with a series for each replica. Some of these series exist only during a catch-up.
 fn replica_gauges(name: &str, help: &str) -> IntGaugeVec {
     gauges(name, help, &["namespace", "cluster", "replica"])
 }
@@ -224,7 +224,7 @@ fn registered<C: prometheus::core::Collector + Clone + 'static>(collector: C) ->
     collector
 }
 
-/// Everything, as text.
+/// Renders all metrics in the Prometheus text format.
 pub(crate) fn render() -> String {
     let mut families = prometheus::gather();
     families.iter_mut().flat_map(|family| family.mut_metric()).for_each(repeat_labels);
@@ -248,9 +248,10 @@ fn repeat_labels(metric: &mut Metric) {
 mod tests {
     use super::*;
 
-    /// For `make monitoring-check`, which names a file in `UNDERSTUDY_OPERATOR_METRICS`: a scrape on which everything has happened.
+    /// Also writes a scrape with every metric to the file that `make monitoring-check` names in
+    /// `UNDERSTUDY_OPERATOR_METRICS`.
     #[test]
-    fn each_metric_has_a_help_text_and_is_the_operators() {
+    fn each_metric_has_a_help_text_and_the_operator_prefix() {
         for counters in [&RECONCILES, &ELECTIONS, &REPLACEMENTS] {
             counters.with_label_values(&["ok"]).inc_by(0);
         }

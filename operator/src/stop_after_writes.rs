@@ -1,8 +1,8 @@
-//! For tests alone: a process that ends right after its n-th write to the API server, as one that is killed there would. The
-//! answer has arrived, and nobody here has heard of it; what else is on its way may arrive or not.
+//! For tests only: simulates a crash by exiting right after the n-th write to the API server. The response has arrived,
+//! but the caller has not seen it. Other requests in flight may or may not take effect.
 //!
-//! Only writes that the API server took count: what it refuses has changed nothing. Reads and watches never do. Without
-//! `UNDERSTUDY_STOP_AFTER_WRITES` there is no such layer.
+//! Only accepted writes count, because a refused write changes nothing. Reads and watches never count. The layer is
+//! installed only if `UNDERSTUDY_STOP_AFTER_WRITES` is set.
 
 use std::future::Future;
 use std::num::NonZeroU32;
@@ -15,10 +15,10 @@ use http::{Method, Request, Response};
 use kube::client::Body;
 use tower::{Layer, Service};
 
-/// The exit status, unlike that of any other end.
+/// An exit status that the operator uses for nothing else.
 const EXIT_STATUS: i32 = 86;
 
-/// Calls `stop` with the n-th write, before whoever sent it hears of the answer.
+/// Calls `stop` after the n-th write, before the caller receives the response.
 #[derive(Clone)]
 pub(crate) struct StopAfterWrites {
     left: Arc<AtomicU32>,
@@ -26,11 +26,11 @@ pub(crate) struct StopAfterWrites {
 }
 
 impl StopAfterWrites {
-    /// A layer whose n-th write is the process's last.
+    /// A layer that exits the process after the n-th write.
     pub(crate) fn exiting(writes: NonZeroU32) -> Self {
         Self::new(writes, |write| {
             tracing::warn!(write, "reached the --stop-after-writes limit; exiting");
-            // No destructor runs, no task is waited for.
+            // This neither runs destructors nor waits for tasks.
             std::process::exit(EXIT_STATUS)
         })
     }
@@ -70,7 +70,7 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let is_write = matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH | Method::DELETE);
-        // A trial writes nothing.
+        // A dry run writes nothing.
         let is_write = is_write && request.uri().query().is_none_or(|query| !query.contains("dryRun"));
         let write = is_write.then(|| format!("{} {}", request.method(), request.uri().path()));
         let (rule, answer) = (self.rule.clone(), self.inner.call(request));
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_nth_write_that_is_taken_is_the_last() {
+    async fn the_layer_stops_at_the_nth_accepted_write() {
         let stopped: Arc<Mutex<Vec<String>>> = Arc::default();
         let told = stopped.clone();
         let layer = StopAfterWrites::new(NonZeroU32::new(2).unwrap(), move |write: &str| {
@@ -112,7 +112,7 @@ mod tests {
         };
         let told = async |method: &str, path: &str| {
             let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-            // Each request has a service of its own, as clones of a client do: they count together.
+            // Each request uses its own service, as clones of a client do. The services share one counter.
             api().oneshot(request).await.unwrap();
             std::mem::take(&mut *stopped.lock().unwrap())
         };

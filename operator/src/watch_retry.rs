@@ -1,8 +1,8 @@
-//! When a watch is tried again: a few times soon, then less and less often, each watch for itself.
+//! The retry policy for watches: a few quick attempts, then exponential backoff, separately for each watch.
 //!
-//! kube has a backoff of its own, and this does not use it. It begins anew with every event, and a watch whose list is refused
-//! says at each attempt that a list begins; and a controller's watches share one, so that after an outage of the API server
-//! nine of them wait for one another's errors.
+//! kube's own backoff is not used. It resets on every event, and a watch whose list is refused emits `Init` on each
+//! attempt. A controller's watches also share that backoff, so after an API server outage each would wait for the
+//! errors of all the others.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,14 @@ use futures::{Stream, StreamExt};
 use kube::runtime::watcher::{self, Event};
 use tokio::time::sleep;
 
-/// Some requests a second while the API server is away for a moment: fast failovers read pods.
+/// Allows a few requests per second during a brief API server outage, because fast failovers depend on the pod watch.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// So many times the first pause; then each is twice the one before.
+/// The number of attempts that use the first delay. After these, the delay doubles each time.
 const FAST_ATTEMPTS: u32 = 4;
-/// As late as this a watch is back after an outage; what is refused for ever is asked for that seldom.
+/// The backoff limit. It bounds the recovery time after an outage, and sets the request rate of a watch that is always
+/// refused.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
-/// A watch that had nothing to tell for so long, and no error either, is well.
+/// The backoff resets after this time without an error, even if the watch has delivered no events.
 const WELL_AFTER: Duration = Duration::from_secs(60);
 
 /// A watch is renewed after this many seconds. kube gives up on a silent connection five seconds later, so this limits how
@@ -36,10 +37,10 @@ struct WatchRetry {
 }
 
 impl WatchRetry {
-    /// How long to wait after this, at most.
+    /// The maximum delay after this event.
     fn pause_after<K>(&mut self, event: &watcher::Result<Event<K>>, now: Instant) -> Option<Duration> {
         match event {
-            // Only that a list is about to be asked for.
+            // `Init` precedes the list request, so it does not indicate success.
             Ok(Event::Init) => None,
             Ok(_) => {
                 self.errors = 0;
@@ -56,8 +57,8 @@ impl WatchRetry {
     }
 }
 
-/// The same events, with pauses after errors: between half of what is due and all of it, so that those that have lost the API
-/// server together do not come back together.
+/// Passes the events on, with a delay after each error. The delay is randomly between 50% and 100% of the backoff, so
+/// that watches that failed together do not retry together.
 pub(crate) fn retried<K: Send + 'static>(
     events: impl Stream<Item = watcher::Result<Event<K>>> + Send + 'static,
 ) -> BoxStream<'static, watcher::Result<Event<K>>> {
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_is_refused_asks_less_and_less_often() {
+    fn a_refused_watch_is_retried_with_backoff() {
         let (mut retry, now) = (WatchRetry::default(), Instant::now());
         let mut pause = || {
             assert_eq!(retry.pause_after(&Ok(Event::<()>::Init), now), None);
@@ -93,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn one_that_has_worked_begins_anew() {
+    fn the_backoff_resets_after_a_watch_has_recovered() {
         let (mut retry, begin) = (WatchRetry::default(), Instant::now());
         let fail = |retry: &mut WatchRetry, at| (0..9).fold(None, |_, _| retry.pause_after(&refused(), at));
         assert_eq!(fail(&mut retry, begin), Some(LONGEST_PAUSE));
         assert_eq!(retry.pause_after(&Ok(Event::Apply(())), begin), None);
         assert_eq!(retry.pause_after(&refused(), begin), Some(FIRST_PAUSE));
         assert_eq!(fail(&mut retry, begin), Some(LONGEST_PAUSE));
-        // Nothing has changed meanwhile, so there was nothing to tell.
+        // The watch has worked in the meantime, but had no changes to deliver.
         assert_eq!(retry.pause_after(&refused(), begin + WELL_AFTER), Some(FIRST_PAUSE));
     }
 

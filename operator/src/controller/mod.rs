@@ -34,17 +34,17 @@ use crate::reconcile::{Origin, Reconciled, ownership, reconcile_objects, trigger
 use crate::supervisor::Supervisors;
 use crate::{group, status, topology};
 
-/// Changes of objects that come together are reconciled together.
+/// Changes that arrive within this time are handled by one reconciliation.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// Reconciliations at once. All of them together, after a start, would only wait for one another and for the API server, each with
-/// connections and memory of its own; fast failovers wait for none.
+/// The limit on concurrent reconciliations. Running all of them at startup would cost connections and memory, and they
+/// would only wait for each other and for the API server. Failovers do not wait for a reconciliation.
 const CONCURRENCY: u16 = 16;
 /// A reconciliation that takes longer is abandoned, so that a stalled response cannot hold back later changes.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Tasks of clusters that no longer exist end within this time.
+/// The supervisor of a deleted cluster stops within this time.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// One that this build cannot decode hides no other.
+/// A cluster that this build cannot decode does not prevent the others from being listed.
 type Stored = DeserializeGuard<StoredCluster>;
 
 struct Context {
@@ -113,7 +113,8 @@ async fn stopped_before_listing(ending: impl Future<Output = ()>, clusters: &Sto
     }
 }
 
-/// Deleted clusters are not reconciled any more, so their tasks are ended here. The others learn their stored status.
+/// Stops the supervisors of deleted clusters, which are no longer reconciled, and passes the stored status to the other
+/// supervisors.
 async fn sweep(context: &Context, clusters: &Store<Stored>) {
     if clusters.wait_until_ready().await.is_err() {
         return;
@@ -139,7 +140,7 @@ async fn sweep(context: &Context, clusters: &Store<Stored>) {
 
 async fn reconcile(cluster: Arc<Stored>, context: Arc<Context>) -> Result<Action, Failures> {
     if cluster.meta().deletion_timestamp.is_some() {
-        return Ok(Action::await_change()); // its objects go with it
+        return Ok(Action::await_change()); // Kubernetes deletes the objects that it owns
     }
     let timer = crate::metrics::RECONCILE_SECONDS.start_timer();
     let result = steps(&cluster, &context).await;
@@ -212,13 +213,13 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
     }
 }
 
-/// What the cluster's task goes by, if it has one.
+/// The current assignment of the cluster's supervisor, if the cluster has one.
 fn last_assigned(object: &ObjectMeta, context: &Context) -> Option<Assignment> {
     let key = (object.namespace.clone()?, object.name.clone()?);
     context.supervisors.assigned(&key).filter(|last| Some(&last.target.cluster.uid) == object.uid.as_ref())
 }
 
-/// Says what is wrong, in the log once, and in the status: the cluster's task does, if it has one.
+/// Logs the failures when they change. Also writes them to the status, unless the cluster has a supervisor to do that.
 async fn report(cluster: &ObjectMeta, context: &Context, failures: &Failures) {
     let (namespace, name) = (cluster.namespace.clone().unwrap_or_default(), cluster.name.clone().unwrap_or_default());
     if context.complaints.note(cluster.uid.as_deref().unwrap_or_default(), failures, Instant::now()) {

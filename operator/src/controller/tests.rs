@@ -1,4 +1,4 @@
-//! What reaches a cluster's task when a reconciliation does not come to its end, against an API server of a few lines.
+//! Tests what a supervisor receives after a failed or partial reconciliation, using the fake API server.
 
 use kube::core::ObjectList;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ fn api() -> FakeApi {
     api
 }
 
-/// An operator that has just begun.
+/// A newly started operator.
 pub(super) fn operator(api: &FakeApi) -> Arc<Context> {
     let client = api.client();
     Arc::new(Context {
@@ -56,9 +56,9 @@ pub(super) fn reason(result: Result<Action, Failures>) -> Option<&'static str> {
     result.err().and_then(|failures| failures.problem()).map(|problem| problem.reason)
 }
 
-/// Somebody takes the ConfigMap away; then a replica has to be fenced, and the operator is restarted.
+/// A replica must be fenced while the definitions ConfigMap is missing, both before and after an operator restart.
 #[tokio::test]
-async fn what_people_order_is_heard_though_a_reference_is_missing() {
+async fn annotations_take_effect_although_a_reference_is_missing() {
     let api = api();
     let first = operator(&api);
     steps(&cluster("u-1", json!({}), json!({})), &first).await.unwrap();
@@ -76,7 +76,7 @@ async fn what_people_order_is_heard_though_a_reference_is_missing() {
 }
 
 #[tokio::test]
-async fn a_cluster_without_pods_has_a_task_too_and_no_pod_before_its_references() {
+async fn a_new_cluster_with_a_missing_reference_gets_a_supervisor_but_no_pods() {
     let (api, spec) = (api(), json!({"definitions": {"configMapName": "topology"}}));
     let operator = operator(&api);
     assert_eq!(reason(steps(&cluster("u-1", json!({}), spec), &operator).await), Some("ReferenceMissing"));
@@ -85,7 +85,7 @@ async fn a_cluster_without_pods_has_a_task_too_and_no_pod_before_its_references(
 }
 
 #[tokio::test]
-async fn an_object_that_is_refused_does_not_keep_the_task_from_its_orders() {
+async fn annotations_reach_the_supervisor_although_an_object_is_refused() {
     let api = api();
     api.refuse(&Method::PATCH, "/apis/monitoring.coreos.com", 404, "the server could not find the requested resource");
     let operator = operator(&api);
@@ -97,9 +97,10 @@ async fn an_object_that_is_refused_does_not_keep_the_task_from_its_orders() {
     assert!(!applied.workload.is_behind, "pods need no PodMonitor");
 }
 
-/// The clients' certificate is gone, or a ConfigMap cannot be written: a new pod would wait for it, and one that is to go need not.
+/// The AMQPS certificate is missing, or a ConfigMap cannot be applied. This blocks the creation of pods, but not their
+/// removal.
 #[tokio::test]
-async fn hibernation_waits_for_nothing_that_pods_mount() {
+async fn hibernation_does_not_wait_for_mounted_secrets_or_config_maps() {
     let given = "/api/v1/namespaces/shop/secrets/clients";
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "clients"},
         "data": {"tls.crt": "YQ==", "tls.key": "YQ=="}});
@@ -126,9 +127,9 @@ async fn hibernation_waits_for_nothing_that_pods_mount() {
     }
 }
 
-/// Who may not read events does not know why a pod is missing, and nothing else.
+/// Without access to events, the operator lacks only the reason why a pod is missing.
 #[tokio::test]
-async fn events_are_for_people_alone() {
+async fn reconciliation_succeeds_without_access_to_events() {
     let api = api();
     let operator = operator(&api);
     steps(&cluster("u-1", json!({}), json!({})), &operator).await.unwrap();
@@ -139,9 +140,9 @@ async fn events_are_for_people_alone() {
     assert_eq!((workload.pods, workload.pods_refused), (2, None));
 }
 
-/// A scale-down was held, the StatefulSet was being replaced, and the operator ended there.
+/// The operator exited while it was recreating the StatefulSet during a pending scale-down.
 #[tokio::test]
-async fn pods_that_wait_for_a_stateful_set_find_room_in_it() {
+async fn a_recreated_stateful_set_is_large_enough_for_the_orphaned_pods() {
     let api = api();
     let pods: Vec<Value> = (0..5)
         .map(|ordinal| json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": format!("orders-{ordinal}")}}))
@@ -152,9 +153,9 @@ async fn pods_that_wait_for_a_stateful_set_find_room_in_it() {
     assert_eq!(api.get(SET).unwrap()["spec"]["replicas"], 5);
 }
 
-/// Nothing can be read, so nothing can be made; the task that is there goes on with what it has.
+/// No object can be built after a failed read, so the supervisor continues with the objects applied earlier.
 #[tokio::test]
-async fn an_api_server_that_does_not_answer_takes_nothing_from_a_task() {
+async fn a_supervisor_keeps_its_assignment_while_the_api_server_is_unavailable() {
     let api = api();
     let operator = operator(&api);
     steps(&cluster("u-1", json!({}), json!({})), &operator).await.unwrap();
@@ -171,28 +172,28 @@ async fn an_api_server_that_does_not_answer_takes_nothing_from_a_task() {
     assert_eq!(after.problem.unwrap().reason, "ReadFailed");
 }
 
-/// A cache that is behind shows a cluster that is gone, and another one has its name.
+/// A stale cache shows a deleted cluster whose name now belongs to a new cluster.
 #[tokio::test]
-async fn a_cluster_that_is_gone_takes_no_task_from_its_successor() {
+async fn a_deleted_cluster_does_not_replace_its_successors_supervisor() {
     let api = api();
     let operator = operator(&api);
     steps(&cluster("u-2", json!({}), json!({})), &operator).await.unwrap();
     assert_eq!(reason(steps(&cluster("u-1", json!({}), json!({})), &operator).await), Some("ApplyFailed"));
     assert_eq!(assigned(&operator).unwrap().target.cluster.uid, "u-2");
     assert_eq!(assigned(&operator).unwrap().problem, None);
-    // And while the successor has no StatefulSet yet.
+    // The same holds while the successor has no StatefulSet yet.
     api.remove(SET);
     assert_eq!(reason(steps(&cluster("u-1", json!({}), json!({})), &operator).await), Some("ApplyFailed"));
     assert_eq!(assigned(&operator).unwrap().target.cluster.uid, "u-2");
 }
 
-/// Written by a newer build, or before the schema had its bounds.
+/// Specs that were written for a newer build, or before the schema had its bounds.
 fn unreadable() -> [Value; 2] {
     [json!({"broker": {"resumeRecords": 3_000_000_000_u32}}), json!({"durability": "Etched"})]
 }
 
 #[tokio::test]
-async fn one_that_cannot_be_decoded_hides_no_other() {
+async fn an_undecodable_cluster_does_not_hide_other_clusters() {
     let api = api();
     let good = object("u-1", json!({}), json!({"storage": {"size": 8}, "podTemplate": {"spec": {"hostname": "h"}}}));
     for bad in unreadable() {
@@ -209,9 +210,9 @@ async fn one_that_cannot_be_decoded_hides_no_other() {
     }
 }
 
-/// The status that is there is kept, and says why.
+/// The existing status is kept, and its conditions give the reason.
 #[tokio::test]
-async fn one_that_cannot_be_decoded_is_told_so() {
+async fn an_undecodable_cluster_is_reported_as_invalid() {
     for spec in unreadable() {
         let api = api();
         let operator = operator(&api);
@@ -232,9 +233,9 @@ async fn one_that_cannot_be_decoded_is_told_so() {
     }
 }
 
-/// As `kubectl edit` may leave it, or a newer build.
+/// Such a spec can come from `kubectl edit` or from a newer build.
 #[tokio::test]
-async fn a_spec_that_is_wrong_leaves_the_last_good_one_and_the_orders_of_today() {
+async fn an_invalid_spec_falls_back_to_the_last_valid_one_with_current_annotations() {
     let [unreadable, _] = unreadable();
     for (wrong, why) in [(unreadable, "cannot parse the BrokerCluster"), (json!({"replicas": 0}), "spec.replicas is 0")]
     {
@@ -256,9 +257,9 @@ async fn a_spec_that_is_wrong_leaves_the_last_good_one_and_the_orders_of_today()
     }
 }
 
-/// Fenced, then scaled down; and a word that nobody knows.
+/// The first case fences a pod that a scale-down has removed. The second case uses an unknown value.
 #[tokio::test]
-async fn an_order_that_makes_no_sense_is_told_and_the_others_are_heard() {
+async fn an_invalid_annotation_is_reported_and_the_others_take_effect() {
     let api = api();
     let operator = operator(&api);
     let orders = json!({"understudy.dev/fenced": "orders-2,orders-1", "understudy.dev/switchover": "orders-0"});
@@ -273,9 +274,9 @@ async fn an_order_that_makes_no_sense_is_told_and_the_others_are_heard() {
     assert_eq!(reason(steps(&paused, &operator).await), Some("InvalidAnnotation"));
 }
 
-/// The one before had imported the same definitions, and its task has written so into this one's status.
+/// The earlier cluster imported the same definitions, and its supervisor recorded that in the new cluster's status.
 #[tokio::test]
-async fn a_cluster_made_anew_begins_without_the_status_of_the_one_before() {
+async fn a_recreated_cluster_ignores_the_status_of_its_predecessor() {
     for (uid, is_own) in [(json!("u-1"), false), (json!("u-2"), true), (Value::Null, true)] {
         let api = api();
         let operator = operator(&api);

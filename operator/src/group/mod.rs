@@ -42,7 +42,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// A pass that takes longer is abandoned, so that a stalled response cannot hold back later changes.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A group that cannot be decoded hides no other one.
+/// A group that cannot be decoded does not prevent the others from being listed.
 type Stored = DeserializeGuard<StoredGroup>;
 
 /// Runs until it is dropped.

@@ -36,7 +36,8 @@ pub(super) struct Context {
     recent: Mutex<HashMap<String, Recent>>,
 }
 
-/// What a pass has applied. Later passes repeat it after [`GIVEN_AFTER`], or as soon as their input differs.
+/// The state that a pass has applied. Later passes apply it again after [`GIVEN_AFTER`], or as soon as their input
+/// differs.
 #[derive(Clone)]
 struct Recent {
     at: jiff::Timestamp,

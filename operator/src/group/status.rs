@@ -112,7 +112,8 @@ pub(super) fn why_not_ready<'a>(member: &'a Member<'_>) -> &'a str {
     ready.map_or("its status is not up to date", |ready| &ready.message)
 }
 
-/// What keeps one set from being as the spec says. The message has no counters, because each change of it is written.
+/// The reason why a set does not match the spec yet. The message has no counters, because each change of it causes a
+/// write.
 pub(super) fn waits_for(member: &Member<'_>, must_drain: bool) -> Option<Problem> {
     let name = &member.name;
     let detail = member.entry.and_then(|entry| entry.problem.as_ref());

@@ -1,5 +1,5 @@
-//! What the objects of a cluster are called and how they are labelled. Brokers derive the same names (`NAME-primary`, the
-//! Lease `NAME`), so a change here is a change there.
+//! The names and labels of a cluster's objects. Brokers derive the same names (`NAME-primary`, the Lease `NAME`), so a
+//! change here must also be made in the broker.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,10 @@ pub const FIELD_MANAGER: &str = "understudy-operator";
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 pub(crate) const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
-/// On the EndpointSlice: the epoch of the primary whose address it holds. Never goes down.
+/// On the EndpointSlice: the epoch of the primary whose address it holds. It prevents an earlier primary from
+/// overwriting that address.
 pub const EPOCH_ANNOTATION: &str = "understudy.dev/epoch";
-/// On pods, for people: what the broker in it does.
+/// On pods: the broker's current role.
 pub const ROLE_LABEL: &str = "understudy.dev/role";
 /// On the broker pods of a group's sets: the name of the group.
 pub const GROUP_LABEL: &str = "understudy.dev/group";
@@ -27,7 +28,7 @@ pub(crate) const TEMPLATE_ANNOTATION: &str = "understudy.dev/template-hash";
 /// On the same sets: the template's number of replicas.
 pub(crate) const TEMPLATE_REPLICAS_ANNOTATION: &str = "understudy.dev/template-replicas";
 
-/// On pods: a change of it has the kubelet look at the pod's volumes at once.
+/// On pods: changing it makes the kubelet refresh the pod's volumes immediately.
 pub const SETTINGS_ANNOTATION: &str = "understudy.dev/settings";
 
 pub const BROKER_CONTAINER: &str = "broker";
@@ -63,12 +64,12 @@ impl Names {
         self.cluster()
     }
 
-    /// The headless Service: each pod by name, ready or not.
+    /// The headless Service, which gives each pod a DNS name whether or not the pod is ready.
     pub fn nodes_service(&self) -> String {
         format!("{}-nodes", self.0)
     }
 
-    /// The Service over all pods.
+    /// The Service that selects all broker pods.
     pub fn any_service(&self) -> String {
         format!("{}-any", self.0)
     }
@@ -91,7 +92,7 @@ impl Names {
         format!("{}-broker", self.0)
     }
 
-    /// The ConfigMap of what may change while brokers run.
+    /// The ConfigMap with the settings that can change without a restart.
     pub fn settings(&self) -> String {
         format!("{}-settings", self.0)
     }
@@ -112,12 +113,12 @@ impl Names {
         format!("{}-ca", self.0)
     }
 
-    /// The certificate that clients see, unless somebody else keeps it.
+    /// The server certificate that is presented to clients, unless the spec names another Secret.
     pub fn client_tls_secret(&self) -> String {
         format!("{}-client-tls", self.0)
     }
 
-    /// The authority that issues it, where that is the operator's own.
+    /// The CA of that certificate, if the operator issues it.
     pub fn client_authority_secret(&self) -> String {
         format!("{}-client-ca", self.0)
     }
@@ -194,7 +195,7 @@ impl Names {
     }
 }
 
-/// The Secret with the certificate that clients see, whoever issues it. `None` without TLS.
+/// The Secret with the server certificate that is presented to clients, regardless of its issuer. `None` without TLS.
 pub fn client_tls_secret(cluster: &ValidatedCluster) -> Option<String> {
     let tls = cluster.clients.tls.as_ref()?;
     Some(tls.secret_name.clone().unwrap_or_else(|| Names::of(&cluster.name).client_tls_secret()))
@@ -204,14 +205,14 @@ pub const DATA_VOLUME: &str = "data";
 /// The access mode of a shared store's volume.
 pub const EXCLUSIVE_ACCESS: &str = "ReadWriteOncePod";
 
-/// Selects the cluster's pods; part of immutable selectors, so never changed.
+/// Selects the cluster's pods. These labels are part of immutable selectors, so they must never change.
 pub fn selector_labels(name: &ClusterName) -> BTreeMap<String, String> {
     [(NAME_LABEL, "understudy"), (INSTANCE_LABEL, name.as_str())]
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .into()
 }
 
-/// The same, as text for a list or the scale subresource.
+/// The same selector as a string, for list requests and the scale subresource.
 pub fn selector_text(name: &ClusterName) -> String {
     as_text(&selector_labels(name))
 }
@@ -235,7 +236,8 @@ pub fn group_selector(group: &ClusterName) -> LabelSelector {
     LabelSelector { match_labels: Some([(GROUP_LABEL.to_owned(), group.to_string())].into()), match_expressions: None }
 }
 
-/// Metadata of an object that belongs to `cluster`: labelled, and owned, so that it goes when the cluster goes.
+/// Metadata of an object that belongs to `cluster`. It has the cluster's labels, and an owner reference so that the
+/// object is deleted with the cluster.
 pub fn metadata(cluster: &ValidatedCluster, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),

@@ -29,9 +29,9 @@ fn a_healthy_primary_is_left_alone() {
     check(&Scene::new(), expect!["wait: primary orders-0 is reachable"]);
 }
 
-/// A killed process: its streams break, here and at the backups, before any Pod object changes.
+/// When a process is killed, its streams to the operator and the backups break before any Pod object changes.
 #[test]
-fn broken_streams_are_enough() {
+fn broken_streams_alone_trigger_an_election() {
     let mut scene = Scene::new();
     scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     check(&scene, expect!["wait: orders-1 can still reach primary orders-0"]);
@@ -48,7 +48,7 @@ fn broken_streams_are_enough() {
 }
 
 #[test]
-fn the_kubelets_word_ends_a_process_once_no_backup_hears_it() {
+fn an_exit_reported_by_the_kubelet_counts_once_no_backup_reaches_the_primary() {
     let mut scene = Scene::new();
     scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.observed.handle_pod(&name(0), PodFacts { exited: true, ..pod("p0", "c0") });
@@ -57,17 +57,15 @@ fn the_kubelets_word_ends_a_process_once_no_backup_hears_it() {
     check(&scene, expect!["elect orders-2 at 2 with orders-1 orders-2: the process of primary orders-0 has exited"]);
 }
 
-/// A pod that is deleted while its process lives on is no reason to act.
 #[test]
-fn a_process_that_answers_lives_whatever_its_pod_says() {
+fn a_reachable_primary_is_kept_even_if_its_pod_is_deleted() {
     let mut scene = Scene::new();
     scene.observed.handle_pod_deleted(&name(0));
     check(&scene, expect!["wait: primary orders-0 is reachable"]);
 }
 
-/// The pod's next process does not resume.
 #[test]
-fn a_restarted_primary_is_another_one() {
+fn a_restarted_process_does_not_resume_as_primary() {
     let mut scene = Scene::new();
     scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.after(200);
@@ -83,7 +81,7 @@ fn a_restarted_primary_is_another_one() {
 }
 
 #[test]
-fn one_that_reads_its_journal_is_not_counted() {
+fn a_recovering_replica_is_left_out_of_an_election() {
     let mut scene = Scene::new();
     scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.hear_of_loss(1, 0, true);
@@ -94,9 +92,9 @@ fn one_that_reads_its_journal_is_not_counted() {
     );
 }
 
-/// A frozen node: nothing is reset, everything is silent.
+/// On a frozen node, the connections become silent without being reset.
 #[test]
-fn silence_counts_from_the_last_word_and_after_the_timeout() {
+fn a_silent_primary_is_replaced_one_timeout_after_its_last_report() {
     let mut scene = Scene::new();
     scene.after(1_500);
     scene.hear_of_loss(1, 1_400, false);
@@ -113,9 +111,9 @@ fn silence_counts_from_the_last_word_and_after_the_timeout() {
     );
 }
 
-/// The primary's pod and volume are gone; it comes back as another store.
+/// The primary loses its pod and its volume, and restarts with a different store.
 #[test]
-fn a_lost_disk_is_another_store() {
+fn a_primary_that_lost_its_volume_leaves_the_in_sync_set() {
     let mut scene = Scene::new();
     scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.observed.handle_pod_deleted(&name(0));
@@ -135,7 +133,7 @@ fn a_lost_disk_is_another_store() {
 }
 
 #[test]
-fn a_broker_that_says_it_is_done_is_done() {
+fn a_primary_that_reports_its_exit_is_replaced() {
     let mut scene = Scene::new();
     scene.hear(0, 1, wire::Role::Ended, None);
     scene.hear(1, 1, wire::Role::Backup, None);
@@ -144,14 +142,14 @@ fn a_broker_that_says_it_is_done_is_done() {
 }
 
 #[test]
-fn a_quiet_stream_is_looked_at_again_in_time() {
+fn an_open_stream_is_rechecked_when_it_would_count_as_silent() {
     let scene = Scene::new();
     assert_eq!(scene.observed.next_quiet(scene.now), Some(scene.now + QUIET_AFTER));
 }
 
-/// A status that makes no sense changes nothing and is shown.
+/// The rejection is recorded, and the election decision does not change.
 #[test]
-fn nonsense_is_refused() {
+fn an_invalid_status_is_rejected() {
     let mut scene = Scene::new();
     let refused = |scene: &mut Scene, change: fn(&mut wire::Status)| {
         let mut status = status(1, 1, wire::Role::Backup);
@@ -177,9 +175,9 @@ fn nonsense_is_refused() {
     check(&scene, expect!["wait: primary orders-0 is reachable"]);
 }
 
-/// A stale container id that comes late does not end a process that answers.
+/// A late change of the container ID does not mark a reachable process as exited.
 #[test]
-fn a_late_kubelet_does_no_harm() {
+fn a_late_pod_update_does_not_trigger_an_election() {
     let mut scene = Scene::new();
     scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.hear(0, 1, wire::Role::Primary, None);
@@ -188,9 +186,9 @@ fn a_late_kubelet_does_no_harm() {
     assert_eq!(scene.observed.replica(&name(0)).unwrap().live_status(scene.now).unwrap().epoch, 1);
 }
 
-/// A backup that was restarted keeps its store and its place in the set, and is no help until it follows again.
+/// A restarted backup keeps its store and its membership of the in-sync set.
 #[test]
-fn in_the_set_and_at_work_are_two_things() {
+fn a_restarted_member_is_inactive_until_it_follows_the_primary() {
     let mut scene = Scene::new();
     let works = |scene: &Scene, ordinal| {
         let understudy_election::Register::Held(observed) = scene.tracker.register() else { panic!("no Lease") };
@@ -205,9 +203,9 @@ fn in_the_set_and_at_work_are_two_things() {
     assert!(works(&scene, 1));
 }
 
-/// What a turn is made for: not for a log that grows, nor for time that passes.
+/// A report needs no supervisor turn if only its log positions and times have changed.
 #[test]
-fn a_log_that_grows_is_no_news() {
+fn log_progress_alone_does_not_count_as_a_change() {
     let mut scene = Scene::new();
     let mut said = status(0, 1, wire::Role::Primary);
     let mut told = |status: &wire::Status, first, after_ms| {
@@ -228,9 +226,9 @@ fn a_log_that_grows_is_no_news() {
     assert!(told(&said, false, 100), "another process");
 }
 
-/// An operator that has just begun says nothing of brokers that it has not asked yet.
+/// A newly started operator must not report on brokers that it has not contacted yet.
 #[test]
-fn a_replica_is_known_once_it_has_spoken_or_cannot() {
+fn a_replica_is_known_once_it_has_reported_or_is_unreachable() {
     let now = std::time::Duration::from_secs(1);
     let mut observed = ObservedState::new("orders");
     observed.keep_only(&[name(0), name(1), name(2)]);
@@ -247,9 +245,9 @@ fn a_replica_is_known_once_it_has_spoken_or_cannot() {
     assert_eq!(knows(&observed), [true, true, false]);
 }
 
-/// What a roll leaves alone until it is done, what it gives some time, and what it replaces at once.
+/// The health determines whether a rollout waits for a replica, gives it a grace period, or replaces it immediately.
 #[test]
-fn who_reads_or_follows_is_busy_and_who_waits_in_vain_is_stuck() {
+fn a_recovering_or_following_replica_is_busy_unless_it_needs_an_upgrade() {
     let mut scene = Scene::new();
     assert_eq!(health(&scene, 1), ReplicaHealth::InSync);
     scene.hear(1, 2, wire::Role::CatchingUp, hearing(None));
@@ -274,9 +272,9 @@ fn who_reads_or_follows_is_busy_and_who_waits_in_vain_is_stuck() {
     assert_eq!(health(&scene, 1), ReplicaHealth::Stuck, "the roll is its cure");
 }
 
-/// Its link is reset, or there is another primary that it has not heard of.
+/// Its connection was reset, or it has not yet learned of a new primary.
 #[test]
-fn a_member_that_hears_no_primary_is_not_idle() {
+fn a_member_that_reaches_no_primary_is_not_idle() {
     let mut scene = Scene::new();
     scene.hear(1, 1, wire::Role::Idle, hearing(Some(wire::Lost { since_ms: 0, reset: true })));
     assert_eq!(health(&scene, 1), ReplicaHealth::Busy, "it dials again, or is put out of the set");
@@ -290,13 +288,13 @@ fn a_member_that_hears_no_primary_is_not_idle() {
 }
 
 #[test]
-fn a_member_whose_memory_counts_is_not_restarted() {
+fn a_member_with_confirmed_messages_only_in_memory_is_not_restarted() {
     let mut scene = Scene::new();
     let members = (0..3).map(|ordinal| identity(ordinal, 1).member(true));
     let lease = Lease::bootstrap(&identity(0, 1), members.clone().collect(), Duration::from_secs(5)).unwrap();
     scene.hear(1, 1, wire::Role::Idle, None);
     assert_eq!(without_primary(&scene, 1, Some(&lease)), ReplicaHealth::Busy);
-    // The Lease is gone, and its log says who was in the set.
+    // Without a Lease, the in-sync set comes from the replica's log.
     assert_eq!(without_primary(&scene, 1, None), ReplicaHealth::Leaderless);
     let in_sync = members.map(|member| member.to_string()).collect();
     let said = wire::Status { in_sync, ..status(1, 1, wire::Role::Idle) };
@@ -305,7 +303,7 @@ fn a_member_whose_memory_counts_is_not_restarted() {
 }
 
 #[test]
-fn of_one_that_is_not_heard_the_kubelet_knows() {
+fn the_health_of_an_unreachable_replica_comes_from_the_kubelet() {
     let mut scene = Scene::new();
     scene.observed.handle_lost(&name(1), Loss::Reset, scene.now);
     let mut with = |facts: PodFacts| {

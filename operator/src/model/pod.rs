@@ -8,7 +8,7 @@ use crate::model::names::{BROKER_CONTAINER, ROLE_LABEL};
 const STARTS_WITHIN: i64 = 300;
 /// Seconds after the end of the grace period in which a working kubelet removes a deleted pod.
 const REMOVED_WITHIN: i64 = 30;
-/// A container that has been restarted this often and is backing off has not merely been unlucky.
+/// A container that has been restarted this often and is backing off counts as failing persistently.
 const CRASH_LOOP_RESTARTS: i32 = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_has_ended_when_the_kubelet_says_so() {
+    fn a_process_has_exited_when_the_kubelet_reports_it() {
         use serde_json::json;
         let terminated = json!({"terminated": {"exitCode": 137, "reason": "Error"}});
         let table = [
@@ -163,9 +163,9 @@ mod tests {
         assert!(!facts(json!({"phase": "Pending"})).exited);
     }
 
-    /// A process that has ended once is started again at once.
+    /// A single exit does not count, because the kubelet restarts the process immediately.
     #[test]
-    fn only_a_pod_that_waits_in_vain_is_stuck() {
+    fn only_a_pod_that_cannot_make_progress_is_stuck() {
         use serde_json::json;
         let ended = json!({"terminated": {"exitCode": 1}});
         let table = [
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_needs_an_administrator_only_if_it_lasts_or_cannot_pass() {
+    fn a_pod_needs_an_administrator_only_if_its_problem_lasts_or_is_permanent() {
         use serde_json::json;
         let waiting = |reason: &str, restarts: i32| {
             let container = json!({"name": "broker", "image": "b", "imageID": "", "ready": false,
@@ -199,9 +199,8 @@ mod tests {
         assert_eq!(waiting("InvalidImageName", 0), [true, true]);
     }
 
-    /// The reason shows.
     #[test]
-    fn trouble_is_told_in_the_words_of_who_knows() {
+    fn a_pod_problem_quotes_the_kubelet_or_the_scheduler() {
         use serde_json::json;
         let pull = json!({"waiting": {"reason": "ErrImagePull", "message": "not found"}});
         assert_eq!(container(pull, json!({})).trouble.as_deref(), Some("ErrImagePull: not found"));

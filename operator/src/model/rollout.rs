@@ -246,8 +246,9 @@ mod tests {
 
     use super::*;
 
-    /// One word a pod: `P` primary, `B` in-sync backup, `p` a holder of the Lease that does not work, `f` fetches what it lacks,
-    /// `c` does nothing, `s` is stuck, `q` is the Lease's holder and stuck, `-` absent, `x` refused; `?` after it: not `Ready`; `!` at the end: outdated.
+    /// Each word describes one pod: `P` primary, `B` in-sync backup, `p` Lease holder that does not serve, `f` catching
+    /// up, `c` inactive, `s` stuck, `q` stuck Lease holder, `-` absent, `x` creation refused. The suffix `?` means not
+    /// `Ready`, and a final `!` means outdated.
     fn check(pods: &str, min_in_sync: usize, expected: Expect) {
         let replicas = pods.split(' ').count();
         check_by(pods, RolloutRules { replicas, min_in_sync, supervised: false, suspension: None }, expected);
@@ -277,9 +278,9 @@ mod tests {
         expected.assert_eq(&text);
     }
 
-    /// Backups first, wait in sync, hand over, the old primary last.
+    /// Each replaced backup must be in sync before the next step. The primary is replaced after a switchover.
     #[test]
-    fn a_roll_step_by_step() {
+    fn a_rolling_update_replaces_the_backups_first_and_the_primary_last() {
         check("P B B", 2, expect!["done"]);
         check("P! B! B!", 2, expect!["delete orders-1 u1"]);
         check("P! - B!", 2, expect!["Rolling: 2 outdated; waiting for orders-1 to be created"]);
@@ -291,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_pod_becomes_ready_before_the_next_one_goes() {
+    fn a_replaced_pod_becomes_ready_before_the_next_one_is_deleted() {
         check("P! B? B!", 2, expect!["Rolling: 2 outdated; waiting for the Ready condition of orders-1"]);
         check("P! B B?", 2, expect!["Rolling: 1 outdated; waiting for the Ready condition of orders-2"]);
         check("B! P? B", 2, expect!["Rolling: 1 outdated; waiting for the Ready condition of orders-1"]);
@@ -307,23 +308,23 @@ mod tests {
 
     /// A pod that never started is replaced though others are not in sync; the primary stays.
     #[test]
-    fn a_pod_outside_the_set_may_always_go() {
+    fn an_inactive_pod_can_always_be_replaced() {
         check("P c! B!", 2, expect!["delete orders-1 u1"]);
         check("c! c! c!", 2, expect!["delete orders-0 u0"]);
         check("P c! c", 2, expect!["delete orders-1 u1"]);
         check("p! c! c!", 2, expect!["delete orders-1 u1"]);
     }
 
-    /// Its image was not there, and nobody else could take the role. An election may be quicker, which does no harm.
+    /// The primary's image is missing, and no other replica can take over. It is harmless if an election happens first.
     #[test]
-    fn a_stuck_primary_is_mended_too() {
+    fn a_stuck_primary_is_replaced_too() {
         check("q! c c", 2, expect!["delete orders-0 u0"]);
         check("p! c c", 2, expect!["Rolling: 1 outdated; waiting for orders-0, orders-1, orders-2 to be in sync"]);
     }
 
-    /// A quota has no room for the third. The spec asks for less now.
+    /// A quota has no room for the third pod, and the spec now requests fewer resources.
     #[test]
-    fn who_asks_for_less_makes_room_for_those_that_are_refused() {
+    fn outdated_pods_are_replaced_to_make_room_for_refused_pods() {
         check("s! s! x", 2, expect!["delete orders-0 u0"]);
         check("P! B! x", 1, expect!["delete orders-1 u1"]);
         check("P! - x", 1, expect!["Rolling: 1 outdated; waiting for orders-1, orders-2 to be created"]);
@@ -339,9 +340,9 @@ mod tests {
         );
     }
 
-    /// Another one would begin anew, with all there is to fetch. Those that do nothing still go.
+    /// A new pod would restart the catch-up from the beginning. Inactive pods are still replaced.
     #[test]
-    fn a_catch_up_under_way_is_left_until_it_is_done() {
+    fn a_pod_is_not_replaced_during_its_catch_up() {
         check("P! f! B!", 2, expect!["Rolling: 3 outdated; waiting for orders-1 to be in sync"]);
         check("P! f! c!", 2, expect!["delete orders-2 u2"]);
         check("P! B! B!", 2, expect!["delete orders-1 u1"]);
@@ -354,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn never_below_min_in_sync() {
+    fn a_rolling_update_never_goes_below_min_in_sync() {
         check(
             "P! B!",
             2,
@@ -367,12 +368,12 @@ mod tests {
     }
 
     #[test]
-    fn without_a_primary_nothing_in_sync_is_touched() {
+    fn no_in_sync_pod_is_replaced_without_a_primary() {
         check("B! B! B", 2, expect!["Rolling: 2 outdated; waiting for a primary"]);
     }
 
     #[test]
-    fn what_persons_have_ordered() {
+    fn the_supervised_strategy_and_suspensions_hold_a_rolling_update() {
         let rules = RolloutRules { replicas: 3, min_in_sync: 2, supervised: true, suspension: None };
         check_by("P! B! B", rules, expect!["delete orders-1 u1"]);
         check_by(
@@ -403,7 +404,8 @@ mod tests {
         check_by("P B B", window, expect!["done"]);
     }
 
-    /// One replica is exempt, unless a person wants to choose the time. What does not work is replaced either way.
+    /// A single replica is exempt from `minInSync`, but waits for a supervised restart or a window. If it does not
+    /// serve, it is replaced regardless.
     #[test]
     fn a_single_broker_is_replaced_at_once() {
         check("P!", 1, expect!["delete orders-0 u0"]);
@@ -427,9 +429,9 @@ mod tests {
         );
     }
 
-    /// All but one are fenced, and left out of what is looked at.
+    /// All other replicas are fenced, so they are not in the planner's input.
     #[test]
-    fn the_last_one_that_is_not_fenced_is_no_single_broker() {
+    fn the_only_unfenced_replica_is_not_treated_as_a_single_broker() {
         let rules = RolloutRules { replicas: 2, min_in_sync: 1, supervised: false, suspension: None };
         check_by(
             "P!",

@@ -110,7 +110,7 @@ mod tests {
         ReplicaName::new(&format!("orders-{ordinal}"))
     }
 
-    /// The set is who is in sync, and who holds the role.
+    /// The Lease's in-sync set consists of `in_sync` and `holder`.
     fn pods(staying: &[u8], existing: u8, in_sync: &[u8], holder: Option<u8>) -> Pods {
         Pods {
             staying: names(staying),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_role_moves_off_before_a_pod_goes() {
+    fn a_pod_is_removed_only_after_a_remaining_pod_is_primary() {
         let keep =
             |staying: &[u8], existing, in_sync: &[u8], holder| pods(staying, existing, in_sync, holder).to_keep().0;
         assert_eq!(keep(&[0, 1], 3, &[0, 1], Some(0)), 2);
@@ -135,9 +135,9 @@ mod tests {
         assert_eq!(keep(&[0, 1, 2], 3, &[], None), 3);
     }
 
-    /// Three copies may become two, but not one because the second is not there yet.
+    /// A scale-down to two replicas must not leave a single copy while the second replica is still catching up.
     #[test]
-    fn the_copies_move_before_a_pod_goes() {
+    fn a_pod_is_removed_only_after_enough_remaining_pods_are_in_sync() {
         let of = |pods: &Pods| {
             let (keep, held_for) = pods.to_keep();
             let why = held_for.map(|held_for| held_for.to_string()).unwrap_or_default();
@@ -149,22 +149,22 @@ mod tests {
         assert_eq!(of(&pods(&[0, 1], 3, &[0, 1, 2], Some(0))), (2, String::new()));
         assert_eq!(of(&pods(&[0], 3, &[0, 2], Some(0))), (1, String::new()), "one is what was asked for");
         assert_eq!(of(&pods(&[0, 1, 2], 5, &[0, 1, 2], Some(0))), (3, String::new()));
-        // The one that would go is no copy either.
+        // The surplus pod is not in sync either, so removing it loses no copy.
         assert_eq!(of(&pods(&[0, 1], 3, &[0], Some(0))), (2, String::new()));
-        // Nor is its copy gone when its link breaks.
+        // A disconnected member of the in-sync set still counts as a copy.
         catching_up.in_sync = names(&[0]);
         assert_eq!(of(&catching_up), (3, waits.clone()));
         catching_up.in_sync = names(&[0, 2]);
-        // A person says that it is not waited for.
+        // A fenced pod is not waited for, unless `minInSync` needs it.
         catching_up.fenced = names(&[1]);
         assert_eq!(of(&catching_up), (2, String::new()));
         catching_up.min_in_sync = 2;
         assert_eq!(of(&catching_up), (3, waits));
     }
 
-    /// In hibernation there is no pod. The spec got smaller meanwhile, and who holds everything is none of its pods.
+    /// The cluster was scaled down during hibernation, and the only in-sync replica is no longer in the spec.
     #[test]
-    fn who_holds_everything_is_woken_and_gives_the_role_away_first() {
+    fn a_surplus_primary_is_started_for_a_switchover_after_hibernation() {
         let asleep = Pods { in_sync: BTreeSet::new(), ..pods(&[0], 0, &[2], Some(2)) };
         assert_eq!(asleep.to_keep(), (3, Some(HeldFor::Role)));
         assert_eq!(replicas_for_now(1, 0, Some(3)), 3);

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_differs_is_said_and_what_is_not_known_is_not() {
+    fn differing_settings_are_described_and_unreported_ones_are_ignored() {
         let wanted = wire::Settings { replicas: 3, min_in_sync: 2, consumer_timeout_ms: 1000 };
         assert_eq!(difference(None, &wanted), None);
         assert_eq!(difference(Some(&wanted), &wanted), None);

@@ -1,8 +1,8 @@
-//! Step 4: makes the API server's objects those that were built, by server-side apply, and writes nothing that is there
-//! already. Needs a client. Its result, [`Applied`], is the only thing the status may say of the objects.
+//! Step 4: writes the built objects with server-side apply, and skips those that are up to date. It needs a client. Its
+//! result, [`Applied`], is the status's only source of information about the objects.
 //!
-//! An object that cannot be applied keeps back those that depend on it, and no other. Pods alone depend on anything: on the Secrets
-//! and ConfigMaps that they mount, and on their rights.
+//! An object that cannot be applied blocks only the objects that depend on it. Only pods have dependencies: the Secrets
+//! and ConfigMaps that they mount, and their RBAC objects.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
@@ -22,10 +22,10 @@ use crate::reconcile::recreate;
 
 pub use crate::model::assignment::{Applied, Claim, Gateways, Workload};
 
-/// On a Secret that cert-manager keeps: whose.
+/// On a Secret that cert-manager manages: the name of its Certificate.
 const CERTIFICATE_NAME_ANNOTATION: &str = "cert-manager.io/certificate-name";
 
-/// Kinds without one of which a new pod could not do its work.
+/// The kinds of object that a new pod needs in order to work.
 const PODS_NEED: [&str; 5] = ["ServiceAccount", "Role", "RoleBinding", "Secret", "ConfigMap"];
 
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub enum ApplyError {
 }
 
 impl ApplyError {
-    /// It passes by itself; for anything else somebody has to do something.
+    /// Whether the error is transient. Any other error needs an administrator.
     pub fn is_passing(&self) -> bool {
         match self {
             Self::Api { source, .. } => !is_refusal(source),
@@ -57,7 +57,7 @@ impl ApplyError {
         }
     }
 
-    /// Whoever asks for the next object gets no answer either.
+    /// Whether requests for the remaining objects would fail too, because the API server is unreachable or throttling.
     fn concerns_all(&self) -> bool {
         match self {
             Self::Api { source, .. } => !matches!(&**source, kube::Error::Api(status) if status.code != 429),
@@ -66,19 +66,21 @@ impl ApplyError {
     }
 }
 
-/// The same will be refused again: by an access rule or a quota (403), as nonsense (400, 422), or by a webhook with any of these.
+/// Whether the same request would be refused again: by RBAC or a quota (403), as invalid (400, 422), or by a webhook
+/// with any of these codes.
 pub(crate) fn is_refusal(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if [400, 403, 422].contains(&status.code))
 }
 
-/// What happened to one object.
+/// The result of applying one object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Unchanged,
     Written,
 }
 
-/// What has come of it, and what could not be applied. `set`: the StatefulSet as it was read.
+/// Returns the resulting state, and the errors of the objects that could not be applied. `set` is the StatefulSet as it
+/// was read.
 pub async fn apply(
     client: &Client,
     cluster: &ValidatedCluster,
@@ -95,7 +97,7 @@ pub async fn apply(
     let mut workload = set.filter(|_| is_own).map(read_workload).unwrap_or_default();
     for mut prepared in built.objects {
         if prepared.resource.kind == "StatefulSet" {
-            // Where there are to be no pods, none waits.
+            // A StatefulSet with zero replicas need not wait for its pods' dependencies.
             let is_asleep = prepared.value.pointer("/spec/replicas") == Some(&0.into());
             prepared.mode = if pods_wait && !is_asleep { Mode::Leave } else { prepared.mode };
             if prepared.mode == Mode::Apply && is_own {
@@ -157,12 +159,12 @@ pub(crate) fn is_current(live: &Value, prepared: &Prepared) -> bool {
     covers(live, &with_hash(&prepared.value))
 }
 
-/// What [`apply`] would return if it changed nothing: for a cluster whose reconciliation is paused.
+/// The result that [`apply`] would return if it changed nothing. It is used while reconciliation is paused.
 pub(crate) fn leave_alone(built: Built, set: Option<StatefulSet>) -> Applied {
     let wanted = built.objects.iter().find(|object| object.resource.kind == "StatefulSet");
     let live = set.as_ref().and_then(|set| serde_json::to_value(set).ok());
     let is_as_wanted = wanted.zip(live).is_some_and(|(wanted, mut live)| {
-        // Typed, it has lost what every object says of itself.
+        // The comparison includes these fields, which the typed object does not store.
         for field in ["apiVersion", "kind"] {
             live[field] = wanted.value[field].clone();
         }
@@ -210,13 +212,13 @@ async fn apply_one(
         }
     };
     let live = match api.get_opt(name).await {
-        // Where nobody has defined its kind the answer is no API object.
+        // If the kind's CRD is not installed, the 404 response is not a Status object, so `get_opt` fails.
         Err(kube::Error::Api(status)) if status.code == 404 => None,
         live => live.map_err(failed("read"))?,
     };
     if let Some(live) = &live {
         match check_owner(cluster, prepared, live) {
-            // Somebody else's of that name is nothing of ours to remove.
+            // An object of this name that belongs to another owner must not be deleted.
             Err(_) if *mode == Mode::Absent => return Ok((Outcome::Unchanged, None)),
             checked => checked?,
         }
@@ -249,7 +251,7 @@ async fn apply_one(
             let object: DynamicObject = decode(prepared, prepared.value.clone())?;
             match api.create(&PostParams::default(), &object).await {
                 Ok(_) => Ok((Outcome::Written, None)),
-                // The primary was faster.
+                // The primary has created the object in the meantime.
                 Err(kube::Error::Api(status)) if status.code == 409 => Ok((Outcome::Unchanged, None)),
                 Err(error) => Err(failed("create")(error)),
             }
@@ -267,7 +269,7 @@ async fn apply_one(
             let params = PatchParams::apply(FIELD_MANAGER).force();
             let live_set = live.as_ref().filter(|_| resource.kind == "StatefulSet");
             let applied = match api.patch(name, &params, &Patch::Apply(&desired)).await {
-                // An apply makes what is not there: only its kind or its namespace can be missing.
+                // An apply creates a missing object, so a 404 means that its kind or its namespace does not exist.
                 Err(kube::Error::Api(status)) if status.code == 404 && !concerns_namespace(&status) => {
                     let (kind, name) = (resource.kind.clone(), name.clone());
                     return Err(ApplyError::NoSuchKind { verb: "apply", kind, name });
@@ -292,17 +294,17 @@ fn concerns_namespace(status: &kube::core::Status) -> bool {
     status.details.as_ref().is_some_and(|details| details.kind == "namespaces")
 }
 
-/// An object under our name that another controller owns, an earlier cluster of the same name included, is left alone; so
-/// is one that a person made.
+/// Fails if the object was created manually or belongs to another controller, including an earlier cluster of the same
+/// name. Such an object is left unchanged.
 fn check_owner(cluster: &ValidatedCluster, prepared: &Prepared, live: &DynamicObject) -> Result<(), ApplyError> {
     let owner = match controller(&live.metadata) {
         _ if is_owned_or_adoptable(cluster, &live.metadata) => return Ok(()),
         Some(owner) => format!("owned by {} {}, uid {}", owner.kind, owner.name, owner.uid),
-        // Brokers create the EndpointSlice without an owner if they are faster than we.
+        // The EndpointSlice has no owner if the brokers created it before the operator did.
         None if prepared.mode == Mode::CreateOnly => return Ok(()),
         // A volume claim has no owner. The patch names its UID instead.
         None if prepared.mode == Mode::Patch && prepared.resource.kind == "PersistentVolumeClaim" => return Ok(()),
-        // What our Certificate, which is gone, had cert-manager make.
+        // cert-manager created this Secret for the cluster's Certificate, which has since been deleted.
         None if prepared.resource.kind == "Secret" && is_left_by_certificate(cluster, live) => return Ok(()),
         None => "it has no owner".to_owned(),
     };
@@ -342,7 +344,7 @@ fn with_hash(value: &Value) -> Value {
 
 fn encode(prepared: &Prepared, object: &DynamicObject) -> Result<Value, ApplyError> {
     let mut value = serde_json::to_value(object).map_err(|source| undecodable(prepared, source))?;
-    // Items of a list come without them; we asked for this kind.
+    // List items lack `apiVersion` and `kind`, so these are taken from the request.
     if let Some(fields) = value.as_object_mut() {
         fields.insert("apiVersion".into(), prepared.resource.api_version.clone().into());
         fields.insert("kind".into(), prepared.resource.kind.clone().into());

@@ -13,7 +13,7 @@ use crate::reconcile::ownership::is_owned_or_adoptable;
 pub struct ObservedBackups {
     /// Set only if this cluster owns it or can adopt it.
     pub cron_job: Option<CronJob>,
-    /// What `spec.backup` needs and does not have.
+    /// A missing dependency of `spec.backup`.
     pub missing: Option<Missing>,
     /// The key of the credentials Secret that names an AWS region.
     pub region_key: Option<&'static str>,

@@ -1,7 +1,8 @@
-//! Whether a live object already is what we would apply: no write when nothing changed. Pure.
+//! Checks whether a live object already matches the desired one, to avoid needless writes. Pure.
 //!
-//! Every field we set must be there with our value; fields that others set (defaults, the status, their labels) do not
-//! count. What we once set and do not set any more is found by the hash of what was applied, kept in an annotation.
+//! Every field that the operator sets must have the desired value. Other fields, such as defaults, the status and
+//! third-party labels, are ignored. An annotation holds a hash of the applied object, which reveals that a field is no
+//! longer set.
 
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -9,7 +10,7 @@ use understudy_crds::Quantity;
 
 pub(crate) const HASH_ANNOTATION: &str = "understudy.dev/applied-hash";
 
-/// Of the object as built. Its `resourceVersion`, if it has one, is a precondition and not part of it.
+/// Hashes the built object. Its `resourceVersion` is a precondition of the write, and is excluded.
 pub(crate) fn hash(desired: &Value) -> String {
     let mut plain = desired.clone();
     if let Some(metadata) = plain.get_mut("metadata").and_then(Value::as_object_mut) {
@@ -19,7 +20,7 @@ pub(crate) fn hash(desired: &Value) -> String {
     Sha256::digest(plain.to_string().as_bytes()).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Whether `live` holds everything that `desired` says. Lists must have the same length, item by item.
+/// Whether `live` contains every field of `desired`. Lists must have the same length, and are compared item by item.
 pub(crate) fn covers(live: &Value, desired: &Value) -> bool {
     match (live, desired) {
         (Value::Object(live), Value::Object(desired)) => desired.iter().all(|(key, value)| match live.get(key) {
@@ -44,7 +45,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// The API server writes quantities its own way: `1000m` comes back as `1`.
+/// The API server normalizes quantities: `1000m` is returned as `1`.
 fn same_quantity(live: &str, desired: &str) -> bool {
     matches!((live.parse::<Quantity>(), desired.parse::<Quantity>()), (Ok(live), Ok(desired)) if live == desired)
 }
@@ -56,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_add_does_not_count_and_what_is_ours_does() {
+    fn only_fields_that_the_operator_sets_are_compared() {
         let desired = json!({"spec": {"replicas": 3, "ports": [{"port": 1}], "cpu": "1000m", "none": {}}});
         let table = [
             (
@@ -75,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_is_of_what_is_set_and_not_of_the_precondition() {
+    fn the_hash_covers_the_content_but_not_the_resource_version() {
         let plain = json!({"metadata": {"name": "a"}, "spec": {"b": 1, "a": 2}});
         let with_version = json!({"spec": {"a": 2, "b": 1}, "metadata": {"name": "a", "resourceVersion": "7"}});
         assert_eq!(hash(&plain), hash(&with_version));

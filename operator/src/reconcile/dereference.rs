@@ -1,6 +1,6 @@
-//! Step 1: reads what building depends on and no spec says: secrets that are kept once made, the volumes that exist, why
-//! pods are missing. Needs a client; changes nothing. What the spec names and is not there is told, and is no end of it: the
-//! cluster's other objects, and what people order, do not depend on it.
+//! Step 1: reads the inputs of the build step that are not in the spec: generated Secrets, existing volumes, and the
+//! reason why pods are missing. It needs a client and changes nothing. A missing reference is reported but does not end
+//! the reconciliation, because the other objects and the annotations do not depend on it.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -17,11 +17,11 @@ pub use crate::reconcile::backups::ObservedBackups;
 pub use crate::reconcile::gateways::ObservedGateways;
 pub use crate::reconcile::restore::ObservedRestore;
 
-/// Volumes of one cluster at most: nine replicas, and those left over from before a scale-down.
+/// The limit on listed claims. It covers nine replicas and the claims that scale-downs have left.
 const MAX_CLAIMS: u32 = 64;
 /// Events read to learn why pods are missing; the newest few are enough.
 const MAX_EVENTS: u32 = 50;
-/// Pods of one cluster at most: as many as volumes.
+/// The limit on listed pods.
 const MAX_PODS: u32 = MAX_CLAIMS;
 
 const CERTIFICATE_KEYS: [&str; 2] = ["tls.crt", "tls.key"];
@@ -35,20 +35,20 @@ pub struct Observed {
     pub user_secret: Option<Secret>,
     pub tls_secret: Option<Secret>,
     pub authority_secret: Option<Secret>,
-    /// The certificate that clients see and its authority, where they are the operator's own.
+    /// The server certificate that is presented to clients, and its CA. They are not read if the spec names a Secret.
     pub client_tls_secret: Option<Secret>,
     pub client_authority_secret: Option<Secret>,
     /// The text that `spec.definitions` names.
     pub definitions: Option<String>,
-    /// `spec.users.secretName`'s.
+    /// The Secret that `spec.users.secretName` names.
     pub given_user_secret: Option<Secret>,
     pub claims: Vec<PersistentVolumeClaim>,
-    /// The pods, where some may be older than the StatefulSet's template, or wait for one to adopt them; at rest nobody asks for them.
-    /// They are also listed in hibernation.
+    /// The pods are listed only if some may have an older template or await adoption by a StatefulSet, and during
+    /// hibernation.
     pub pods: Vec<Pod>,
-    /// What the spec names and is not there.
+    /// The references in the spec that cannot be resolved.
     pub missing: Vec<Missing>,
-    /// Why the StatefulSet could not make a pod, if one is missing (a quota, an admission rule).
+    /// Why the StatefulSet could not create a missing pod, for example because of a quota or an admission rule.
     pub pods_refused: Option<String>,
     pub gateways: ObservedGateways,
     pub backups: ObservedBackups,
@@ -83,7 +83,7 @@ pub enum DereferenceError {
     Read { what: &'static str, source: Box<kube::Error> },
 }
 
-/// What others keep, or make, and have not.
+/// A dependency that is managed outside the operator and is missing or unusable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Missing {
     #[error("{field} names the {kind} {name}, which does not exist: create it or change the reference")]
@@ -95,9 +95,9 @@ pub enum Missing {
     #[error("no pods are created or replaced until cert-manager has issued the Secret {name}: {why}")]
     NotIssued {
         name: String,
-        /// The Certificate's words.
+        /// The message from the Certificate's conditions.
         why: String,
-        /// cert-manager has tried, and could not.
+        /// cert-manager's last attempt to issue the certificate has failed.
         failed: bool,
     },
     #[error(
@@ -123,7 +123,7 @@ pub enum Missing {
 }
 
 impl Missing {
-    /// A pod that mounted it would wait for it without a word.
+    /// Whether broker pods need this dependency as a volume. A new pod would wait for it silently.
     pub(crate) fn is_mounted(&self) -> bool {
         match self {
             Self::NotThere { field, .. } | Self::NoKey { field, .. } | Self::NotText { field, .. } => {
@@ -303,7 +303,7 @@ pub(super) async fn platform(client: &Client) -> Result<Platform, kube::Error> {
     }
 }
 
-/// One that somebody else keeps.
+/// Reads a Secret that the user provides, and checks that it has the required keys.
 pub(super) async fn given_secret(
     secrets: &Api<Secret>,
     field: &'static str,
@@ -321,7 +321,7 @@ pub(super) async fn given_secret(
     })
 }
 
-/// The first of the keys that is not there, or empty.
+/// The first of `keys` that is missing or empty.
 fn lacks(secret: &Secret, keys: &[&str]) -> Option<String> {
     let has =
         |key: &str| secret.data.as_ref().is_some_and(|data| data.get(key).is_some_and(|value| !value.0.is_empty()));
@@ -348,21 +348,21 @@ async fn given_text(
     Ok(text.map_err(|error| Missing::NotText { field: FIELD, name, key, why: error.to_string() }))
 }
 
-/// With what the Certificate says of it, as far as it can be read.
+/// Takes the reason from the Certificate's conditions, if they can be read.
 async fn not_issued(client: &Client, namespace: &str, name: String) -> Missing {
     let certificates: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &certificate_resource());
     let certificate = certificates.get_opt(&name).await.ok().flatten();
     let conditions = certificate.as_ref().and_then(|certificate| certificate.data.pointer("/status/conditions"));
     let condition = |kind: &str| conditions?.as_array()?.iter().find(|condition| condition["type"] == kind);
     let words = |condition: &Value| condition["message"].as_str().map(str::to_owned).filter(|text| !text.is_empty());
-    // Only an attempt that came to nothing leaves it `False`: its words say more than those of `Ready`.
+    // `Issuing` is `False` only after a failed attempt. Its message is then more specific than that of `Ready`.
     let failed = condition("Issuing").filter(|condition| condition["status"] == "False");
     let why = failed.and_then(words).or_else(|| condition("Ready").and_then(words));
     let why = why.unwrap_or_else(|| format!("the Certificate {name} has no status yet"));
     Missing::NotIssued { why, failed: failed.is_some(), name }
 }
 
-/// Every pod that there is to be has the StatefulSet's newest template.
+/// Whether all desired pods exist and have the StatefulSet's latest template.
 fn is_settled(set: &StatefulSet) -> bool {
     let (Some(status), Some(spec)) = (&set.status, &set.spec) else { return false };
     let is_current = status.observed_generation.is_some() && status.observed_generation == set.metadata.generation;
@@ -374,7 +374,7 @@ pub(crate) fn pods_missing(set: &StatefulSet) -> bool {
     set.status.as_ref().map_or(0, |status| status.replicas) < wanted
 }
 
-/// As far as events can be read: they are for people alone.
+/// The message of the StatefulSet's latest `FailedCreate` event. It is only informational, so read errors are ignored.
 async fn why_refused(client: &Client, namespace: &str, set: &StatefulSet) -> Option<String> {
     let events: Api<Event> = Api::namespaced(client.clone(), namespace);
     let fields = format!("involvedObject.kind=StatefulSet,involvedObject.name={},reason=FailedCreate", set.name_any());

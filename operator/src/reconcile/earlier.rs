@@ -1,8 +1,9 @@
-//! What an earlier cluster of the same name has left behind, before anything of this one is made: its pods, which end in their own
-//! time and write the Lease until then, and that Lease, which would name to this cluster the members of a set that is no more.
+//! Handles the leftovers of an earlier cluster of the same name before a new cluster's objects are created. Its pods
+//! can write the Lease until they have terminated, and that Lease would give the new cluster an in-sync set whose
+//! members no longer exist.
 //!
-//! Looked at only while this cluster has no StatefulSet, and no Lease of its own: then no pod can be its own. Touches no volume, and
-//! no Lease that another application holds under the cluster's name.
+//! The check applies only while the new cluster has neither a StatefulSet nor its own Lease, so that no pod can belong
+//! to it. It never changes a volume, or a Lease of the same name that belongs to another application.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
@@ -19,23 +20,23 @@ use crate::reconcile::ownership::controller;
 #[derive(Debug, PartialEq, Eq)]
 enum Remains {
     Nothing,
-    /// They are waited for.
+    /// A pod of the earlier cluster, which must terminate first.
     Pod {
         name: String,
         owner: String,
     },
-    /// Everybody who wrote it is gone.
+    /// The earlier cluster's Lease. No pod remains that could write it.
     Lease,
-    /// Another application's.
+    /// A Lease that belongs to another application.
     Foreign {
         owner: String,
     },
 }
 
-/// Removes a Lease that is another cluster's. For a cluster that has no StatefulSet.
+/// Deletes the Lease of an earlier cluster. Call it only for a cluster that has no StatefulSet.
 ///
 /// # Errors
-/// If pods of an earlier cluster are left, if the Lease is no broker cluster's, or if the API server refuses or does not answer.
+/// If pods of an earlier cluster remain, the Lease belongs to another application, or an API request fails.
 pub(crate) async fn leave_behind(client: &Client, cluster: &ValidatedCluster) -> Result<(), ApplyError> {
     let name = Names::of(&cluster.name).lease();
     let failed = |verb, kind: &str, name: &str| {
@@ -54,7 +55,7 @@ pub(crate) async fn leave_behind(client: &Client, cluster: &ValidatedCluster) ->
         Remains::Lease => {
             tracing::info!(cluster = %cluster.name, namespace = cluster.namespace,
                 "deleting the Lease left by an earlier cluster of the same name");
-            // As it was read: who writes it now is somebody else again.
+            // Only the version that was read is deleted, because a later write would come from a new user of the Lease.
             let (uid, resource_version) =
                 lease.map(|lease| (lease.uid(), lease.resource_version())).unwrap_or_default();
             let params = DeleteParams::default().preconditions(Preconditions { uid, resource_version });
@@ -71,7 +72,7 @@ fn remains(cluster: &ValidatedCluster, lease: Option<&Lease>, pods: &[Pod]) -> R
     if lease.is_some_and(is_own) {
         return Remains::Nothing;
     }
-    // One that nothing controls was orphaned, by a person or by `apply`, and is adopted by the next StatefulSet.
+    // A pod without a controller was orphaned, manually or by `apply`, and the next StatefulSet adopts it.
     let controlled = pods.iter().find_map(|pod| Some((pod.name_any(), controller(&pod.metadata)?)));
     match (controlled, lease) {
         (Some((name, owner)), _) => Remains::Pod {
@@ -89,16 +90,16 @@ fn remains(cluster: &ValidatedCluster, lease: Option<&Lease>, pods: &[Pod]) -> R
 }
 
 enum Whose {
-    /// It says nothing: whoever made it, a cluster begins with it as with none.
+    /// The Lease is blank. A new cluster treats it as absent, regardless of who created it.
     Nobodys,
-    /// A broker cluster's.
+    /// The Lease belongs to a broker cluster.
     Clusters,
     Anothers {
         owner: String,
     },
 }
 
-/// By what operator and brokers write; another application writes none of it.
+/// Recognizes a cluster's Lease by metadata that only the operator and the brokers write.
 fn whose(lease: &Lease) -> Whose {
     let is_cluster = |owner: &OwnerReference| {
         owner.kind == BrokerCluster::kind(&())
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_are_waited_for_and_then_the_lease_goes() {
+    fn an_earlier_lease_is_deleted_after_its_pods_have_terminated() {
         let cluster = cluster();
         let look = |lease: Option<Lease>, pods: &[Pod]| remains(&cluster, lease.as_ref(), pods);
         assert_eq!(look(None, &[]), Remains::Nothing);
@@ -172,7 +173,7 @@ mod tests {
         assert!(matches!(look(None, &[pod(Some("s-1"))]), Remains::Pod { .. }));
     }
 
-    /// An election of some other application's, under the name that a cluster was given later.
+    /// Another application was already using the cluster's name for its leader election.
     #[test]
     fn a_lease_of_another_application_is_left_alone() {
         let cluster = cluster();
@@ -187,12 +188,12 @@ mod tests {
             assert!(matches!(remains(&cluster, Some(&lease), &[]), Remains::Foreign { .. }), "{lease:?}");
             assert!(matches!(remains(&cluster, Some(&lease), &[pod(None)]), Remains::Foreign { .. }), "{lease:?}");
         }
-        // What nobody has written into is as good as none.
+        // A blank Lease counts as absent.
         let blank = from(&json!({"metadata": {"name": "orders"}, "spec": {}}));
         assert_eq!(remains(&cluster, Some(&blank), &[]), Remains::Nothing);
     }
 
-    /// A StatefulSet that a person has deleted is made again at once.
+    /// A manually deleted StatefulSet is therefore recreated immediately.
     #[test]
     fn a_cluster_with_its_own_lease_has_no_earlier_one() {
         let cluster = cluster();

@@ -1,5 +1,5 @@
-//! What keeps a reconciliation from its end: in which words it is told, how soon it is tried again, how often it is logged. Pure, but
-//! for the locks of [`Complaints`].
+//! Reconciliation failures: their messages, their retry delays and how often they are logged. Pure, except for the lock
+//! in [`Complaints`].
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -14,14 +14,15 @@ use crate::reconcile::apply::{ApplyError, is_refusal};
 use crate::reconcile::build::BuildError;
 use crate::reconcile::dereference::{DereferenceError, Missing};
 
-/// As long as something may pass by itself.
+/// The retry delay while any error is transient.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// What others keep and a spec names is read again this often: nothing tells of its changes. What somebody has to mend is tried again no
-/// sooner.
+/// The polling interval for user-provided objects that the spec refers to, which are not watched. It is also the
+/// initial retry delay for errors that need an administrator.
 pub(crate) const GIVEN_AFTER: Duration = Duration::from_secs(30);
-/// And no later: certificates are renewed and drift that no watch has shown is found within this time.
+/// The longest time between reconciliations. Within it, due certificates are renewed and drift that the watches missed
+/// is found.
 pub(crate) const RESYNC_AFTER: Duration = Duration::from_secs(600);
-/// What went wrong is told in so many texts; the rest is counted.
+/// The number of errors that a message lists. Further errors are only counted.
 const MAX_TEXTS: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
@@ -91,11 +92,11 @@ impl ReconcileError {
     }
 }
 
-/// All that kept a reconciliation from its end; what does not pass by itself first.
+/// All errors of one reconciliation, with the transient ones last.
 #[derive(Debug)]
 pub(crate) struct Failures {
     errors: Vec<ReconcileError>,
-    /// It would be looked again by then if nothing had failed.
+    /// The requeue interval that would apply if nothing had failed.
     again_after: Duration,
 }
 
@@ -114,13 +115,13 @@ impl Failures {
         Some(Problem { reason, message: self.to_string() })
     }
 
-    /// The spec makes no cluster.
+    /// Whether the spec is invalid or cannot be decoded.
     pub(crate) fn is_invalid(&self) -> bool {
         self.errors.iter().any(|error| matches!(error, ReconcileError::Invalid(_) | ReconcileError::Unreadable(_)))
     }
 
-    /// Until the next attempt, where it has been the same for `lasted`. What waits for a person is tried less and less often: a
-    /// reconciliation asks for every object.
+    /// The delay before the next attempt, after the same failures have persisted for `lasted`. Errors that need an
+    /// administrator back off, because each reconciliation reads every object.
     pub(crate) fn pause(&self, lasted: Duration) -> Duration {
         let pause = if self.errors.iter().any(ReconcileError::is_passing) {
             RETRY_AFTER
@@ -153,12 +154,13 @@ impl fmt::Display for Failures {
 
 impl std::error::Error for Failures {}
 
-/// What each cluster's last reconciliation failed of, by uid, and since when it is the same.
+/// For each cluster UID, the failure message of its last reconciliation and the time at which that message first
+/// appeared.
 #[derive(Debug, Default)]
 pub(crate) struct Complaints(Mutex<HashMap<String, (String, Instant)>>);
 
 impl Complaints {
-    /// True: it is another one than before.
+    /// Records the failures. Returns true if they differ from the previous ones.
     pub(crate) fn note(&self, uid: &str, failures: &Failures, now: Instant) -> bool {
         let mut complaints = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let text = failures.to_string();
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_a_person_is_told_first_and_the_rest_is_counted() {
+    fn permanent_errors_are_listed_first_and_excess_errors_are_counted() {
         let problem = Failures::of([503, 409, 403, 500].map(refused).into(), RESYNC_AFTER).problem().unwrap();
         assert_eq!(problem.reason, "ApplyFailed");
         assert!(problem.message.starts_with("cannot apply Service s-403: "), "{}", problem.message);
@@ -217,9 +219,9 @@ mod tests {
         assert!(passing.is_passing() && earlier.is_passing());
     }
 
-    /// Nobody asks for every object each few seconds, for ever, because one kind is not installed.
+    /// One missing CRD must not make the operator read every object every few seconds indefinitely.
     #[test]
-    fn what_waits_for_a_person_is_tried_less_and_less_often() {
+    fn errors_that_need_an_administrator_are_retried_with_backoff() {
         let pause = |errors: Vec<ReconcileError>, lasted, again_after| {
             Failures::of(errors, Duration::from_secs(again_after)).pause(Duration::from_secs(lasted)).as_secs()
         };
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_again_is_no_news() {
+    fn a_repeated_failure_does_not_count_as_new() {
         let (complaints, start) = (Complaints::default(), Instant::now());
         let (refusal, other): (Failures, Failures) = (refused(403).into(), missing().into());
         let later = start + Duration::from_secs(60);

@@ -22,7 +22,7 @@ pub struct ObservedGateways {
     pub is_forbidden: bool,
     /// Listed only during a rolling update, when some may have an older template.
     pub pods: Vec<Pod>,
-    /// What `spec.gateway` needs and does not have.
+    /// A missing dependency of `spec.gateway`.
     pub missing: Option<Missing>,
 }
 

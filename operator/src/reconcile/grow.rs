@@ -1,6 +1,6 @@
-//! Volumes that grow: each claim first, the StatefulSet's templates after them. Whoever decides about claims (the storage class, a
-//! quota) is asked before anything is replaced that could not come back; a growth that is refused leaves the StatefulSet as it is,
-//! in this alone. Touches no claim but those it is given.
+//! Volume expansion: the claims are expanded first, and then the StatefulSet's claim templates. A StorageClass or a
+//! quota can therefore refuse the new size before the StatefulSet is replaced, which cannot be undone. After a refusal
+//! the templates stay unchanged, and the rest of the StatefulSet is still applied. Only the given claims are changed.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::Client;
@@ -12,28 +12,28 @@ use crate::reconcile::apply::{ApplyError, is_refusal};
 use crate::reconcile::build::Prepared;
 
 pub(crate) struct Growth<'a> {
-    /// Name and new size.
+    /// The name and new size of each claim.
     pub(crate) claims: &'a [(String, String)],
-    /// The StatefulSet's claim templates as they are, where they are to be larger.
+    /// The StatefulSet's current claim templates, if the spec asks for a larger size.
     pub(crate) before: Option<&'a Value>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Grown {
     pub(crate) written: u32,
-    /// In the words of who refused: asking again helps nobody.
+    /// The API server's message for a refusal that retrying will not resolve.
     pub(crate) refused: Option<String>,
     pub(crate) failed: Option<ApplyError>,
 }
 
 impl Growth<'_> {
-    /// Grows the claims; if one does not grow, takes the larger templates out of the StatefulSet.
+    /// Expands the claims. If any expansion fails, restores the previous claim templates in `set`.
     pub(crate) async fn carry_out(&self, client: &Client, namespace: &str, set: &mut Prepared) -> Grown {
         let mut grown = Grown::default();
         for (claim, size) in self.claims {
             match grow(client, namespace, claim, size).await {
                 Ok(()) => grown.written += 1,
-                // It was deleted meanwhile; its pod's next one is made of the template.
+                // The claim was deleted in the meantime. Its replacement will be created from the template.
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 Err(error) if is_refusal(&error) => {
                     let error = api_error_text(&error);

@@ -13,7 +13,7 @@ use crate::reconcile::ownership::is_owned_or_adoptable;
 pub struct ObservedRestore {
     /// Set only if this cluster owns it or can adopt it.
     pub job: Option<Job>,
-    /// What `spec.restore` needs and does not have. Checked only until the StatefulSet exists.
+    /// A missing dependency of `spec.restore`. Checked only until the StatefulSet exists.
     pub missing: Option<Missing>,
     /// The key of the credentials Secret that names an AWS region.
     pub region_key: Option<&'static str>,

@@ -1,5 +1,5 @@
-//! What a reconciliation is made for: a cluster whose spec or orders have changed, one of whose objects has changed, or that the
-//! supervisor has something to say about. Not for a status: this operator writes it, and reads none.
+//! The triggers of a reconciliation: a change to a cluster's spec or annotations, a change to one of its objects, or a
+//! request from its supervisor. A status change is not a trigger, because the operator writes the status itself.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -28,7 +28,7 @@ use crate::model::assignment::ClusterKey;
 use crate::model::names::{FIELD_MANAGER, INSTANCE_LABEL, MANAGED_BY_LABEL, NAME_LABEL};
 use crate::watch_retry::{retried, watch_config};
 
-/// `changed`: clusters that the supervisor wants to be looked at.
+/// `changed` receives the clusters whose supervisors request a reconciliation.
 pub(crate) fn controller<K>(
     client: &Client,
     namespace: Option<&str>,
@@ -92,8 +92,8 @@ where
     Controller::for_stream(watched, clusters).trigger_backoff(NoPause)
 }
 
-/// A hash of all that a reconciliation reads of a cluster's object: what its spec is (the generation goes up with it), what a
-/// person has ordered, whether it is to go.
+/// Hashes the properties whose change needs a reconciliation: the generation, which increases with each change of the
+/// spec, the annotations, the labels, and whether the object is being deleted.
 fn what_counts<K: Resource>(cluster: &K) -> Option<u64> {
     let meta = cluster.meta();
     let none = BTreeMap::new();
@@ -139,7 +139,7 @@ where
     }
 }
 
-/// Each watch pauses for itself; an error of one holds up no other.
+/// Disables the controller's shared backoff. Each watch has its own, so an error in one does not delay the others.
 pub(crate) struct NoPause;
 
 impl Iterator for NoPause {
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_alone_is_no_reason() {
+    fn a_status_change_alone_triggers_no_reconciliation() {
         let first = json!({"generation": 3, "resourceVersion": "7", "labels": {"team": "a"}});
         let counts = |metadata: &Value| what_counts(&cluster(metadata, &json!({"replicas": 3})));
         let mut later = first.clone();

@@ -5,16 +5,16 @@ use understudy_crds::{BrokerCluster, InvalidCluster, ValidatedCluster};
 
 pub use crate::model::assignment::Target;
 
-/// What a spec leaves to the operator.
+/// The values that come from the operator's configuration instead of the spec.
 #[derive(Clone, Debug, Default)]
 pub struct Defaults {
     pub broker_image: String,
-    /// Where the operator runs, if in a cluster.
+    /// The operator's namespace, if it runs in Kubernetes.
     pub operator_namespace: Option<String>,
 }
 
 /// # Errors
-/// The first that is wrong with the spec.
+/// The first validation error in the spec.
 pub fn validate(cluster: &BrokerCluster, defaults: &Defaults) -> Result<Target, InvalidCluster> {
     let cluster = ValidatedCluster::parse(cluster)?;
     let image = cluster.image.clone().unwrap_or_else(|| defaults.broker_image.clone());
@@ -22,7 +22,7 @@ pub fn validate(cluster: &BrokerCluster, defaults: &Defaults) -> Result<Target, 
     Ok(Target { pods: pods(&cluster), definitions: None, cluster, image, operator_namespace })
 }
 
-/// The last valid spec, where today's is none, under what the object orders today.
+/// Combines the last valid spec with the object's current annotations, for use while the current spec is invalid.
 pub(crate) fn go_on(last: Target, object: &ObjectMeta) -> Target {
     let cluster = last.cluster.ordered_by(object);
     Target { pods: pods(&cluster), definitions: None, cluster, ..last }

@@ -95,7 +95,7 @@ impl<'a> Claims<'a> {
         Ok(())
     }
 
-    /// What only a new volume can change. Without a class in the spec, every class matches.
+    /// Describes a mismatch that only a new volume can resolve. Without a class in the spec, every class matches.
     fn difference(&self, claim: &PersistentVolumeClaim) -> Option<String> {
         let (name, wanted) = (claim.name_any(), &self.cluster.storage_size);
         if let Some(wanted) = self.cluster.storage_class.as_ref().filter(|wanted| *wanted != class(claim)) {

@@ -1,4 +1,4 @@
-//! The conditions, each from a snapshot. Pure.
+//! Computes the status conditions from a snapshot. Pure.
 
 use understudy_crds::{BrokerClusterStatus, ConditionStatus};
 use understudy_election::{Decision, Register, WaitReason};
@@ -10,7 +10,7 @@ use crate::model::volume_change::{self, VolumeStep};
 use super::shared_store::{WAITING_FOR_FENCING, waiting_for_fencing};
 use super::{RESOURCES_AVAILABLE, Snapshot, Verdict, blocked_text, gateways, pods, remote, role, volumes, warnings};
 
-/// Reasons for which somebody has to do something: waiting helps nobody.
+/// The reasons that need an administrator, because waiting does not resolve them.
 const NEEDS_A_PERSON: [&str; 28] = [
     "ApplyFailed",
     "AwaitsPromotion",
@@ -42,7 +42,8 @@ const NEEDS_A_PERSON: [&str; 28] = [
     volumes::CLAIM_DELETED,
 ];
 
-/// In the order in which people read them. `Reconciling` and `Stalled` are there while they are true, as kstatus has it.
+/// All conditions, in display order. `Reconciling` and `Stalled` are present only while true, following the kstatus
+/// convention.
 pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus>) -> Vec<Verdict> {
     let available = available(snapshot);
     let durable = durable(snapshot, &available);
@@ -55,14 +56,15 @@ pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus
     all.into_iter().chain(standing).chain(volumes_grown(snapshot)).chain(warnings::all(snapshot, previous)).collect()
 }
 
-/// While volumes are smaller than the spec says. All else is as it should be, and goes on: `Ready` does not speak of it.
+/// Present while a volume expansion is refused or in progress. It does not affect `Ready`, because the cluster
+/// otherwise works normally.
 fn volumes_grown(snapshot: &Snapshot<'_>) -> Option<Verdict> {
     let verdict = |reason, text: &String| Verdict::new("VolumesGrown", ConditionStatus::False, reason, text.clone());
     let refused = snapshot.workload.growth_refused.as_ref().map(|text| verdict("GrowthRefused", text));
     refused.or_else(|| snapshot.workload.resizing.as_ref().map(|text| verdict("VolumesResizing", text)))
 }
 
-/// Whether the cluster is on its way to its spec by itself.
+/// Whether the cluster is converging on its spec without an administrator.
 fn progressing(ready: &Verdict) -> Verdict {
     let status = match ready.status {
         ConditionStatus::False if !needs_a_person(ready) => ConditionStatus::True,
@@ -81,7 +83,7 @@ pub(super) fn standing(ready: &Verdict) -> Option<Verdict> {
     Some(Verdict::new(kind, ConditionStatus::True, &ready.reason, ready.message.clone()))
 }
 
-/// What only the brokers and the Lease show, where nobody looks.
+/// The conditions that depend on the brokers and the Lease, set to `Unknown` for a cluster that has no supervisor.
 pub(super) fn unseen() -> Vec<Verdict> {
     let message = "the operator does not monitor the brokers until the problem in the Ready condition is fixed";
     let kinds = ["Available", "Durable", "ControlPlaneReachable", RESOURCES_AVAILABLE];
@@ -92,8 +94,8 @@ fn needs_a_person(ready: &Verdict) -> bool {
     NEEDS_A_PERSON.contains(&ready.reason.as_str())
 }
 
-/// Whether the brokers reach the API server, as far as the Lease shows it. Without it they go on as they are, and cannot
-/// shrink the set.
+/// Whether the brokers can reach the API server, judged by Lease renewals. Without it they keep serving, but cannot
+/// shrink the in-sync set.
 fn control_plane_reachable(snapshot: &Snapshot<'_>) -> Verdict {
     use ConditionStatus::{False, True, Unknown};
     let verdict = |status, reason: &str, message| Verdict::new("ControlPlaneReachable", status, reason, message);
@@ -192,7 +194,7 @@ fn durable(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     verdict(True, "InSync", format!("{in_sync} replicas hold every confirmed message, minInSync is {needed}"))
 }
 
-/// True only if everything is as the spec says: objects, pods, revision, set.
+/// True only if the objects, the pods, their revision and the in-sync set all match the spec.
 fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     use ConditionStatus::{False, True, Unknown};
     let verdict = |status, reason: &str, message| Verdict::new("Ready", status, reason, message);
@@ -222,7 +224,7 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
         return verdict(False, "PodsRefused", message);
     }
     let names: Vec<String> = cluster.pod_names().filter(|name| !cluster.orders.fenced.contains(name)).collect();
-    // Trouble that may pass must not hide an outage that needs an administrator.
+    // A transient pod problem must not hide an outage that needs an administrator.
     let passing = |finding: Option<_>| finding.filter(|_| !needs_a_person(available));
     let finding = passing(pods::being_replaced(snapshot))
         .or_else(|| pods::failing(snapshot))
@@ -311,8 +313,8 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     verdict(True, "AsSpecified", format!("{wanted} replicas, all in sync"))
 }
 
-/// False while a replica that is heard runs short of memory or disk, whether or not it is in sync: one that is catching up
-/// will be.
+/// False while a reachable replica is low on memory or disk. Replicas outside the in-sync set count too, because they
+/// join it after their catch-up.
 fn resources_available(snapshot: &Snapshot<'_>) -> Verdict {
     use ConditionStatus::{False, True, Unknown};
     let verdict = |status, reason: &str, message| Verdict::new(RESOURCES_AVAILABLE, status, reason, message);

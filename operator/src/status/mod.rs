@@ -1,7 +1,8 @@
-//! Step 5: what the object's status says. `assess` is pure; `write` is the only place that writes it.
+//! Step 5: computes and writes the cluster's status. `assess` is pure, and `write` is the only function that writes it.
 //!
-//! Nothing acts on the status. It is written when something that matters has changed, at once; progress alone at most every
-//! `PROGRESS_EVERY`; where it is only that all logs grow, every `POSITIONS_EVERY`; and never when nothing has.
+//! The status only reports the primary; the Lease determines it. Significant changes are written promptly, progress at
+//! most every `PROGRESS_EVERY`, and log positions alone at most every `POSITIONS_EVERY`. An unchanged status is not
+//! written.
 
 mod conditions;
 pub(crate) mod events;
@@ -48,25 +49,27 @@ use crate::model::volume_change::VolumeStep;
 pub use crate::model::assignment::Problem;
 pub(crate) use warnings::new_warnings;
 
-/// A catch-up that somebody follows, and what is said while there is no primary.
+/// The write interval for catch-up progress, for condition messages, and for log positions during an outage.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-/// Positions move with every message, and whoever watches the object hears of each write. Metrics have them as they are.
+/// Log positions change with every message, and each write notifies every watcher of the object. The metrics have the
+/// current values.
 const POSITIONS_EVERY: Duration = Duration::from_secs(30);
-/// Changes that matter may come in bursts; between two writes there is this much time, unless the primary changes.
+/// The minimum time between writes of significant changes, which can come in bursts. Urgent changes, such as a new
+/// primary, are exempt.
 pub(crate) const CHANGES_EVERY: Duration = Duration::from_secs(1);
-/// The API server takes a message of any length; people do not.
+/// Messages are truncated to this length to keep them readable.
 const MAX_MESSAGE_CHARS: usize = 1_000;
 
 /// The condition that says whether alarms block publishers.
 pub(crate) const RESOURCES_AVAILABLE: &str = "ResourcesAvailable";
 
-/// Everything that the status is made of.
+/// All inputs from which the status is computed.
 pub(crate) struct Snapshot<'a> {
     pub(crate) cluster: &'a ValidatedCluster,
     pub(crate) workload: &'a Workload,
-    /// Pods that there are to be, more than the spec says while one that is to go is needed.
+    /// The desired number of pods. It exceeds the spec's while a scale-down waits.
     pub(crate) pods_held: u8,
-    /// Why, as far as it is known.
+    /// Why the scale-down waits, if known.
     pub(crate) held_for: Option<&'a HeldFor>,
     pub(crate) problem: Option<&'a Problem>,
     pub(crate) observed: &'a ObservedState,
@@ -77,9 +80,9 @@ pub(crate) struct Snapshot<'a> {
     pub(crate) failovers: &'a [FailoverRecord],
     pub(crate) last_switchover: Option<&'a LastSwitchover>,
     pub(crate) definitions: Option<&'a DefinitionsStatus>,
-    /// The last that is known, whether there is a Lease or not.
+    /// The last known epoch, even if there is no Lease.
     pub(crate) epoch: u64,
-    /// On the task's clock, for what is heard.
+    /// The time on the supervisor's clock, for judging whether brokers are reachable.
     pub(crate) now: Duration,
     /// In seconds since 1970, for the times in Pod objects.
     pub(crate) unix_now: i64,
@@ -130,7 +133,7 @@ impl Verdict {
     }
 }
 
-/// The status now. Transition times are kept from `previous` where the condition has not changed.
+/// Computes the current status. Unchanged conditions keep their transition times from `previous`.
 pub(crate) fn assess(
     snapshot: &Snapshot<'_>,
     previous: Option<&BrokerClusterStatus>,
@@ -148,7 +151,7 @@ pub(crate) fn assess(
         selector: Some(selector_text(&cluster.name)),
         volume_size: snapshot.workload.volume_size.clone(),
         primary: lease.and_then(|lease| lease.holder()).map(|holder| holder.name.to_string()),
-        // A deleted Lease is forgotten by the API server, not by us: a person who forces a recovery needs the number.
+        // The epoch is kept after the Lease is deleted, because an administrator needs it to force a recovery.
         epoch: lease.map(|lease| to_i64(lease.epoch().0)).or_else(|| previous.and_then(|status| status.epoch)),
         cluster_version: lease
             .map(|lease| i64::from(lease.cluster_version().0))
@@ -169,15 +172,16 @@ pub(crate) fn assess(
     }
 }
 
-/// The status, if it is this very object's. The task of one that is gone may have written its last into another one of the same name:
-/// the API server compares no uid there.
+/// Returns the status if it describes this object. The supervisor of a deleted cluster may have written its last status
+/// to a new cluster of the same name, because the API server does not compare UIDs for that write.
 pub(crate) fn own(object: &ObjectMeta, status: Option<BrokerClusterStatus>) -> Option<BrokerClusterStatus> {
     let is_default = |status: &BrokerClusterStatus| status.observed_generation == Some(-1);
     status.filter(|status| !is_default(status) && (status.uid.is_none() || status.uid == object.uid))
 }
 
-/// The status of a cluster that has no task, because its spec is invalid or it could not be made. What waits for a person may do so for
-/// long, and nobody looks at the brokers meanwhile: what was known of them is said no more.
+/// The status of a cluster that has no supervisor, because its spec is invalid or its objects could not be created. A
+/// problem that needs an administrator can last a long time, during which the brokers are not monitored, so their
+/// conditions become `Unknown`.
 pub(crate) fn assess_problem(
     generation: Option<i64>,
     previous: Option<&BrokerClusterStatus>,
@@ -201,7 +205,7 @@ pub(crate) fn assess_problem(
     status
 }
 
-/// How long after `written` was written `status` may be; `None`: they are the same.
+/// The minimum delay between writing `written` and writing `status`. `None` if they are equal.
 pub(crate) fn pause_before(written: &BrokerClusterStatus, status: &BrokerClusterStatus) -> Option<Duration> {
     if written == status {
         return None;
@@ -227,7 +231,7 @@ pub(crate) fn pause_before(written: &BrokerClusterStatus, status: &BrokerCluster
     })
 }
 
-/// The same without what moves by itself: two statuses that differ here differ in something that matters.
+/// The status without positions, catch-up progress and condition messages. Any remaining difference is significant.
 fn without_progress(status: &BrokerClusterStatus) -> BrokerClusterStatus {
     let mut plain = without_positions(status);
     for replica in &mut plain.replica_statuses {
@@ -239,7 +243,7 @@ fn without_progress(status: &BrokerClusterStatus) -> BrokerClusterStatus {
     plain
 }
 
-/// The same without what moves with each message.
+/// The status without log positions and lags, which change with every message.
 fn without_positions(status: &BrokerClusterStatus) -> BrokerClusterStatus {
     let mut plain = status.clone();
     for replica in &mut plain.replica_statuses {
@@ -252,7 +256,7 @@ fn without_positions(status: &BrokerClusterStatus) -> BrokerClusterStatus {
     plain
 }
 
-/// What an event is worth: alarms where there were none, or none any more.
+/// An alarm transition that is published as an event: the first alarm was raised, or the last one was cleared.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Turned<'a> {
     On { reason: &'a str, message: &'a str },
@@ -291,10 +295,10 @@ pub(crate) async fn write(
     Ok(())
 }
 
-/// Of a cluster without a task. True: its status said something else before.
+/// Writes the problem to the status of a cluster that has no supervisor. Returns true if the status has changed.
 ///
 /// # Errors
-/// If the API server refuses or does not answer, or the status that is there cannot be read: then it is left.
+/// If an API request fails, or the existing status cannot be decoded. An undecodable status is left unchanged.
 pub(crate) async fn write_problem(
     client: &Client,
     cluster: &ObjectMeta,
@@ -319,7 +323,7 @@ pub(crate) async fn write_problem(
     Ok(true)
 }
 
-/// What is read or returned need not be what this build can decode.
+/// Uses untyped objects, because this build may be unable to decode the BrokerCluster in a response.
 fn untyped(client: &Client, namespace: &str) -> Api<DynamicObject> {
     Api::namespaced_with(client.clone(), namespace, &ApiResource::erase::<BrokerCluster>(&()))
 }
@@ -332,7 +336,7 @@ impl Snapshot<'_> {
         }
     }
 
-    /// The primary by the Lease, if it is heard and says that it is.
+    /// The status of the Lease holder, if it is reachable and serves as primary.
     pub(crate) fn serving(&self) -> Option<&wire::Status> {
         self.observed.serving(self.lease()?, self.now)
     }
@@ -358,7 +362,8 @@ impl Snapshot<'_> {
     }
 }
 
-/// What is wrong, and where a person may force it, the value that does: it counts for this epoch only.
+/// Describes why the election is blocked. If a recovery can be forced, the text includes the annotation's value, which
+/// is valid only for this epoch.
 pub(crate) fn blocked_text(reason: &BlockedReason, epoch: u64) -> String {
     match reason {
         BlockedReason::NoMemberLeft { .. } | BlockedReason::RecoveryUnsafe { .. } => {

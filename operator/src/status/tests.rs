@@ -1,4 +1,4 @@
-//! The conditions, by situation: what a person reads in `kubectl get` and `describe`.
+//! Tests the conditions that `kubectl get` and `kubectl describe` show in each situation.
 
 use expect_test::{Expect, expect};
 use understudy_crds::{BrokerClusterStatus, ConditionStatus, Timestamp, ValidatedCluster};
@@ -15,7 +15,7 @@ use crate::model::volume_change::VolumeStep;
 use crate::reconcile::validate::{Defaults, validate};
 use crate::status::{Problem, Snapshot, Turned, alarms_turned, assess, assess_problem};
 
-/// A scene with everything else that a status is made of.
+/// A scene, together with the other inputs of the status.
 pub(super) struct Case {
     pub(super) scene: Scene,
     pub(super) cluster: ValidatedCluster,
@@ -102,7 +102,7 @@ fn conditions(status: &BrokerClusterStatus) -> String {
 }
 
 #[test]
-fn a_replica_of_a_build_that_is_too_old_is_named_with_the_cure() {
+fn a_replica_that_needs_an_upgrade_is_reported_with_the_remedy() {
     let mut case = Case::new();
     let status = wire::Status {
         needs_upgrade: "this build knows versions 1 to 2, the cluster is at version 3: upgrade it".into(),
@@ -133,9 +133,9 @@ fn only_a_set_of_a_group_reports_its_nodes() {
     assert_eq!(case.assess(None, 0).replica_statuses[0].node.as_deref(), Some("a"));
 }
 
-/// What is in force counts, not what is asked for.
+/// The conditions use the settings in effect, not those in the spec.
 #[test]
-fn settings_that_a_broker_has_not_taken_up_are_said() {
+fn settings_that_a_broker_has_not_loaded_are_reported() {
     let mut case = Case::new();
     let settings = wire::Settings { replicas: 3, min_in_sync: 1, consumer_timeout_ms: 1_800_000 };
     let status = wire::Status {
@@ -158,7 +158,7 @@ fn settings_that_a_broker_has_not_taken_up_are_said() {
 }
 
 #[test]
-fn all_is_well() {
+fn a_healthy_cluster_is_available_ready_and_durable() {
     let case = Case::new();
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 is serving as primary of epoch 1
@@ -175,7 +175,7 @@ fn all_is_well() {
 }
 
 #[test]
-fn the_primary_is_lost() {
+fn availability_is_unknown_if_only_the_operator_has_lost_the_primary() {
     let mut case = Case::new();
     case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
     case.check(expect![[r#"
@@ -190,7 +190,7 @@ fn the_primary_is_lost() {
 }
 
 #[test]
-fn an_elected_primary_that_does_not_serve_yet() {
+fn a_cluster_is_unavailable_until_the_elected_primary_serves() {
     let mut case = Case::new();
     case.scene.hear(0, 1, wire::Role::Backup, None);
     case.check(expect![[r#"
@@ -205,7 +205,7 @@ fn an_elected_primary_that_does_not_serve_yet() {
 }
 
 #[test]
-fn confirms_are_held() {
+fn a_cluster_that_holds_confirms_is_not_durable() {
     let mut case = Case::new();
     let mut held = status(0, 1, wire::Role::Primary);
     held.confirms_held = "the API server does not answer, so lost orders-2 cannot leave the set".into();
@@ -221,7 +221,7 @@ fn confirms_are_held() {
 }
 
 #[test]
-fn below_min_in_sync() {
+fn a_cluster_below_min_in_sync_is_not_durable() {
     let mut case = Case::new();
     case.cluster.min_in_sync = 4;
     case.check(expect![[r#"
@@ -275,9 +275,9 @@ fn a_backup_is_low_on_disk() {
     assert_eq!(alarms_turned(None, &well), None);
 }
 
-/// Which need not be the primary's shortage, nor one that blocks yet.
+/// An alarm is reported even if it is not on the primary and does not block publishers yet.
 #[test]
-fn two_replicas_are_low_on_different_things() {
+fn memory_and_disk_alarms_on_different_replicas_are_both_reported() {
     let mut case = Case::new();
     for (ordinal, role, memory, disk) in [
         (0, wire::Role::Primary, shortage(900_000_000, 858_993_459), None),
@@ -300,9 +300,9 @@ fn a_blocked_virtual_host_is_a_lack_of_resources_and_missing_replicas_are_not() 
     }
 }
 
-/// Every other member has lost its disk: a person must look, and is told what to write.
+/// Every member has lost its volume. The message tells the administrator which annotation to set.
 #[test]
-fn nobody_is_left_to_elect() {
+fn the_loss_of_all_in_sync_members_is_reported_with_the_remedy() {
     let mut case = Case::new();
     case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
     for ordinal in 0..3 {
@@ -320,7 +320,7 @@ fn nobody_is_left_to_elect() {
 }
 
 #[test]
-fn a_quota_shows_with_its_own_words() {
+fn a_quota_refusal_is_quoted_in_the_conditions() {
     let mut case = Case::new();
     case.workload.pods = 2;
     case.workload.pods_refused = Some("pods \"orders-2\" is forbidden: exceeded quota: small".into());
@@ -336,7 +336,7 @@ fn a_quota_shows_with_its_own_words() {
 }
 
 #[test]
-fn a_bad_image_shows_and_the_primary_serves() {
+fn an_image_pull_failure_is_reported_while_the_primary_serves() {
     let mut case = Case::new();
     let trouble = Some("ErrImagePull: no such image".to_owned());
     case.scene.observed.handle_pod(&name(2), PodFacts { trouble, ..pod("p2", "c2") });
@@ -353,9 +353,9 @@ fn a_bad_image_shows_and_the_primary_serves() {
     assert_eq!(case.assess(None, 0).replica_statuses[2].message.as_deref(), Some("ErrImagePull: no such image"));
 }
 
-/// Ready only when everything is the newest and in sync.
+/// A cluster is ready only when all pods are up to date and in sync.
 #[test]
-fn not_ready_while_rolling() {
+fn a_cluster_is_not_ready_during_a_rolling_update() {
     let mut case = Case::new();
     case.rollout = RolloutStep::Wait { outdated: 2, reason: RolloutWait::NotInSync(vec![name(2)]) };
     case.check(expect![[r#"
@@ -431,7 +431,7 @@ fn a_backup_with_a_new_disk_catches_up() {
 }
 
 #[test]
-fn a_spec_that_cannot_be_brought_about_says_so_and_the_primary_serves() {
+fn an_invalid_spec_is_reported_while_the_primary_serves() {
     let mut case = Case::new();
     case.problem = Some(Problem { reason: "InvalidSpec", message: "spec.replicas is 0: choose 1 to 9".into() });
     case.check(expect![[r#"
@@ -446,7 +446,7 @@ fn a_spec_that_cannot_be_brought_about_says_so_and_the_primary_serves() {
 }
 
 #[test]
-fn a_cluster_that_was_never_made_says_why_once() {
+fn a_new_cluster_with_an_invalid_spec_gets_a_stable_status() {
     let problem = Problem { reason: "InvalidSpec", message: "spec.replicas is 0".into() };
     let first = assess_problem(Some(4), None, &problem, &Timestamp::from_unix_ms(1));
     expect![[r#"
@@ -460,9 +460,9 @@ fn a_cluster_that_was_never_made_says_why_once() {
     assert_eq!(assess_problem(Some(4), Some(&first), &problem, &Timestamp::from_unix_ms(2)), first);
 }
 
-/// An operator that has just begun, and a spec that it can make nothing of: nobody looks at the brokers.
+/// A newly started operator has no earlier valid spec to fall back on, so it does not monitor the brokers.
 #[test]
-fn what_nobody_looks_at_is_not_said_to_be_so() {
+fn conditions_of_unmonitored_brokers_become_unknown() {
     let before = Case::new().assess(None, 1);
     let passing = Problem { reason: "ApplyPending", message: "no answer".into() };
     let told = assess_problem(Some(5), Some(&before), &passing, &Timestamp::from_unix_ms(2));
@@ -477,9 +477,9 @@ fn what_nobody_looks_at_is_not_said_to_be_so() {
     assert!(told.conditions.iter().all(|condition| condition.kind != "Reconciling"));
 }
 
-/// Whoever waits for `Stalled` acts on it: what passes by itself is none.
+/// Tools and administrators act on `Stalled`, so a transient problem must not set it.
 #[test]
-fn what_passes_by_itself_is_reconciling() {
+fn transient_problems_are_reported_as_reconciling() {
     let mut case = Case::new();
     let standing = |case: &Case| {
         let status = case.assess(None, 0);
@@ -499,9 +499,9 @@ fn what_passes_by_itself_is_reconciling() {
     }
 }
 
-/// Nothing else waits for it.
+/// The expansion affects neither `Ready` nor `Stalled`.
 #[test]
-fn volumes_that_do_not_grow_have_a_condition_of_their_own() {
+fn a_pending_or_refused_volume_expansion_has_its_own_condition() {
     let mut case = Case::new();
     let told = |case: &Case| {
         let status = case.assess(None, 0);
@@ -519,9 +519,8 @@ fn volumes_that_do_not_grow_have_a_condition_of_their_own() {
     assert_eq!(told(&case), Some((ConditionStatus::False, "GrowthRefused".into(), "no".into())));
 }
 
-/// What persons have ordered, as a status tells it.
 #[test]
-fn orders_are_told() {
+fn pause_hibernation_and_fencing_are_reported() {
     let mut case = Case::new();
     case.cluster.orders.hibernated = true;
     (case.cluster.orders.paused, case.workload.is_behind) = (true, true);
@@ -560,9 +559,9 @@ fn orders_are_told() {
     "#]]);
 }
 
-/// The primary serves on, and nobody has seen its Lease renewed for longer than that lasts.
+/// The primary keeps serving, but has not renewed the Lease for longer than its duration.
 #[test]
-fn a_primary_that_does_not_reach_the_api_server_is_told_of() {
+fn a_primary_that_cannot_reach_the_api_server_is_reported() {
     let mut case = Case::new();
     case.scene.after(6_000);
     case.scene.hear(0, 1, wire::Role::Primary, None);
@@ -578,9 +577,8 @@ fn a_primary_that_does_not_reach_the_api_server_is_told_of() {
     "#]]);
 }
 
-/// A person who has made the spec smaller sees what that waits for.
 #[test]
-fn a_held_scale_down_says_for_what() {
+fn a_pending_scale_down_reports_why_it_waits() {
     let mut case = Case::new();
     let ready = |case: &Case| case.assess(None, 0).conditions.into_iter().find(|c| c.kind == "Ready").unwrap();
     (case.cluster.replicas, case.pods_held) = (2, 3);

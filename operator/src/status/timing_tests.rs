@@ -10,9 +10,8 @@ use super::tests::{Case, condition};
 use crate::model::scene::{name, status};
 use crate::status::pause_before;
 
-/// Looked at again, an idle cluster's status is the same, to the letter.
 #[test]
-fn nothing_changes_by_itself() {
+fn the_status_of_an_idle_cluster_does_not_change() {
     let mut case = Case::new();
     let first = case.assess(None, 1_000);
     case.scene.after(400);
@@ -22,7 +21,7 @@ fn nothing_changes_by_itself() {
 }
 
 #[test]
-fn a_condition_keeps_its_time_until_it_turns() {
+fn a_condition_keeps_its_transition_time_until_its_status_changes() {
     let mut case = Case::new();
     let first = case.assess(None, 1_000);
     case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
@@ -38,7 +37,7 @@ fn a_condition_keeps_its_time_until_it_turns() {
 }
 
 #[test]
-fn a_position_alone_is_no_change_that_matters() {
+fn a_change_of_log_position_alone_is_written_twice_a_minute() {
     let mut case = Case::new();
     let first = case.assess(None, 1_000);
     let mut further = status(0, 1, wire::Role::Primary);
@@ -50,9 +49,8 @@ fn a_position_alone_is_no_change_that_matters() {
     assert_eq!(pause_before(&second, &second), None);
 }
 
-/// How soon it is written: what somebody waits for sooner than that all logs have grown.
 #[test]
-fn what_matters_is_written_sooner() {
+fn significant_changes_are_written_sooner_than_log_positions() {
     let written = Case::new().assess(None, 1_000);
     let pause = |change: &dyn Fn(&mut BrokerClusterStatus)| {
         let mut status = written.clone();
@@ -67,7 +65,7 @@ fn what_matters_is_written_sooner() {
     assert_eq!(pause(&|status| status.replica_statuses[2].in_sync = false), 1);
     assert_eq!(pause(&|status| status.conditions[0].status = ConditionStatus::False), 0);
     assert_eq!(pause(&|status| status.primary = Some("orders-1".into())), 0);
-    // Who forces an election reads the positions.
+    // During an outage, an administrator needs current positions to force an election.
     let mut lost = Case::new();
     lost.scene.observed.handle_lost(&name(0), Loss::Reset, lost.scene.now);
     let written = lost.assess(None, 1_000);

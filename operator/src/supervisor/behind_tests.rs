@@ -19,7 +19,7 @@ use crate::reconcile::validate::example;
 use crate::supervisor::observe::nodes;
 use crate::supervisor::observe::peers::Peers;
 
-/// All are in sync, `orders-2` has an old template and old settings, and a PodMonitor cannot be made.
+/// All replicas are in sync, `orders-2` has an old template and old settings, and the PodMonitor cannot be created.
 fn task(is_behind: bool) -> Supervisor {
     let tls = TlsMaterial { authorities: String::new(), certificate: String::new(), key: String::new() };
     let workload = Workload { pods: 3, update_revision: Some("new".into()), is_behind, ..Workload::default() };
@@ -54,7 +54,7 @@ fn task(is_behind: bool) -> Supervisor {
 }
 
 #[tokio::test]
-async fn a_pod_is_replaced_once_the_next_one_would_be_another() {
+async fn a_pod_is_replaced_only_once_the_stateful_set_is_up_to_date() {
     for is_behind in [false, true] {
         let mut task = task(is_behind);
         task.roll_out();
@@ -64,7 +64,7 @@ async fn a_pod_is_replaced_once_the_next_one_would_be_another() {
 }
 
 #[tokio::test]
-async fn settings_are_hurried_once_they_are_written() {
+async fn settings_are_refreshed_only_once_the_config_map_is_up_to_date() {
     for is_behind in [false, true] {
         let mut task = task(is_behind);
         task.refresh_settings();
@@ -73,7 +73,7 @@ async fn settings_are_hurried_once_they_are_written() {
 }
 
 #[tokio::test]
-async fn the_role_goes_back_to_the_preferred_pod_once_nothing_is_to_be_replaced() {
+async fn a_switchover_to_the_preferred_pod_waits_for_the_stateful_set() {
     for is_behind in [false, true] {
         let task = task(is_behind);
         assert_eq!(task.switchover.view(&task.cx, &task.observer, task.rollout.current()).is_quiet, !is_behind);

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_report_is_cut_and_says_so() {
+    fn a_long_report_is_truncated_with_a_count_of_omitted_lines() {
         let report =
             Report { changed: 2, refused: (0..30).map(|n| format!("queue {n}: no")).collect(), ..Report::default() };
         let status = summarize("h".into(), report);

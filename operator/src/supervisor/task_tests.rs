@@ -23,7 +23,7 @@ use crate::supervisor::switchover::planner::Reason;
 pub(super) const CLUSTER: &str = "/apis/understudy.dev/v1alpha1/namespaces/shop/brokerclusters/orders";
 pub(crate) const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/shop/leases/orders";
 
-/// Its first version is the one that the scene has seen; it cannot be written.
+/// A Lease whose resource version is its epoch. The scene has observed version 1, and the stage refuses updates.
 pub(crate) fn lease(epoch: u64, holder: u64) -> Value {
     let members: Vec<String> = (0..3).map(|ordinal| identity(ordinal, 1).member(false).to_string()).collect();
     json!({
@@ -128,7 +128,7 @@ impl Stage {
         self.task.hibernation.step(&self.task.cx, &self.task.observer, &self.task.peers);
     }
 
-    /// Time passes, and those that are well still say so.
+    /// Advances the clock. The replicas in `well` then report a healthy status.
     pub(super) fn after(&mut self, seconds: u64, well: &[u64]) {
         self.task.cx.started -= Duration::from_secs(seconds);
         for ordinal in well {
@@ -138,7 +138,7 @@ impl Stage {
         }
     }
 
-    /// A turn, and whatever follows from the jobs that it starts. What was written to pods, and for them.
+    /// Runs one turn and handles the results of its jobs. Returns the writes to pods.
     pub(super) async fn turn(&mut self) -> Vec<String> {
         self.task.turn().await;
         while let Some(done) = self.task.jobs.join_next().await {
@@ -193,7 +193,7 @@ async fn a_status_that_may_differ_from_the_last_written_is_written_again_once() 
     assert_eq!([writes(&mut stage).await, writes(&mut stage).await], [true, false]);
 }
 
-/// One reset between the primary and the only backup that is in sync, while `minInSync` holds the roll.
+/// The connection between the primary and its only in-sync backup is reset while `minInSync` holds the rolling update.
 #[tokio::test]
 async fn a_backup_that_has_lost_the_primary_for_a_moment_is_not_replaced() {
     let mut stage = Stage::new(&json!({}), &json!({"replicas": 2}));
@@ -209,7 +209,7 @@ async fn a_backup_that_has_lost_the_primary_for_a_moment_is_not_replaced() {
 
 /// The primary's process has crashed outside a maintenance window.
 #[tokio::test]
-async fn an_election_is_no_opportunity_for_a_roll() {
+async fn a_failover_does_not_release_a_held_rolling_update() {
     let half_a_day_on = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 3_600 + 12;
     let window = json!({"start": format!("{:02}:00", half_a_day_on % 24), "duration": "60m"});
     let mut stage = Stage::new(&json!({}), &json!({"update": {"windows": [window]}}));
@@ -224,7 +224,7 @@ async fn an_election_is_no_opportunity_for_a_roll() {
     assert!(matches!(stage.task.rollout.current(), RolloutStep::Hold(_)), "{:?}", stage.task.rollout.current());
 }
 
-/// A bad image stopped the roll at the first backup; the corrected one reaches it.
+/// A bad image stopped the rolling update at the first backup. The corrected image must reach that pod.
 #[tokio::test]
 async fn a_pod_that_never_started_is_replaced_at_once() {
     let mut stage = Stage::new(&json!({}), &json!({}));
@@ -233,9 +233,9 @@ async fn a_pod_that_never_started_is_replaced_at_once() {
     assert_eq!(stage.turn().await, ["DELETE orders-2"]);
 }
 
-/// There is room for two. The spec asks for less now, or so it seems.
+/// The quota has room for two pods. The new template may request fewer resources, but is refused as well.
 #[tokio::test]
-async fn one_pod_makes_room_for_those_that_are_refused() {
+async fn only_one_pod_is_deleted_to_make_room_for_refused_pods() {
     let mut stage = Stage::new(&json!({}), &json!({"minInSync": 1}));
     stage.task.cx.assignment.applied.workload.pods_refused = Some("exceeded quota".into());
     stage.lose_pod(2);
@@ -251,7 +251,7 @@ async fn one_pod_makes_room_for_those_that_are_refused() {
 }
 
 #[tokio::test]
-async fn whoever_is_being_handed_the_role_is_not_replaced() {
+async fn the_target_of_a_switchover_is_not_replaced() {
     let mut stage = Stage::new(&json!({}), &json!({}));
     stage.task.switchover.note_started(Reason::Requested, name(1), stage.task.cx.now() + Duration::from_secs(10));
     assert_eq!(stage.turn().await, [""; 0]);
@@ -260,9 +260,9 @@ async fn whoever_is_being_handed_the_role_is_not_replaced() {
     assert_eq!(stage.turn().await, ["DELETE orders-1"]);
 }
 
-/// They report, and none of them ever serves. The template is another one now.
+/// All replicas report, but none ever serves. The new template may correct that.
 #[tokio::test]
-async fn a_roll_may_be_the_cure_of_having_no_primary() {
+async fn a_rolling_update_proceeds_after_a_long_time_without_a_primary() {
     let mut stage = Stage::new(&json!({}), &json!({}));
     let none_serves = |stage: &mut Stage| (0..3).for_each(|ordinal| stage.hear(ordinal, wire::Role::Idle, None));
     none_serves(&mut stage);
@@ -275,9 +275,8 @@ async fn a_roll_may_be_the_cure_of_having_no_primary() {
     assert_eq!(stage.turn().await, ["DELETE orders-1"]);
 }
 
-/// Persons choose the primary, and have not yet.
 #[tokio::test]
-async fn who_waits_for_a_persons_choice_is_left_alone() {
+async fn replicas_that_await_a_manual_promotion_are_not_replaced() {
     let mut stage = Stage::new(&json!({}), &json!({"failover": {"promotion": "Manual"}}));
     for _ in 0..3 {
         (0..3).for_each(|ordinal| stage.hear(ordinal, wire::Role::Idle, None));
@@ -301,9 +300,9 @@ async fn a_deletion_that_is_refused_is_not_repeated_at_once() {
     assert_eq!(stage.turn().await, [""; 0], "the watch is behind");
 }
 
-/// The same value again, before any reconciliation has seen that it was gone.
+/// The annotation is set to the same value again before a reconciliation has seen its removal.
 #[tokio::test]
-async fn an_order_that_is_repeated_is_heard() {
+async fn a_repeated_request_is_answered_again() {
     let order = json!({"understudy.dev/force-primary": "payments-0"});
     let mut stage = Stage::new(&order, &json!({}));
     stage.api.put(CLUSTER, cluster(&json!({}), &json!({})));
@@ -323,9 +322,9 @@ async fn an_order_that_is_repeated_is_heard() {
     assert_ne!(answers(&stage), Some(first));
 }
 
-/// The operator had asked for a hand-over, and elected before it saw that it was done.
+/// The operator requested a switchover, and attempted an election before it saw that the switchover was complete.
 #[tokio::test]
-async fn a_change_that_came_first_keeps_its_own_reason() {
+async fn a_switchover_that_overtakes_an_election_keeps_its_own_reason() {
     let mut stage = Stage::new(&json!({}), &json!({}));
     stage.turn().await;
     stage.expect_switchover();
@@ -340,9 +339,9 @@ async fn a_change_that_came_first_keeps_its_own_reason() {
     assert_eq!(record.elect_ms, None);
 }
 
-/// Its primary died a moment later, and the brokers elected among themselves.
+/// The primary crashes just after the failed switchover, and the brokers hold an election.
 #[tokio::test]
-async fn a_hand_over_that_failed_is_no_reason_for_the_next_change() {
+async fn a_failover_is_not_attributed_to_an_earlier_failed_switchover() {
     let mut stage = Stage::new(&json!({}), &json!({}));
     stage.turn().await;
     stage.task.switchover.note_started(Reason::Requested, name(1), stage.task.cx.now() + Duration::from_secs(10));
@@ -389,7 +388,7 @@ async fn pods_may_stop_once_every_broker_has_answered_the_hibernation_notice() {
 }
 
 #[tokio::test]
-async fn nobody_is_elected_while_pods_stop_or_before_the_members_are_back() {
+async fn no_election_is_held_while_pods_stop_or_before_the_members_are_back() {
     for returns in [true, false] {
         let mut stage = hibernating();
         let elects = async |stage: &mut Stage| {

@@ -1,5 +1,5 @@
-//! The ClusterRole of `manifests/base` grants what the operator's code calls, all of what it grants to brokers, and nothing
-//! else.
+//! Tests that the ClusterRole in `manifests/base` has exactly the permissions that the operator uses or grants to
+//! brokers.
 
 use std::collections::BTreeSet;
 
@@ -129,7 +129,7 @@ fn the_built_in_roles_cover_every_crd_and_write_no_status() {
 }
 
 #[test]
-fn the_operator_may_do_what_it_does_and_nothing_else() {
+fn the_operator_has_exactly_the_permissions_that_it_uses() {
     let mut called: BTreeSet<Grant> = CALLED
         .iter()
         .flat_map(|(group, resource, verbs)| {
@@ -170,7 +170,7 @@ fn the_operator_may_adopt_every_kind_that_it_creates() {
 
 /// Kubernetes lets a subject grant only the permissions that it has.
 #[test]
-fn the_operator_has_what_it_grants_to_brokers() {
+fn the_operator_has_every_permission_that_it_grants_to_brokers() {
     let built = default_cluster();
     let role = built.objects.iter().find(|object| object.resource.kind == "Role").unwrap();
     let rules: Vec<PolicyRule> = serde_json::from_value(role.value["rules"].clone()).unwrap();

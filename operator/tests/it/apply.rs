@@ -1,4 +1,4 @@
-//! What the apply step writes, and what it does not, against an API server of a few lines.
+//! Tests which writes the apply step sends to the fake API server.
 
 use expect_test::expect;
 use http::Method;
@@ -19,7 +19,7 @@ const CLAIMS: &str = "/api/v1/namespaces/shop/persistentvolumeclaims";
 const PODS: &str = "/api/v1/namespaces/shop/pods";
 const SERVICE: &str = "/api/v1/namespaces/shop/services/orders";
 
-/// One reconciliation of the cluster with this uid and spec; secrets are kept from the last.
+/// Reconciles the cluster with this UID and spec once. Secrets from earlier reconciliations are kept.
 async fn reconcile(api: &FakeApi, uid: &str, spec: serde_json::Value) -> Result<Applied, ApplyError> {
     api.put(CLAIMS, list(&[]));
     api.put(PODS, list(&[]));
@@ -30,7 +30,7 @@ fn list(items: &[Value]) -> Value {
     json!({"kind": "List", "apiVersion": "v1", "metadata": {}, "items": items})
 }
 
-/// As above, but all that failed.
+/// Reconciles the cluster once, and returns all failures.
 async fn reconcile_on(api: &FakeApi, spec: serde_json::Value) -> (Applied, Vec<String>) {
     let (applied, failures) = attempt(&api.client(), "u-1", spec).await;
     (applied, failures.iter().map(ApplyError::to_string).collect())
@@ -56,7 +56,7 @@ async fn attempt(client: &Client, uid: &str, spec: serde_json::Value) -> (Applie
 }
 
 #[tokio::test]
-async fn everything_is_made_in_order_and_then_nothing_is_written() {
+async fn objects_are_created_in_order_and_a_resync_writes_nothing() {
     let api = FakeApi::default();
     let applied = reconcile(&api, "u-1", json!({})).await.unwrap();
     assert_eq!(applied.workload.update_revision.as_deref(), Some("orders-abc"));
@@ -78,7 +78,7 @@ async fn everything_is_made_in_order_and_then_nothing_is_written() {
         PATCH /apis/apps/v1/namespaces/shop/statefulsets/orders"#]]
     .assert_eq(&api.take_writes().join("\n"));
 
-    // Resyncs of an idle cluster. The EndpointSlice's version is known from the first look on.
+    // Resync an idle cluster. The EndpointSlice's version is known once the slice has been read.
     let first = reconcile(&api, "u-1", json!({})).await.unwrap();
     assert_eq!(first, Applied { slice_version: first.slice_version.clone(), ..applied });
     assert!(first.slice_version.is_some());
@@ -87,7 +87,7 @@ async fn everything_is_made_in_order_and_then_nothing_is_written() {
     }
     assert_eq!(api.take_writes(), Vec::<String>::new());
 
-    // Somebody changes it: whoever watches it is told.
+    // Another writer changes the slice. The new version is returned, so that the supervisor can check it.
     let slice = "/apis/discovery.k8s.io/v1/namespaces/shop/endpointslices/orders-primary";
     api.change(slice, |slice| slice["metadata"]["resourceVersion"] = "99".into());
     let changed = reconcile(&api, "u-1", json!({})).await.unwrap();
@@ -96,7 +96,7 @@ async fn everything_is_made_in_order_and_then_nothing_is_written() {
 }
 
 #[tokio::test]
-async fn drift_and_changes_are_written_where_they_are_and_nowhere_else() {
+async fn only_drifted_or_changed_objects_are_written() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({})).await.unwrap();
     api.take_writes();
@@ -105,7 +105,7 @@ async fn drift_and_changes_are_written_where_they_are_and_nowhere_else() {
     reconcile(&api, "u-1", json!({})).await.unwrap();
     assert_eq!(api.take_writes(), [format!("PATCH {SET}")]);
 
-    // What others add is theirs.
+    // A label that another manager adds is not drift.
     api.change(SET, |set| set["metadata"]["labels"]["team"] = "shop".into());
     reconcile(&api, "u-1", json!({})).await.unwrap();
     assert_eq!(api.take_writes(), Vec::<String>::new());
@@ -114,9 +114,9 @@ async fn drift_and_changes_are_written_where_they_are_and_nowhere_else() {
     assert_eq!(api.take_writes(), [format!("PATCH {SET}")]);
 }
 
-/// What we set once and do not set any more is taken out.
+/// The object must be applied again to remove the field.
 #[tokio::test]
-async fn a_field_that_is_no_longer_set_is_written() {
+async fn unsetting_a_field_causes_a_write() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({"clients": {"backupConnections": "Refuse"}})).await.unwrap();
     api.take_writes();
@@ -125,7 +125,7 @@ async fn a_field_that_is_no_longer_set_is_written() {
 }
 
 #[tokio::test]
-async fn scaled_to_one_the_budget_goes() {
+async fn scaling_to_one_replica_deletes_the_disruption_budget() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({})).await.unwrap();
     api.take_writes();
@@ -144,9 +144,9 @@ async fn an_unwanted_object_without_an_owner_is_kept() {
     assert!(api.get(BUDGET).is_some());
 }
 
-/// The claim template of a StatefulSet cannot be changed: another one takes over its pods.
+/// A StatefulSet's claim template is immutable, so a new StatefulSet adopts the pods.
 #[tokio::test]
-async fn a_volume_that_grows_makes_another_stateful_set() {
+async fn a_volume_expansion_recreates_the_stateful_set() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({})).await.unwrap();
     api.take_writes();
@@ -155,7 +155,7 @@ async fn a_volume_that_grows_makes_another_stateful_set() {
     assert_eq!(api.take_writes(), [format!("PATCH {SET}"), trial, format!("DELETE {SET}"), format!("PATCH {SET}")]);
     reconcile(&api, "u-1", json!({"storage": {"size": "9Gi"}})).await.unwrap();
     assert_eq!(api.take_writes(), Vec::<String>::new());
-    // Killed between the two: the next one makes it.
+    // If the operator is killed after the deletion, the next operator creates the StatefulSet.
     api.remove(SET);
     reconcile(&api, "u-1", json!({"storage": {"size": "9Gi"}})).await.unwrap();
     assert_eq!(api.take_writes(), [format!("PATCH {SET}")]);
@@ -168,7 +168,7 @@ async fn a_volume_that_grows_makes_another_stateful_set() {
     );
 }
 
-/// Reconciles by lives of one write until one has nothing to write; what each wrote.
+/// Reconciles repeatedly, killing the operator after each write, until nothing is left to write. Returns the writes.
 async fn by_lives(api: &FakeApi, spec: Value, mut after_each: impl FnMut(&str)) -> Vec<String> {
     let mut writes = Vec::new();
     for _ in 0..50 {
@@ -185,7 +185,7 @@ async fn by_lives(api: &FakeApi, spec: Value, mut after_each: impl FnMut(&str)) 
 }
 
 #[tokio::test]
-async fn an_operator_killed_after_each_write_makes_a_cluster_all_the_same() {
+async fn an_operator_killed_after_each_write_still_creates_the_cluster() {
     let (by_lives_of_one, at_once) = (FakeApi::default(), FakeApi::default());
     by_lives_of_one.put(CLAIMS, list(&[]));
     by_lives_of_one.put(PODS, list(&[]));
@@ -194,9 +194,9 @@ async fn an_operator_killed_after_each_write_makes_a_cluster_all_the_same() {
     assert_eq!(writes, at_once.take_writes(), "each life goes on where the one before ended");
 }
 
-/// K24: killed in any step of a volume's growth the next one resumes, and no size that was asked for is taken back.
+/// The next operator resumes the expansion at any step, and no claim's requested size is ever reduced.
 #[tokio::test]
-async fn an_operator_killed_after_each_write_makes_volumes_grow() {
+async fn an_operator_killed_after_each_write_still_expands_the_volumes() {
     let claim = |name: &str| format!("{CLAIMS}/data-orders-{name}");
     let size_of = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].as_str().unwrap().to_owned();
     let api = FakeApi::default();
@@ -211,7 +211,7 @@ async fn an_operator_killed_after_each_write_makes_volumes_grow() {
     api.take_writes();
     let mut grown = 0;
     let writes = by_lives(&api, json!({"storage": {"size": "2Gi"}}), |write| {
-        // The list shows what became of each.
+        // Update the list response with the current state of each claim.
         let now: Vec<Value> = ["0", "1", "2"].iter().filter_map(|name| api.get(&claim(name))).collect();
         let large = now.iter().filter(|claim| size_of(claim) == "2Gi").count();
         assert!(large >= grown && now.len() == 3, "after {write}: {now:?}");
@@ -243,9 +243,9 @@ async fn an_operator_killed_after_each_write_makes_volumes_grow() {
     assert_eq!(grown, 3);
 }
 
-/// A stale cache shows an earlier cluster of the same name; nothing of the new one's is touched.
+/// A stale cache shows an earlier cluster of the same name. The new cluster's objects must not be changed.
 #[tokio::test]
-async fn what_belongs_to_another_cluster_of_the_name_is_left_alone() {
+async fn objects_of_another_cluster_with_the_same_name_are_left_alone() {
     let api = FakeApi::default();
     reconcile(&api, "u-2", json!({})).await.unwrap();
     api.take_writes();
@@ -256,20 +256,20 @@ async fn what_belongs_to_another_cluster_of_the_name_is_left_alone() {
 }
 
 #[tokio::test]
-async fn an_object_that_a_person_made_is_left_alone() {
+async fn a_manually_created_object_is_left_alone() {
     let api = FakeApi::default();
     api.put(SERVICE, json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "orders", "uid": "theirs"}}));
     let error = reconcile(&api, "u-1", json!({})).await.unwrap_err();
     assert!(matches!(&error, ApplyError::Taken { kind, .. } if kind == "Service"), "{error}");
     let writes = api.take_writes();
     assert!(writes.iter().all(|write| !write.ends_with(SERVICE)));
-    // Pods do not need it.
+    // Pods do not depend on the Service.
     assert!(writes.contains(&format!("PATCH {SET}")), "{writes:?}");
 }
 
-/// One refusal, told as it is; what does not depend on the object is done.
+/// The refusal is reported once with its original message, and independent objects are still applied.
 #[tokio::test]
-async fn what_is_refused_keeps_back_what_depends_on_it_alone() {
+async fn a_refused_object_blocks_only_its_dependents() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({})).await.unwrap();
     api.take_writes();
@@ -286,9 +286,9 @@ async fn what_is_refused_keeps_back_what_depends_on_it_alone() {
     assert_eq!(api.take_writes(), [format!("PATCH {map}"), format!("PATCH {SET}")]);
 }
 
-/// An API server that says nothing is asked once, not for each object; what was known of the pods stays known.
+/// The remaining objects are not requested, and the pod state that was already read is kept.
 #[tokio::test]
-async fn without_an_answer_it_ends_there() {
+async fn applying_stops_at_the_first_throttled_request() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({})).await.unwrap();
     api.take_writes();
@@ -302,7 +302,7 @@ async fn without_an_answer_it_ends_there() {
 }
 
 #[tokio::test]
-async fn a_refusal_needs_a_person_and_a_conflict_does_not() {
+async fn a_refusal_needs_an_administrator_and_a_conflict_does_not() {
     for (code, is_passing) in
         [(403, false), (422, false), (400, false), (409, true), (429, true), (500, true), (503, true)]
     {
@@ -315,9 +315,10 @@ async fn a_refusal_needs_a_person_and_a_conflict_does_not() {
     }
 }
 
-/// A class without `allowVolumeExpansion`: the volumes stay as they are, and so do the StatefulSet's templates. All else goes on.
+/// The StorageClass lacks `allowVolumeExpansion`. The volumes and the claim templates keep their size, and all other
+/// changes are applied.
 #[tokio::test]
-async fn a_growth_that_is_refused_is_no_failure() {
+async fn a_refused_volume_expansion_does_not_fail_the_reconciliation() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({"storage": {"size": "1Gi"}})).await.unwrap();
     let path = format!("{CLAIMS}/data-orders-0");
@@ -337,10 +338,10 @@ async fn a_growth_that_is_refused_is_no_failure() {
     let set = api.get(SET).unwrap();
     assert_eq!(set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"], "1Gi");
     assert_eq!(set["spec"]["template"]["spec"]["containers"][0]["image"], "other");
-    // Asked again, and nothing else written.
+    // The expansion is retried, and nothing else is written.
     reconcile_on(&api, wanted.clone()).await;
     assert_eq!(api.take_writes(), [format!("PATCH {path}")]);
-    // An overloaded API server has not refused it.
+    // An error from an overloaded API server does not count as a refusal.
     api.refuse_nothing();
     api.refuse(&Method::PATCH, CLAIMS, 503, "later");
     let (applied, failures) = reconcile_on(&api, wanted).await;
@@ -348,9 +349,9 @@ async fn a_growth_that_is_refused_is_no_failure() {
     assert_eq!(api.take_writes(), [format!("PATCH {path}")]);
 }
 
-/// Once the old one is gone there is no way back: the next one is tried first.
+/// The deletion cannot be undone, so the new StatefulSet is first checked in a dry run.
 #[tokio::test]
-async fn a_stateful_set_that_would_be_refused_replaces_none() {
+async fn a_stateful_set_is_kept_if_its_replacement_would_be_refused() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({})).await.unwrap();
     api.take_writes();
@@ -397,9 +398,9 @@ async fn brokers_get_the_right_to_restricted_slices_only_if_the_operator_can_gra
     }
 }
 
-/// cert-manager leaves its Secret when the Certificate goes. It is taken over, after the Certificate.
+/// cert-manager leaves the Secret when its Certificate is deleted. The operator adopts it after that deletion.
 #[tokio::test]
-async fn back_from_an_issuer_to_a_certificate_of_ones_own() {
+async fn removing_the_issuer_returns_to_an_operator_issued_certificate() {
     let secret = "/api/v1/namespaces/shop/secrets/orders-client-tls";
     let certificate = "/apis/cert-manager.io/v1/namespaces/shop/certificates/orders-client-tls";
     let left = |annotations: Value| {
@@ -421,7 +422,7 @@ async fn back_from_an_issuer_to_a_certificate_of_ones_own() {
         |write: String| writes.iter().position(|other| *other == write).unwrap_or_else(|| panic!("{writes:?}"));
     assert!(position(format!("DELETE {certificate}")) < position(format!("PATCH {secret}")));
     assert_eq!(api.get(secret).unwrap()["metadata"]["ownerReferences"][0]["uid"], "u-1");
-    // Anybody else's is left.
+    // The Secret of another Certificate is not adopted.
     api.put(secret, left(json!({"cert-manager.io/certificate-name": "theirs"})));
     let (_, failures) = reconcile_on(&api, json!({"clients": {"tls": {}}})).await;
     assert!(
@@ -430,9 +431,9 @@ async fn back_from_an_issuer_to_a_certificate_of_ones_own() {
     );
 }
 
-/// A pod that mounts a Secret which is not there yet says nothing; so none is made.
+/// A pod would wait silently for a missing Secret, so no pod is created until the Secret exists.
 #[tokio::test]
-async fn pods_wait_for_what_cert_manager_issues() {
+async fn pods_wait_until_cert_manager_has_issued_the_certificate() {
     let certificate = "/apis/cert-manager.io/v1/namespaces/shop/certificates/orders-client-tls";
     let secret = "/api/v1/namespaces/shop/secrets/orders-client-tls";
     let api = FakeApi::default();
@@ -452,9 +453,9 @@ async fn pods_wait_for_what_cert_manager_issues() {
     assert!(api.take_writes().contains(&format!("PATCH {SET}")));
 }
 
-/// A roll takes days where a person or a window decides: clients come in by the old port until the last pod that serves it is gone.
+/// A rolling update can take days if it waits for an administrator or a window. Clients need the old port until then.
 #[tokio::test]
-async fn a_port_goes_with_the_last_pod_that_serves_it() {
+async fn a_port_is_removed_with_the_last_pod_that_serves_it() {
     let api = FakeApi::default();
     reconcile(&api, "u-1", json!({})).await.unwrap();
     let ports = |path: &str| -> Vec<String> {

@@ -149,7 +149,7 @@ fn documented_overlay(marker: &str, base: &str) -> Objects {
 }
 
 fn assert_same(mut kustomize: Objects, helm: &Objects) {
-    // Helm makes it before it renders anything: --create-namespace.
+    // With Helm, the namespace comes from --create-namespace and not from a template.
     kustomize.remove(&("Namespace".into(), NAMESPACE.into())).expect("kustomize makes the namespace");
     assert_eq!(kustomize.keys().collect::<Vec<_>>(), helm.keys().collect::<Vec<_>>());
     for (key, object) in &kustomize {
@@ -157,7 +157,7 @@ fn assert_same(mut kustomize: Objects, helm: &Objects) {
     }
 }
 
-/// The chart can read no file outside of its folder.
+/// The chart needs copies, because it cannot read files outside its directory.
 #[test]
 fn the_chart_has_the_crd_and_the_rules() {
     for source in [
@@ -178,7 +178,7 @@ fn the_chart_has_the_crd_and_the_rules() {
 
 #[test]
 #[ignore = "needs kustomize"]
-fn the_one_file_is_what_kustomize_makes() {
+fn install_yaml_matches_the_kustomize_output() {
     let text = format!(
         "# Installs the CRDs and the operator on nodes that already have the images. For a registry, use `make push`.\n# Generated from manifests/preloaded by `make manifests`; do not edit.\n{}",
         kustomized("preloaded")
@@ -316,7 +316,7 @@ fn the_dockerfile_has_the_pinned_rust_version() {
 
 #[test]
 #[ignore = "needs kustomize and helm"]
-fn the_service_monitor_is_the_same_too() {
+fn kustomize_and_helm_render_an_identical_service_monitor() {
     let helm = templated(&["--set", "metrics.serviceMonitor.enabled=true"]);
     let key = ("ServiceMonitor".to_owned(), "understudy-operator".to_owned());
     let mut of_chart = helm[&key].clone();
@@ -327,10 +327,10 @@ fn the_service_monitor_is_the_same_too() {
     );
 }
 
-/// Nothing of the operator's own namespace alone needs the rest of the cluster.
+/// An operator that manages only its own namespace needs no access to the rest of the Kubernetes cluster.
 #[test]
 #[ignore = "needs kustomize"]
-fn the_namespaced_operator_has_no_role_outside() {
+fn the_namespaced_operator_has_no_cluster_wide_permissions() {
     let objects = objects(&kustomized("namespaced"));
     assert_eq!(names(&objects, "ClusterRole"), ["understudy-edit", "understudy-view"]);
     assert!(names(&objects, "ClusterRoleBinding").is_empty());
@@ -383,16 +383,17 @@ fn every_value_of_the_chart_has_its_effect_and_others_are_refused() {
 }
 
 #[test]
-fn the_one_file_has_only_fields_that_kubernetes_knows() {
+fn install_yaml_has_only_fields_that_kubernetes_knows() {
     let objects = objects(&std::fs::read_to_string(manifests().join("install.yaml")).unwrap());
     assert!(objects.len() >= 8);
     objects.values().for_each(assert_known);
 }
 
-/// The Prometheus operator's kinds have no types here: these fields of them are all that is used. promtool looks into the rules.
+/// There are no Rust types for the Prometheus operator's kinds here, so the test lists the fields in use. promtool
+/// checks the rules.
 #[test]
 #[ignore = "needs kustomize"]
-fn the_objects_for_prometheus_are_as_its_operator_has_them() {
+fn prometheus_operator_objects_have_the_expected_fields() {
     let objects = objects(&kustomized("monitoring"));
     let fields = |kind: &str, name: &str, pointer: &str| -> Vec<String> {
         let object = &objects[&(kind.to_owned(), name.to_owned())];
@@ -428,7 +429,7 @@ fn the_objects_for_gke_have_the_same_rules_and_write_no_reserved_label() {
     assert_eq!(written, ["broker_cluster", "broker_namespace"]);
 }
 
-/// Read as Kubernetes' own type and written again, nothing is missing.
+/// Asserts that no field is lost in a round trip through the object's Kubernetes type.
 fn assert_known(object: &Value) {
     let kind = object["kind"].as_str().unwrap();
     match kind {

@@ -1,6 +1,6 @@
-//! The alerts and the dashboard name metrics that are there, in expressions that Prometheus understands, and sections of the
-//! documentation that are there. What needs promtool and a scrape is ignored unless `make monitoring-check` runs it, with
-//! `PROMTOOL` and `SCRAPE`, a file.
+//! Tests that the alerts and the dashboard use valid PromQL, and refer to metrics and documentation sections that
+//! exist. Tests that need promtool or a scrape are ignored unless `make monitoring-check` runs them, with the paths in
+//! `PROMTOOL` and `SCRAPE`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -28,7 +28,7 @@ fn dashboard() -> Value {
     serde_json::from_str(&read("manifests/monitoring/dashboard.json")).unwrap()
 }
 
-/// Of panels and annotations, with Grafana's variables as it fills them in.
+/// The expressions of all panels and annotations, with Grafana's interval variables substituted.
 fn dashboard_expressions() -> Vec<String> {
     fn walk(value: &Value, found: &mut Vec<String>) {
         match value {
@@ -50,14 +50,14 @@ fn metrics_in(text: &str) -> BTreeSet<String> {
     text.split(word).filter(|word| word.starts_with("understudy_")).map(str::to_owned).collect()
 }
 
-/// GitHub's.
+/// The anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim().to_lowercase();
     kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
 #[test]
-fn every_alert_says_what_to_do() {
+fn every_alert_has_a_description_a_runbook_and_a_test() {
     let troubleshooting = read("docs/troubleshooting.md");
     let anchors: BTreeSet<String> = troubleshooting
         .lines()
@@ -104,7 +104,7 @@ fn clusters_are_identified_by_labels_that_no_platform_reserves() {
     assert!(!dashboard.contains("namespace=") && !dashboard.contains("cluster="));
 }
 
-/// Every word for machines that a condition may say has its line.
+/// Each reason must appear in `docs/troubleshooting.md`.
 #[test]
 fn every_reason_of_a_condition_is_explained() {
     let troubleshooting = read("docs/troubleshooting.md");
@@ -148,7 +148,7 @@ fn every_reason_of_a_condition_is_explained() {
 
 #[test]
 #[ignore = "needs a scrape"]
-fn every_metric_that_is_asked_for_is_there() {
+fn every_referenced_metric_exists() {
     let scrape = std::fs::read_to_string(std::env::var("SCRAPE").expect("use `make monitoring-check`")).unwrap();
     let mut known: BTreeSet<&str> =
         scrape.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();

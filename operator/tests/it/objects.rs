@@ -1,5 +1,5 @@
-//! Every object of a cluster, against the committed text. `UPDATE_EXPECT=1 cargo test -p understudy-operator` writes them
-//! anew; read the difference before you commit it: what changes in a pod's template restarts every broker.
+//! Compares a cluster's objects with the golden files. `UPDATE_EXPECT=1 cargo test -p understudy-operator` regenerates
+//! the files. Review the diff before you commit it, because a change to the pod template restarts every broker.
 
 use expect_test::expect_file;
 use serde_json::Value;
@@ -20,7 +20,7 @@ pub(crate) fn built(spec: Value, observed: &Observed) -> Built {
     build(&target, observed, &VerifiedCredentials::default(), OffsetDateTime::UNIX_EPOCH).unwrap()
 }
 
-/// All of them as YAML, with what is random or secret struck out.
+/// All objects as YAML, with random and secret values redacted.
 pub(crate) fn yaml(built: &Built) -> String {
     let documents = built.objects.iter().map(|object| {
         let mut value = object.value.clone();
@@ -98,9 +98,9 @@ fn only_the_json_log_format_changes_the_broker_arguments() {
     assert_eq!(arguments(serde_json::json!({"logFormat": "Json"})), expected);
 }
 
-/// Its authority is none that brokers let each other in by.
+/// Its CA is separate from the CA with which brokers authenticate each other.
 #[test]
-fn the_operator_issues_what_clients_see_where_nobody_else_does() {
+fn the_operator_issues_the_amqps_certificate_by_default() {
     let built =
         built(serde_json::json!({"clients": {"tls": {"dnsNames": ["orders.example.com"]}}}), &Observed::default());
     let secret = |name: &str| {
@@ -118,9 +118,9 @@ fn the_operator_issues_what_clients_see_where_nobody_else_does() {
     assert_eq!(keys, ["host", "password", "port", "tls-port", "tls-uri", "uri", "username", "users"]);
 }
 
-/// Until the last pod that serves it is gone a port stays in whatever leads there.
+/// A port stays in the Services and the NetworkPolicy until the last pod that serves it is gone.
 #[test]
-fn ports_are_those_of_old_and_new_pods() {
+fn services_have_the_ports_of_both_old_and_new_pods() {
     let plain = built(serde_json::json!({}), &Observed::default());
     let object = |built: &Built, kind: &str, name: &str| {
         let object = built.objects.iter().find(|object| object.resource.kind == kind && object.name == name);
@@ -154,9 +154,8 @@ fn ports_are_those_of_old_and_new_pods() {
     assert_eq!(ports(&Observed::default()), (vec![5671], false));
 }
 
-/// What others keep and have not keeps back what needs it, and nothing else.
 #[test]
-fn what_is_missing_keeps_pods_back_and_nothing_else() {
+fn a_missing_reference_blocks_only_the_pods_that_need_it() {
     let set = |built: &Built| built.objects.iter().find(|object| object.resource.kind == "StatefulSet").unwrap().mode;
     let missing = |field| Missing::NotThere { field, kind: "Secret", name: "theirs".into() };
     let plain = built(serde_json::json!({}), &Observed::default());
@@ -173,7 +172,8 @@ fn what_is_missing_keeps_pods_back_and_nothing_else() {
         assert_eq!((set(&new), set(&old)), (of_new, of_existing), "{field}");
         assert_eq!(new.objects.len(), plain.objects.len(), "{field}");
     }
-    // Without the users' Secret no other user is made up; pods that have theirs go on.
+    // If the Secret in `spec.users.secretName` is missing, no user is generated instead. The StatefulSet is still
+    // applied if the cluster's own user Secret exists.
     let spec = serde_json::json!({"users": {"secretName": "theirs"}});
     let kept = plain.objects.iter().find(|object| object.name == "orders-user").unwrap().value.clone();
     for (user_secret, expected) in [(None, Mode::Leave), (Some(serde_json::from_value(kept).unwrap()), Mode::Apply)] {
@@ -183,7 +183,7 @@ fn what_is_missing_keeps_pods_back_and_nothing_else() {
         assert_eq!(set(&built), expected);
         assert!(built.objects.iter().all(|object| object.name != "orders-user"));
     }
-    // One that was damaged is told, and everything else is there.
+    // A damaged user Secret is reported, and all other objects are built.
     let damaged = Some(serde_json::from_value(serde_json::json!({"metadata": {"name": "orders-user"}})).unwrap());
     let new = Observed { user_secret: damaged, ..Observed::default() };
     let old = Observed { stateful_set: existing.clone(), ..new.clone() };
@@ -195,7 +195,7 @@ fn what_is_missing_keeps_pods_back_and_nothing_else() {
 }
 
 #[test]
-fn volumes_that_are_on_their_way_are_told() {
+fn a_volume_expansion_in_progress_is_reported() {
     let claim = |has: &str| {
         serde_json::from_value(serde_json::json!({"metadata": {"name": "data-orders-0"},
             "spec": {"resources": {"requests": {"storage": "10Gi"}}},
@@ -215,9 +215,9 @@ fn volumes_that_are_on_their_way_are_told() {
     assert_eq!(resizing("10Gi"), None);
 }
 
-/// A volume that goes when a pod is scaled away must not go when all pods are.
+/// `whenScaled: Delete` must not delete volumes when hibernation scales the StatefulSet to zero.
 #[test]
-fn hibernation_takes_pods_away_and_no_volume() {
+fn hibernation_removes_the_pods_and_keeps_the_volumes() {
     let mut cluster: BrokerCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
         "metadata": {"name": "orders", "namespace": "shop", "uid": "u-1"},
@@ -245,7 +245,7 @@ fn hibernation_takes_pods_away_and_no_volume() {
 }
 
 #[test]
-fn peers_and_the_operator_alone_may_speak_to_brokers_as_brokers() {
+fn only_peers_and_the_operator_may_reach_the_replication_port() {
     let cluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
         "metadata": {"name": "orders", "namespace": "shop", "uid": "u-1"}, "spec": {},
@@ -270,9 +270,9 @@ fn one_replica_has_no_disruption_budget() {
     assert_eq!(budget.mode, Mode::Absent);
 }
 
-/// The same spec over what was made is the same, so that nothing is written.
+/// Otherwise every reconciliation would cause writes.
 #[test]
-fn built_anew_over_what_exists_nothing_differs() {
+fn rebuilding_with_the_existing_secrets_gives_identical_objects() {
     let first = built(serde_json::json!({}), &Observed::default());
     let kept = |name: &str| {
         let object = first.objects.iter().find(|object| object.name == name).unwrap();
@@ -290,9 +290,9 @@ fn built_anew_over_what_exists_nothing_differs() {
     }
 }
 
-/// The StatefulSet's template has the new size, and the claims grow, those of the spec alone.
+/// The claim template gets the new size, and only the claims of the spec's pods are expanded.
 #[test]
-fn storage_grows_by_its_claims() {
+fn a_larger_storage_size_expands_the_claims() {
     let first =
         built(serde_json::json!({"storage": {"size": "8Gi", "storageClassName": "fast"}}), &Observed::default());
     let set = first.objects.iter().find(|object| object.resource.kind == "StatefulSet").unwrap();
@@ -321,7 +321,7 @@ fn storage_grows_by_its_claims() {
     );
 }
 
-/// Every container sets requests and limits for both.
+/// Every container has requests and limits for both CPU and memory.
 #[test]
 fn requests_and_limits_are_always_set() {
     let built = built(serde_json::json!({}), &Observed::default());
@@ -336,7 +336,7 @@ fn requests_and_limits_are_always_set() {
     }
 }
 
-/// Probes ask the broker alone, by HTTP on its own port.
+/// The probes query only the broker, on its own HTTP port.
 #[test]
 fn probes_are_local() {
     let built = built(serde_json::json!({}), &Observed::default());
@@ -350,7 +350,7 @@ fn probes_are_local() {
 }
 
 #[test]
-fn it_is_known_when_each_certificate_ends() {
+fn the_expiry_of_each_certificate_is_reported() {
     let ends = built(serde_json::json!({"clients": {"tls": {}}}), &Observed::default()).certificates_end;
     let day = |which| ends[which] / 86_400;
     assert_eq!([day("ca"), day("tls"), day("client-ca"), day("client-tls")], [3650, 365, 3650, 365]);

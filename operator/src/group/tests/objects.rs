@@ -1,4 +1,4 @@
-//! The objects of a new group, and what a set's own reconciliation makes of `spec.group`.
+//! Tests the objects of a new group, and how a set's own reconciliation handles `spec.group`.
 
 use expect_test::expect;
 use serde_json::{Value, json};

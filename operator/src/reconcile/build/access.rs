@@ -1,5 +1,5 @@
-//! ServiceAccount, Role and RoleBinding of the brokers: the Lease and the EndpointSlice of their own cluster, their own
-//! pods' labels, nothing else. RBAC cannot limit `create` to a name: none is in the request's path.
+//! The brokers' ServiceAccount, Role and RoleBinding. They give access only to the cluster's own Lease, EndpointSlices
+//! and pods, which the brokers label. RBAC cannot limit `create` to a name, because the request's path contains none.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject};
@@ -30,7 +30,7 @@ pub(super) fn role(cluster: &ValidatedCluster) -> Role {
         metadata: metadata(cluster, names.broker_account()),
         rules: Some(vec![
             rule("coordination.k8s.io", "leases", &["get", "list", "watch", "update"], Some(lease)),
-            // Where the Lease was deleted, or no operator runs, brokers create the next one.
+            // Brokers create the Lease if it was deleted or if no operator is running.
             rule("coordination.k8s.io", "leases", &["create"], None),
             rule("discovery.k8s.io", "endpointslices", &["get", "update"], Some(slices)),
             // OpenShift requires this for writing a pod's address. It permits no request by itself.

@@ -1,11 +1,10 @@
-//! Certificates that the operator issues: the one that brokers and operator show each other, and, where nobody else keeps
-//! one, that which clients see. Each has an authority of its own: who is let in by one is not by the other.
+//! The certificates that the operator issues: one for mutual TLS between the brokers and the operator, and one that is
+//! presented to clients unless the spec provides it. Each has its own CA, so neither is accepted in place of the other.
 //!
-//! An authority's key lies in a Secret of its own that no pod mounts. Certificates are renewed when two thirds of their
-//! life are over. A new authority is trusted beside the old one for a while before anything is issued by it, since files come to
-//! each pod in their own time: whoever has the newest certificate is believed by who has the oldest files. The old one is trusted
-//! until the next.
-//! When a certificate ends and who issued it is kept in annotations: nothing here parses X.509.
+//! A CA's key is in a separate Secret that no pod mounts. Certificates are renewed after two thirds of their lifetime.
+//! Pods receive updated files at different times, so a new CA is trusted alongside the old one for a while before it
+//! issues anything. A pod with the oldest files therefore accepts the newest certificate. The old CA stays trusted
+//! until the next rotation. Renewal times and issuers are stored in annotations, so this module does not parse X.509.
 
 use std::collections::BTreeMap;
 
@@ -29,19 +28,20 @@ const DEFAULT_CLUSTER_DOMAIN: &str = "cluster.local";
 
 const AUTHORITY_LIFE: Duration = Duration::days(10 * 365);
 const CERTIFICATE_LIFE: Duration = Duration::days(365);
-/// A node's clock may be behind the operator's, and by how much nobody promises.
+/// Certificates are backdated because a node's clock may be behind the operator's by an unknown amount.
 const BACKDATED: Duration = Duration::days(1);
 
-/// Before the next authority issues anything. Kubelets need minutes at most; clients may be given what they trust by hand.
+/// How long a new CA is trusted before it issues certificates. Kubelets need only minutes, but the trust stores of
+/// clients may be updated manually.
 const TRUSTED_FIRST: Duration = Duration::days(7);
 
 const BOTH_ENDS: &[ExtendedKeyUsagePurpose] =
     &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
 const RENEW_AFTER_ANNOTATION: &str = "understudy.dev/renew-after";
-/// On the authority's Secret, where the next one is in it already: when that begins to issue.
+/// On a CA Secret that already contains the next CA: the time at which that CA starts to issue.
 const NEXT_AFTER_ANNOTATION: &str = "understudy.dev/next-authority-after";
-/// On the certificate's Secret: fingerprint of the authority that issued it.
+/// On the certificate's Secret: the fingerprint of the CA that issued it.
 const ISSUER_ANNOTATION: &str = "understudy.dev/issuer";
 /// On the certificate's Secret: the names it was issued for.
 const HOSTS_ANNOTATION: &str = "understudy.dev/hosts";
@@ -71,11 +71,11 @@ pub(super) struct Certificates {
 
 struct Authority {
     certificate: String,
-    /// Of the authority before, still trusted.
+    /// The certificate of the previous CA, which is still trusted.
     previous: Option<String>,
     key: KeyPair,
     renew_after: String,
-    /// Trusted already.
+    /// The next CA, which is already trusted but does not issue yet.
     next: Option<NextAuthority>,
 }
 
@@ -85,7 +85,7 @@ struct NextAuthority {
     issues_after: String,
 }
 
-/// Brokers and operator, towards each other.
+/// The certificate for mutual TLS between the brokers and the operator.
 pub(super) fn build(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -104,7 +104,7 @@ pub(super) fn build(
     purpose.build(cluster, now)
 }
 
-/// What clients see, under the Services' names and those of the spec.
+/// The server certificate that is presented to clients. It covers the Services' names and the DNS names in the spec.
 pub(super) fn for_clients(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -123,7 +123,7 @@ pub(super) fn for_clients(
     purpose.build(cluster, now)
 }
 
-/// The brokers of a group, towards each other. They verify one name, whatever address they use.
+/// The certificate for mutual TLS between the brokers of a group. They verify one name, whatever address they use.
 pub(super) fn for_group(
     group: &ValidatedCluster,
     observed: &Observed,
@@ -174,14 +174,14 @@ pub(super) fn for_standbys(
     Ok([server.authority_secret, server.tls_secret, client.tls_secret])
 }
 
-/// One certificate and its authority.
+/// The description of one certificate and its CA.
 struct Purpose<'a> {
     authority_name: String,
     tls_name: String,
     hosts: Vec<String>,
     kept_authority: Option<&'a Secret>,
     kept_tls: Option<&'a Secret>,
-    /// Of the certificate's Secret.
+    /// The type of the certificate's Secret.
     secret_type: &'static str,
     usages: &'static [ExtendedKeyUsagePurpose],
 }
@@ -240,7 +240,7 @@ pub(super) fn client_hosts(cluster: &ValidatedCluster) -> Vec<String> {
     let names = Names::of(&cluster.name);
     let domain = tls.cluster_domain.as_deref().unwrap_or(DEFAULT_CLUSTER_DOMAIN);
     let mut hosts = hosts(cluster, domain);
-    // Inside the namespace, too.
+    // Clients in the same namespace can use the short names.
     hosts.extend([names.failover_service(), names.any_service()]);
     let gateway = cluster.gateway.as_ref().map(|_| names.gateway());
     for service in gateway.into_iter().chain(cluster.first_set.as_ref().map(|_| names.management_service())) {
@@ -251,7 +251,7 @@ pub(super) fn client_hosts(cluster: &ValidatedCluster) -> Vec<String> {
     hosts
 }
 
-/// Every name under which a broker may be dialled.
+/// Every host name at which a broker can be reached.
 fn hosts(cluster: &ValidatedCluster, domain: &str) -> Vec<String> {
     let names = Names::of(&cluster.name);
     let mut hosts = vec!["localhost".to_owned()];
@@ -324,7 +324,8 @@ fn rotate(
 }
 
 fn kept_next(secret: &Secret) -> Result<Option<NextAuthority>, CertificateError> {
-    // The annotation alone says nothing: one that a person has set stays when the operator sets it no more.
+    // The annotation does not prove that there is a next CA: if it was edited manually, it stays after the operator
+    // stops setting it.
     if secret.data.as_ref().is_none_or(|data| !data.contains_key(NEXT_CERTIFICATE)) {
         return Ok(None);
     }
@@ -356,7 +357,7 @@ fn new_authority(now: OffsetDateTime) -> Result<(String, KeyPair), CertificateEr
     Ok((certificate, key))
 }
 
-/// The subject, the same for each authority: with the key it is all that an issued certificate takes from its issuer.
+/// Every CA has the same subject. The subject and the key are all that is needed to issue a certificate.
 fn authority_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name("understudy authority");
@@ -397,7 +398,7 @@ fn date(date: OffsetDateTime) -> Result<String, time::error::Format> {
     date.replace_nanosecond(0).unwrap_or(date).format(&Rfc3339)
 }
 
-/// A date that is absent or unreadable has come.
+/// A missing or invalid date counts as due.
 fn is_due(renew_after: Option<&str>, now: OffsetDateTime) -> bool {
     renew_after.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok()).is_none_or(|date| date <= now)
 }
@@ -446,7 +447,7 @@ mod tests {
         OffsetDateTime::UNIX_EPOCH + Duration::days(20_000 + number)
     }
 
-    /// Builds at `now` on what an earlier build left.
+    /// Builds the certificates at `now` from the Secrets of an earlier build.
     fn again(before: &Certificates, now: OffsetDateTime) -> Certificates {
         let observed = Observed {
             authority_secret: Some(before.authority_secret.clone()),
@@ -457,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn kept_until_two_thirds_of_its_life_are_over() {
+    fn a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
         let first = build(&cluster(), &Observed::default(), day(0)).unwrap();
         let second = again(&first, day(243));
         assert_eq!(second.authority_secret, first.authority_secret);
@@ -496,9 +497,9 @@ mod tests {
         }
     }
 
-    /// Who has either certificate is believed by who has either file, at each step.
+    /// At each step, both the old and the new trust bundle accept both the old and the new certificate.
     #[test]
-    fn a_new_authority_is_trusted_before_it_issues_and_the_old_one_after() {
+    fn a_new_ca_is_trusted_before_it_issues_and_the_old_ca_afterwards() {
         let first = build(&cluster(), &Observed::default(), day(0)).unwrap();
         let announced = again(&first, day(2_434));
         let both = split_pem(&announced.material.authorities);
@@ -506,7 +507,7 @@ mod tests {
         assert_eq!(both[0], first.material.authorities);
         let annotations = announced.tls_secret.metadata.annotations.as_ref().unwrap();
         assert_eq!(Some(annotations[ISSUER_ANNOTATION].as_str()), annotation(&first.tls_secret, ISSUER_ANNOTATION));
-        // The certificate's own time has come meanwhile; it is still of the old authority, and stays.
+        // The certificate was also due for renewal. The old CA has reissued it, and it stays until the new CA issues.
         for build in [&first, &announced] {
             let keys = build.authority_secret.data.as_ref().unwrap();
             assert!(
@@ -535,7 +536,7 @@ mod tests {
         let kept = build(&cluster(), &observed, day(2_442)).unwrap();
         assert_eq!(kept.tls_secret, issuing.tls_secret);
         assert_eq!(kept.authority_secret, issuing.authority_secret);
-        // The one after that: the oldest is trusted until it issues.
+        // In the next rotation, the first CA is trusted until the third CA starts to issue.
         let third = again(&kept, day(2 * 2_434));
         assert_eq!(split_pem(&third.material.authorities).len(), 3);
         let third = again(&third, day(2 * 2_434 + 7));
@@ -543,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_secret_is_an_error_that_names_the_cure() {
+    fn a_damaged_secret_is_an_error_that_names_the_remedy() {
         let first = build(&cluster(), &Observed::default(), day(0)).unwrap();
         let mut damaged = first.authority_secret.clone();
         damaged.data.get_or_insert_default().insert("ca.key".into(), ByteString(b"no key".to_vec()));
@@ -556,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn named_for_every_way_a_broker_is_dialled() {
+    fn the_certificate_covers_every_host_name_of_a_broker() {
         let first = build(&cluster(), &Observed::default(), day(0)).unwrap();
         expect_test::expect!["localhost,*.orders-nodes.shop.svc.cluster.local,*.orders-nodes.shop.svc,orders.shop.svc.cluster.local,orders.shop.svc,orders-any.shop.svc.cluster.local,orders-any.shop.svc"]
             .assert_eq(annotation(&first.tls_secret, HOSTS_ANNOTATION).unwrap());

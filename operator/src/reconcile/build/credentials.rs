@@ -1,5 +1,6 @@
-//! The users' Secret: name and password for applications, and the file of hashes that brokers read. Made once; whoever
-//! changes the password in it gets a new hash, and nothing else is touched.
+//! The user Secret, which holds the user name and password for applications, and the file of password hashes that
+//! brokers read. The credentials are generated once. If the password is edited, only the values derived from it are
+//! updated.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Write as _;
@@ -16,7 +17,7 @@ use crate::model::names::{AMQP_PORT, AMQPS_PORT, Names, metadata};
 use crate::reconcile::dereference::Observed;
 
 const USERNAME: &str = "app";
-/// 190 bits: nobody guesses it, however cheap a guess is.
+/// This gives 190 bits of entropy, which resists guessing however cheap the hash is.
 pub(crate) const PASSWORD_CHARS: usize = 32;
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
@@ -31,8 +32,8 @@ pub enum CredentialError {
     Hash(String),
 }
 
-/// The Secret of each cluster, by the cluster's uid, whose hash was last found to match its password, by uid and version: a hash
-/// is made to be slow to check.
+/// For each cluster UID, the UID and version of the Secret whose hash last matched its password. The result is cached
+/// because verifying a hash is deliberately slow.
 #[derive(Debug, Default)]
 pub struct VerifiedCredentials(Mutex<HashMap<String, SecretVersion>>);
 
@@ -63,14 +64,14 @@ impl VerifiedCredentials {
         }
     }
 
-    /// Forgets those of clusters that are gone.
+    /// Removes the entries of deleted clusters.
     pub(crate) fn keep_only(&self, cluster_uids: &HashSet<&str>) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|uid, _| cluster_uids.contains(uid.as_str()));
     }
 }
 
-/// `ports`: those that the Service has. `uri` is that of the plain one as long as it is among them.
+/// `ports` are the Service's ports. The key `uri` uses the plaintext port as long as the Service has it.
 pub(super) fn secret(
     cluster: &ValidatedCluster,
     ports: &[ClientPort],
@@ -90,7 +91,8 @@ pub(super) fn secret(
     }
     let users = match &observed.user_secret {
         Some(kept) => {
-            // Written only on top of what was read: a password that changes meanwhile is not put back.
+            // The write is conditional on the version that was read, so that it cannot undo a concurrent password
+            // change.
             metadata.resource_version.clone_from(&kept.metadata.resource_version);
             match users_text(kept) {
                 Some(users) if verified.holds(cluster, kept) && observed.given_user_secret.is_none() => users,
@@ -159,7 +161,8 @@ fn addresses(account: &str, host: String, numbers: ServicePorts, ports: &[Client
     let mut entries = Vec::new();
     for (prefix, (scheme, port)) in ways {
         entries.push((format!("{prefix}port"), port.to_string()));
-        // No path: all clients take the default virtual host then. RabbitMQ's Java client and lapin read `/` as one without a name.
+        // Without a path, all clients use the default virtual host. RabbitMQ's Java client and lapin read `/` as an
+        // empty name.
         entries.push((format!("{prefix}uri"), format!("{scheme}://{account}@{host}:{port}")));
     }
     entries.push(("host".to_owned(), host));
@@ -180,7 +183,7 @@ fn users_text(secret: &Secret) -> Option<String> {
     String::from_utf8(secret.data.as_ref()?.get("users")?.0.clone()).ok()
 }
 
-/// Whether the file holds this user with this password, alone.
+/// Whether the file contains only this user, with this password.
 fn matches(users: &str, username: &str, password: &str) -> bool {
     let mut lines = users.lines();
     let (Some(line), None) = (lines.next(), lines.next()) else { return false };
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn made_once_and_kept() {
+    fn credentials_are_generated_once_and_kept() {
         let verified = VerifiedCredentials::default();
         let mut made = secret(&cluster(), &client_ports(&cluster()), &Observed::default(), &verified).unwrap();
         assert_eq!(field(&made, "password").len(), 32);

@@ -12,7 +12,7 @@ pub(super) fn build(cluster: &ValidatedCluster) -> PodDisruptionBudget {
         spec: Some(PodDisruptionBudgetSpec {
             max_unavailable: Some(IntOrString::Int(1)),
             selector: Some(selector(&cluster.name)),
-            // A pod that never became ready may always be evicted: it serves nobody.
+            // A pod that is not ready serves no clients, so it may always be evicted.
             unhealthy_pod_eviction_policy: Some("AlwaysAllow".into()),
             ..PodDisruptionBudgetSpec::default()
         }),

@@ -1,5 +1,5 @@
-//! The failover Service's EndpointSlice, before there is a primary. Made once; afterwards each primary and the operator's
-//! election write the address into it (see `supervisor::routing`), so it is never applied over.
+//! The failover Service's initial EndpointSlice, which has no address. It is created once and never applied again,
+//! because the primary and the supervisor write the address into it (see `supervisor::routing`).
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub(super) fn empty(cluster: &ValidatedCluster) -> EndpointSlice {
     EndpointSlice { metadata, address_type: "IPv4".into(), endpoints: Vec::new(), ports: Some(slice_ports()) }
 }
 
-/// Under the names that the Service's ports have. All there may be: what counts is which of them the Service has.
+/// All possible ports, named as in the Service. Only those that the Service has take effect.
 pub(crate) fn slice_ports() -> Vec<EndpointPort> {
     let port = |(name, number): (&str, i32)| EndpointPort {
         name: Some(name.into()),
@@ -28,7 +28,7 @@ pub(crate) fn slice_ports() -> Vec<EndpointPort> {
     CLIENT_PORTS.into_iter().chain(MANAGEMENT_PORTS).map(port).collect()
 }
 
-/// The Service it belongs to, and that no controller of Kubernetes' own may touch it.
+/// Labels that link the slice to its Service and keep the built-in Kubernetes controllers from changing it.
 pub(crate) fn slice_labels(names: &Names) -> [(String, String); 2] {
     [
         ("kubernetes.io/service-name".to_owned(), names.failover_service()),

@@ -1,11 +1,12 @@
-//! When the certificates in Secrets of the operator's making end, for a metric.
+//! Reads the expiry times of the certificates that the operator has issued, for a metric.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Secret;
 use x509_parser::pem::parse_x509_pem;
 
-/// What each Secret is for, and where in it the certificate is: of an authority's the first one, the newest.
+/// Each entry gives a label, a Secret and the key of its certificate. In a CA bundle only the first certificate counts,
+/// which is the current one.
 pub(super) fn of(secrets: &[(&'static str, &Secret, &str)]) -> BTreeMap<&'static str, i64> {
     secrets.iter().filter_map(|(which, secret, key)| Some((*which, not_after(secret, key)?))).collect()
 }

@@ -1,5 +1,5 @@
-//! Objects of kinds that others define: cert-manager's Certificate, the Prometheus operator's PodMonitor. They are made where the
-//! spec asks for them, and looked for, to be taken away, where it does not: a cluster without those kinds has none.
+//! Objects of third-party kinds: cert-manager's Certificate and the Prometheus operator's PodMonitor. They are created
+//! if the spec asks for them, and deleted otherwise. If their CRD is not installed, there is nothing to delete.
 
 use std::collections::BTreeMap;
 

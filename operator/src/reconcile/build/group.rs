@@ -46,7 +46,8 @@ pub(crate) fn certificates(
     Ok(objects)
 }
 
-/// What clients use: the gateways, the management Service, and a Secret with the gateways' address and the initial user.
+/// The objects that clients use: the gateways, the management Service, and a Secret with the gateways' address and the
+/// initial user.
 pub(crate) fn for_clients(
     target: &Target,
     first_set: &ValidatedCluster,

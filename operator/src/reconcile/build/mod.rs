@@ -1,5 +1,5 @@
-//! Step 3: the objects of a cluster, one file for each kind. Needs no client: from a [`Target`] and what was
-//! [`Observed`] follow the same objects every time, apart from secrets that do not exist yet or have run out.
+//! Step 3: builds a cluster's objects, with one module for each kind. It needs no client. The same [`Target`] and
+//! [`Observed`] state always produce the same objects, except for Secrets that are missing or due for renewal.
 
 mod access;
 pub(crate) mod additions;
@@ -61,19 +61,19 @@ use crate::reconcile::validate::Target;
 /// How an object reaches the API server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Server-side apply of the fields we set; what others set stays.
+    /// Server-side apply of the operator's fields. Fields of other managers are kept.
     Apply,
-    /// Made if it does not exist, then left alone: others write into it.
+    /// Created if it does not exist, and never updated, because it has other writers.
     CreateOnly,
     /// Changed by a JSON merge patch, if it exists.
     Patch,
-    /// Removed, if it is ours.
+    /// Deleted, if the cluster owns it.
     Absent,
-    /// Looked at, and left as it is: what it needs is not there.
+    /// Read but not changed, because a dependency is missing.
     Leave,
 }
 
-/// One object as it should be.
+/// The desired state of one object.
 #[derive(Clone, Debug)]
 pub struct Prepared {
     pub resource: ApiResource,
@@ -83,25 +83,27 @@ pub struct Prepared {
     pub value: Value,
 }
 
-/// Everything a cluster consists of, in the order in which it is made.
+/// All objects of a cluster, in the order in which they are applied.
 #[derive(Debug)]
 pub struct Built {
     pub objects: Vec<Prepared>,
-    /// What the operator itself needs to speak to the brokers.
+    /// The credentials with which the operator connects to the brokers.
     pub tls: TlsMaterial,
-    /// When the certificates end that the operator has made, in seconds since 1970: `ca`, `tls`, `client-ca`, `client-tls`.
+    /// The expiry of each certificate that the operator has issued, in seconds since 1970. The keys are `ca`, `tls`,
+    /// `client-ca` and `client-tls`.
     pub certificates_end: BTreeMap<&'static str, i64>,
     /// Volume claims that are smaller than the spec says: name and new size.
     pub claims_to_grow: Vec<(String, String)>,
-    /// The StatefulSet's claim templates as they are, where the spec's are larger: they stay as long as a claim cannot grow.
+    /// The StatefulSet's current claim templates, if the spec asks for a larger size. They are kept while any claim
+    /// cannot be expanded.
     pub claim_templates_before: Option<Value>,
-    /// Volumes that have grown, and are not there yet.
+    /// Describes the volumes whose expansion is still in progress.
     pub resizing: Option<String>,
     /// The gateways' Deployment as it was read.
     pub gateways: Option<Gateways>,
     /// Why the StatefulSet waits for `spec.restore`.
     pub restoring: Option<Problem>,
-    /// What could not be built. The objects are without it.
+    /// The errors of the objects that could not be built. Those objects are not applied.
     pub failures: Vec<BuildError>,
 }
 
@@ -122,8 +124,8 @@ pub enum BuildError {
 }
 
 /// # Errors
-/// If the operator itself could not speak to the brokers: their certificates cannot be made, or their Secrets are not what they
-/// were. What else fails is among the [`Built`].
+/// If the certificates with which the operator connects to the brokers cannot be generated, or their Secrets are
+/// damaged. Other failures are returned in [`Built`].
 pub fn build(
     target: &Target,
     observed: &Observed,
@@ -139,7 +141,7 @@ pub fn build(
     let failover_ports = with_amqp(management::failover_service_ports(cluster, observed));
     let any_ports = with_amqp(management::any_service_ports(cluster, observed));
     let mut failures = Vec::new();
-    // What a new pod would wait for without a word is looked at before one is made.
+    // A new pod would wait silently for a missing volume source, so references are checked before pods are created.
     let is_new = observed.stateful_set.is_none();
     let mut pods_wait = observed.missing.iter().any(|missing| is_new || missing.is_mounted());
     let mut certificates_end = expiry::of(&[
@@ -168,7 +170,8 @@ pub fn build(
         prepare(&service::failover(cluster, &failover_ports), Mode::Apply)?,
         prepare(&service::any(cluster, &any_ports), Mode::Apply)?,
         prepare(&endpoint_slice::empty(cluster), Mode::CreateOnly)?,
-        // Before the Secret of its name is written: two would write it in turns.
+        // The Certificate is deleted before the operator writes the Secret of the same name. Otherwise cert-manager and
+        // the operator would overwrite each other.
         foreign::certificate(cluster),
     ]);
     if let Some(tls) = &cluster.clients.tls
@@ -215,7 +218,7 @@ pub fn build(
     objects.push(match stateful_set::build(target, observed) {
         // Not even without pods: an existing StatefulSet means that the restore is over.
         Ok(set) if !is_restored => prepare(&set, Mode::Leave)?,
-        // What is not there keeps no pod from going.
+        // A missing dependency does not prevent scaling to zero.
         Ok(set) => prepare(&set, if pods_wait && target.pods > 0 { Mode::Leave } else { Mode::Apply })?,
         Err(error) => {
             failures.push(error);
@@ -230,7 +233,7 @@ pub fn build(
         is_restored,
         &mut failures,
     ));
-    // Last: where its kind does not exist, everything else is there all the same.
+    // The PodMonitor comes last, so that all other objects are applied even if its CRD is not installed.
     objects.push(foreign::pod_monitor(cluster));
     common_metadata::add(&mut objects, &cluster.common_metadata);
     require_observed_secrets(&mut objects, observed);

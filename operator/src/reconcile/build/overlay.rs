@@ -1,11 +1,11 @@
-//! What a spec lays over the pod template, in the manner of `kubectl patch`: objects field by field, lists of things with
-//! names by name.
+//! Merges the spec's overrides into a pod template, as `kubectl patch` does: objects are merged by field, and lists of
+//! named items by name.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::Value;
 use understudy_crds::PodTemplate;
 
-/// Lists whose items are told apart by a field.
+/// The lists that are merged item by item, each with its merge key.
 const KEYED_LISTS: [(&str, &str); 8] = [
     ("containers", "name"),
     ("initContainers", "name"),
@@ -18,7 +18,7 @@ const KEYED_LISTS: [(&str, &str); 8] = [
 ];
 
 /// # Errors
-/// If the result is no pod template.
+/// If the result is not a valid pod template.
 pub(super) fn pod_template(made: PodTemplateSpec, over: &PodTemplate) -> serde_json::Result<PodTemplateSpec> {
     if *over == PodTemplate::default() {
         return Ok(made);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn by_name_where_there_are_names_and_else_anew() {
+    fn named_list_items_are_merged_and_other_lists_are_replaced() {
         let merged = laid_over(json!({
             "metadata": {"labels": {"team": "shop"}, "annotations": {"a": "b"}},
             "spec": {"enableServiceLinks": null, "hostname": "h", "tolerations": [{"key": "y"}], "containers": [
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_pod_is_an_error() {
+    fn an_overlay_that_gives_an_invalid_pod_is_an_error() {
         let over: PodTemplate = serde_json::from_value(json!({"spec": {"hostNetwork": "maybe"}})).unwrap();
         assert!(pod_template(PodTemplateSpec::default(), &over).is_err());
     }

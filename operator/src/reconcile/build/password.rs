@@ -1,24 +1,25 @@
-//! Hashes of passwords with argon2id, in PHC form. One after the other, in one piece of memory that is kept: the allocator gives
-//! back none of the pieces that hashes of many clusters leave between what lives on.
+//! Argon2id password hashes in PHC format. They are computed one at a time in a reused buffer. With many clusters, a
+//! buffer for each hash would fragment the heap, and the allocator would not release that memory.
 
 use std::sync::{Mutex, PoisonError};
 
 use argon2::password_hash::{Error, Output, PasswordHash, Salt, SaltString};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 
-/// Each connection costs a broker one hash, and after a failover thousands come at once: 4 MiB and one pass take two
-/// milliseconds. The password we make withstands any cost; one that a person sets should be as long.
+/// A broker computes one hash for each connection, and thousands of clients reconnect at once after a failover. One
+/// pass over 4 MiB takes two milliseconds. A generated password is safe at any hash cost; a manually set password
+/// should be as long.
 const HASH_KIB: u32 = 4096;
 const HASH_PASSES: u32 = 1;
-/// A hash that needs more memory than this is none of ours, and is made anew.
+/// A hash that needs more memory than this was not created by the operator, and is replaced.
 const MAX_KIB: u32 = 64 * 1024;
 
 static MEMORY: Mutex<Vec<Block>> = Mutex::new(Vec::new());
 
-/// With a new salt each time.
+/// Hashes the password with a new random salt.
 ///
 /// # Errors
-/// If the password is longer than argon2 takes, 4 GiB.
+/// If the password exceeds Argon2's limit of 4 GiB.
 pub(crate) fn hash(password: &str) -> Result<String, Error> {
     let params = Params::new(HASH_KIB, HASH_PASSES, 1, None)?;
     let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>())?;
@@ -32,7 +33,7 @@ pub(crate) fn hash(password: &str) -> Result<String, Error> {
     Ok(hash.to_string())
 }
 
-/// Whether it is this password's.
+/// Whether `hash` is a hash of `password`.
 pub(crate) fn matches(hash: &str, password: &str) -> bool {
     let Ok(hash) = PasswordHash::new(hash) else { return false };
     let (Some(salt), Some(expected)) = (hash.salt, hash.hash) else { return false };
@@ -62,9 +63,8 @@ mod tests {
 
     use super::*;
 
-    /// As the library does it by itself.
     #[test]
-    fn hashes_are_argon2s() {
+    fn hashes_are_compatible_with_the_argon2_crate() {
         let ours = hash("secret").unwrap();
         assert!(ours.starts_with("$argon2id$v=19$m=4096,t=1,p=1$"), "{ours}");
         assert!(Argon2::default().verify_password(b"secret", &PasswordHash::new(&ours).unwrap()).is_ok());
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_hash_matches_nothing() {
+    fn an_invalid_or_unsupported_hash_matches_no_password() {
         let ours = hash("secret").unwrap();
         for text in ["", "secret", "$argon2id$v=19$m=4096,t=1,p=1$", &ours.replace("m=4096", "m=1048576")] {
             assert!(!matches(text, "secret"), "{text}");

@@ -1,5 +1,5 @@
-//! A broker's pod: its container, what is mounted into it, where it may run. Probes ask the broker alone, so that no outage of
-//! the API server restarts a pod.
+//! A broker's pod: its container, volumes and scheduling rules. The probes depend only on the broker, so an API server
+//! outage does not restart pods.
 //!
 //! Gateway pods share the `pub(super)` items: a change to one of them also replaces every gateway.
 
@@ -38,12 +38,13 @@ const CLIENT_AUTHORITY: &str = "client-authority";
 const CLIENT_AUTHORITY_DIR: &str = "/etc/understudy/client-authority";
 const TOKEN_CA: &str = "token-ca";
 const TOKEN_CA_DIR: &str = "/etc/understudy/token-ca";
-/// A primary hands over in well under a second; the rest is for a backup to leave the set while the API server is slow.
+/// A switchover takes well under a second. The remaining time lets a backup leave the in-sync set when the API server
+/// is slow.
 const GRACE_SECONDS: i64 = 60;
-/// A journal of some hundred gigabytes is read in this time; a start that takes longer is a fault.
+/// This is enough to read a journal of several hundred gigabytes. A longer startup counts as a failure.
 const STARTUP_SECONDS: i32 = 3600;
 
-/// What optional features add to the broker's pod.
+/// The parts that optional features add to the broker's pod.
 #[derive(Default)]
 pub(super) struct Additions {
     pub(super) arguments: Vec<String>,
@@ -179,7 +180,7 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
         format!("--tls-dir={TLS_DIR}"),
         format!("--users-file={USERS_DIR}/users"),
     ];
-    // What is absent is the broker's to decide, by what its container grants it.
+    // The broker derives unset values from its container's resources.
     let numbers = [
         ("memory-budget", cluster.memory_budget),
         ("memory-watermark", Some(cluster.memory_watermark).filter(|p| *p != DEFAULT_MEMORY_WATERMARK).map(u64::from)),
@@ -314,7 +315,7 @@ pub(super) fn probe(path: &str, period_seconds: i32, timeout_seconds: i32, failu
     }
 }
 
-/// Directories, never single files of them: the kubelet renews directories in place (no subPath).
+/// Volumes are mounted as whole directories, because the kubelet does not update files that are mounted with `subPath`.
 fn volumes(cluster: &ValidatedCluster, names: &Names) -> Vec<Volume> {
     let mut volumes = vec![
         secret_volume(TLS, names.tls_secret(), &[]),
@@ -341,7 +342,7 @@ pub(super) fn client_tls_volume(tls: &ClientTls, names: &Names) -> Volume {
     secret_volume(CLIENT_TLS, secret, &[("tls.crt", "tls.crt"), ("tls.key", "tls.key")])
 }
 
-/// `items`: keys and the files they become; all, under their own names, if there are none.
+/// `items` maps keys to file names. If it is empty, every key is mounted under its own name.
 pub(super) fn secret_volume(name: &str, secret: String, items: &[(&str, &str)]) -> Volume {
     let item = |(key, path): &(&str, &str)| KeyToPath { key: (*key).into(), path: (*path).into(), mode: None };
     Volume {

@@ -1,5 +1,5 @@
-//! Three Services: to each pod, to the primary, to any pod. A port that the spec does not have any more stays as long as a pod
-//! serves it: clients find the primary at either, whichever template it has.
+//! The three Services, which lead to each pod, to the primary and to any pod. A port that was removed from the spec
+//! stays while any pod serves it, so that clients can reach the primary whether it has the old or the new template.
 
 use k8s_openapi::api::core::v1::{PodSpec, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -16,7 +16,8 @@ use crate::reconcile::dereference::Observed;
 /// Name and number of a port that clients use on a pod.
 pub(super) type ClientPort = (&'static str, i32);
 
-/// Each pod under its own name. Not-ready addresses too: brokers find each other before any of them is ready.
+/// The headless Service, which gives each pod a DNS name. It includes unready pods, because brokers must find each
+/// other before any of them is ready.
 pub(super) fn nodes(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Service {
     let client_ports = ports.iter().map(|(name, number)| port(name, *number));
     Service {
@@ -32,7 +33,8 @@ pub(super) fn nodes(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Service
     }
 }
 
-/// The primary alone. No selector: its EndpointSlice is written at an election, and waits for no label and no probe.
+/// The Service for the primary. It has no selector: its EndpointSlice is written at each election, so routing does not
+/// wait for a label or a probe.
 pub(super) fn failover(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Service {
     let metadata = metadata(cluster, Names::of(&cluster.name).failover_service());
     configured(cluster, metadata, &cluster.service, cluster.service_ports, ports)
@@ -74,7 +76,7 @@ pub(super) fn configured(
     }
 }
 
-/// Any ready broker: a backup relays to the primary.
+/// The Service for all ready brokers. Backups proxy connections to the primary.
 pub(super) fn any(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Service {
     let metadata = metadata(cluster, Names::of(&cluster.name).any_service());
     let mut service = configured(cluster, metadata, &cluster.any_service, cluster.any_service_ports, ports);
@@ -101,13 +103,13 @@ pub(super) const CLIENT_PORTS: [ClientPort; 2] = [(AMQP, AMQP_PORT), (AMQPS, AMQ
 pub(super) const MANAGEMENT_PORTS: [ClientPort; 2] =
     [(MANAGEMENT, MANAGEMENT_PORT), (MANAGEMENT_TLS, MANAGEMENT_TLS_PORT)];
 
-/// Those of a pod that is made of the spec.
+/// The client ports of a pod that is built from the spec.
 pub(super) fn client_ports(cluster: &ValidatedCluster) -> Vec<ClientPort> {
     let is_open = |name: &str| if name == AMQPS { cluster.clients.tls.is_some() } else { cluster.clients.plaintext };
     CLIENT_PORTS.into_iter().filter(|(name, _)| is_open(name)).collect()
 }
 
-/// Those, and what pods serve that are older than the spec, or that are made of what the StatefulSet still says.
+/// The spec's client ports, and those that older pods or the StatefulSet's current template still have.
 pub(super) fn ports_for_now(cluster: &ValidatedCluster, observed: &Observed) -> Vec<ClientPort> {
     let wanted = client_ports(cluster);
     CLIENT_PORTS.into_iter().filter(|port| wanted.contains(port) || any_broker_serves(observed, port)).collect()
@@ -143,8 +145,8 @@ pub(super) fn port(name: &str, number: i32) -> ServicePort {
     }
 }
 
-/// A service mesh goes by this, and by the port's name without it: `grpc` alone would mean HTTP/2 in plain text, and what brokers
-/// say to one another is encrypted.
+/// A service mesh takes the protocol from this field, or else from the port's name. The name `grpc` would imply
+/// plaintext HTTP/2, but traffic between brokers is encrypted.
 pub(super) fn app_protocol(port: &str) -> Option<String> {
     match port {
         AMQP | AMQPS => Some(port.to_owned()),

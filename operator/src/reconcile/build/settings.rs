@@ -1,4 +1,5 @@
-//! What may change without a pod being replaced: a ConfigMap that is mounted into every pod, in the broker's own words.
+//! The ConfigMap with the settings that can change without replacing pods. Every broker pod mounts it, and it uses the
+//! broker's own settings format.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;

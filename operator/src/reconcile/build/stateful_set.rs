@@ -1,8 +1,8 @@
-//! The StatefulSet: pods with stable names and disks, all started at once.
+//! The StatefulSet, whose pods have stable names and volumes and start in parallel.
 //!
-//! `OnDelete`: a rolling update by ordinal would take the primary in its turn, whoever it is. The operator deletes outdated
-//! pods itself, backups first (see `model::rollout`). Probes ask the broker alone, so that no outage of the API server
-//! restarts a pod.
+//! The update strategy is `OnDelete`, because a rolling update by ordinal would ignore which pod is the primary. The
+//! operator deletes outdated pods itself, backups first (see `model::rollout`). The probes depend only on the broker,
+//! so an API server outage does not restart pods.
 
 use k8s_openapi::api::apps::v1::{
     StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy, StatefulSetSpec, StatefulSetUpdateStrategy,
@@ -16,7 +16,7 @@ use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
 
 /// # Errors
-/// If what the spec lays over the pod template makes no pod of it.
+/// If merging `spec.podTemplate` does not give a valid pod template.
 pub(super) fn build(target: &Target, observed: &Observed) -> Result<StatefulSet, BuildError> {
     let cluster = &target.cluster;
     let names = Names::of(&cluster.name);

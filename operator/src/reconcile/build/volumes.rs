@@ -1,4 +1,4 @@
-//! The volumes: what the StatefulSet's template asks for, which claims have to grow, which are on their way.
+//! Builds the StatefulSet's claim template, and finds the claims that need expansion or are being expanded.
 
 use std::cmp::Ordering;
 
@@ -35,7 +35,7 @@ pub(crate) fn claimed(spec: &PersistentVolumeClaimSpec) -> Option<Amount> {
     spec.resources.as_ref()?.requests.as_ref()?.get("storage").map(|quantity| Amount(quantity.0.clone()))
 }
 
-/// The spec's pods' volumes that are smaller than their claims ask for, and what their conditions say.
+/// Describes the volumes of the spec's pods that are smaller than their claims request, with the claims' conditions.
 pub(super) fn resizing(cluster: &ValidatedCluster, observed: &Observed) -> Option<String> {
     let texts: Vec<String> = own_claims(cluster, observed).filter_map(under_way).collect();
     (!texts.is_empty()).then(|| texts.join("; "))
@@ -81,7 +81,7 @@ pub(super) fn claim_template(cluster: &ValidatedCluster, observed: &Observed) ->
     template(cluster, observed, &size)
 }
 
-/// The template as it is, where the spec's is larger.
+/// The template with its current size, if the spec asks for a larger one.
 pub(super) fn claim_template_before(cluster: &ValidatedCluster, observed: &Observed) -> Option<PersistentVolumeClaim> {
     let existing = existing(observed)?;
     let before = claimed(existing)?;
@@ -97,7 +97,8 @@ pub(crate) fn claimed_by(set: &StatefulSet) -> Option<&PersistentVolumeClaimSpec
     set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?.spec.as_ref()
 }
 
-/// What every volume has at least, or is on its way to: the templates grow after the last claim did.
+/// The size in the claim template. Every claim requests at least this much, because the template is enlarged only after
+/// the last claim.
 pub(crate) fn volume_size(set: &StatefulSet) -> Option<Amount> {
     claimed_by(set).and_then(claimed).filter(|size| size.quantity().is_ok())
 }

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_told_with_its_cause() {
+    fn a_change_of_primary_is_reported_with_its_cause() {
         let own = Cause::Own { reason: "PrimaryLost", why: "orders-0 is gone".into() };
         check(
             Some("orders-0"),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hand_over_before_a_pods_end_has_an_event_of_its_own() {
+    fn a_switchover_for_a_pod_deletion_has_its_own_event() {
         check(
             Some("orders-0"),
             &Cause::HandedOver { pod_goes: true },

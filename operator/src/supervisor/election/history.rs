@@ -167,9 +167,9 @@ mod tests {
         assert_eq!(history.phase_began(), None);
     }
 
-    /// What brokers did among themselves was not decided here.
+    /// The operator's decision time does not apply to an election that the brokers held.
     #[test]
-    fn what_was_not_seen_has_no_times() {
+    fn phases_that_the_operator_did_not_observe_have_no_durations() {
         let mut history = History::default();
         history.note_decided(ms(10));
         history.begin(ms(20), at(20), change(4, false));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_are_kept_and_taken_over_from_before() {
+    fn the_last_ten_records_are_kept_and_restored() {
         let mut history = History::default();
         (1..=12).for_each(|epoch| history.begin(ms(epoch), at(0), change(epoch, false)));
         let epochs: Vec<i64> = history.records().iter().map(|record| record.epoch).collect();

@@ -74,9 +74,10 @@ mod tests {
     use super::*;
     use crate::model::node::DRAIN_TAINTS;
 
-    /// Its Role has none to give. The other one, which begins later, shows that it would have asked by then.
+    /// Its Role cannot grant access to nodes. The cluster-wide operator starts later, so its request shows that the
+    /// namespaced operator has had time to send one.
     #[tokio::test]
-    async fn an_operator_of_one_namespace_asks_for_no_nodes() {
+    async fn a_namespaced_operator_does_not_watch_nodes() {
         let (asked, mut requests) = tokio::sync::mpsc::unbounded_channel();
         let client = |who: &'static str| {
             let asked = asked.clone();
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_to_be_drained_by_an_autoscaler_counts_as_cordoned() {
+    fn a_node_that_an_autoscaler_is_about_to_drain_counts_as_cordoned() {
         let tainted = |key: &str| {
             let taint = serde_json::json!({"key": key, "effect": "NoSchedule"});
             let json = serde_json::json!({"metadata": {"name": "a"}, "spec": {"taints": [taint]}});
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_cordoned_until_it_takes_pods_again_or_is_gone() {
+    fn a_node_is_cordoned_until_it_is_schedulable_again_or_deleted() {
         let node = |name: &str, unschedulable: bool| {
             let json = serde_json::json!({"metadata": {"name": name}, "spec": {"unschedulable": unschedulable}});
             serde_json::from_value::<Node>(json).unwrap()

@@ -368,7 +368,7 @@ mod tests {
         assert!(refused(&error) && !unreachable(&error));
         let address =
             Address { ip: "127.0.0.1".parse().unwrap(), life: ("p-1".into(), None), host: "localhost".into(), tls };
-        // An empty certificate is no sign of a dead process.
+        // An empty certificate does not show that the process has exited.
         let silent = match endpoint(&address) {
             Ok(endpoint) => matches!(connect(&endpoint).await, Err(End::Lost { how: Loss::Silent, .. })),
             Err(_) => true,
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_no_loss_of_the_process() {
+    fn an_error_reply_or_an_unreachable_host_does_not_count_as_a_reset() {
         let how = |status: tonic::Status| match lost(&status) {
             End::Lost { how, .. } => how,
             End::Closed | End::Moved => unreachable!("a lost stream"),

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_shown_until_it_is_gone() {
+    fn a_cluster_is_exported_until_it_is_deleted() {
         let mut gauges = Gauges::new("shop", "shown");
         gauges.observe(&status(Vec::new(), true), 2, &ends());
         let value = |replica: &str| REPLICA_IN_SYNC.with_label_values(&["shop", "shown", replica]).get();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standby_is_shown_until_its_promotion() {
+    fn a_standby_is_exported_until_its_promotion() {
         let (mut gauges, mut status) = (Gauges::new("shop", "far"), status(Vec::new(), false));
         for (reason, expected) in [("Standby", 1), ("StandbyPromoted", 0)] {
             status.conditions[0].reason = reason.into();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_operator_saw_is_not_counted_and_each_change_is_once() {
+    fn each_failover_is_counted_once_across_operator_restarts() {
         let mut gauges = Gauges::new("shop", "counted");
         let count = || FAILOVERS.with_label_values(&["shop", "counted", "PrimaryGone"]).get();
         let timed = |part| FAILOVER_SECONDS.with_label_values(&["shop", "counted", part]).get_sample_count();

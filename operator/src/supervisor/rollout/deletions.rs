@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_refused_is_tried_less_and_less_often() {
+    fn a_refused_deletion_is_retried_with_backoff() {
         let mut deletions = Deletions::default();
         let (mut now, mut pauses) = (Duration::from_secs(10), Vec::new());
         for _ in 0..9 {

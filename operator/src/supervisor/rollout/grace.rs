@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_lasts_is_taken_for_what_it_seems() {
+    fn a_grace_period_expires_only_if_the_pod_and_its_health_stay_the_same() {
         let mut grace = GracePeriods::default();
         assert!(is_over(&mut grace, 100, "a", ReplicaHealth::Stuck), "somebody says so");
         assert!(!is_over(&mut grace, 100, "a", ReplicaHealth::Disconnected));
@@ -80,9 +80,9 @@ mod tests {
         assert!(is_over(&mut grace, 200, "", ReplicaHealth::Absent));
     }
 
-    /// The API server was away for long, and with it any election.
+    /// A long API server outage has prevented elections.
     #[test]
-    fn who_has_waited_for_an_election_finds_the_primary_first() {
+    fn a_leaderless_replica_gets_time_to_find_a_newly_elected_primary() {
         let mut grace = GracePeriods::default();
         assert!(!is_over(&mut grace, 100, "a", ReplicaHealth::Leaderless));
         assert!(!is_over(&mut grace, 399, "a", ReplicaHealth::Leaderless));

@@ -259,7 +259,7 @@ mod tests {
 
     /// An old primary that comes back, or an operator that lags, cannot take the address back.
     #[tokio::test]
-    async fn never_backwards_in_epoch_unless_the_slice_is_ahead_of_the_lease() {
+    async fn the_epoch_never_decreases_unless_the_slice_is_ahead_of_the_lease() {
         assert_eq!(step(&live(7, "10.0.0.7"), &at(7, "10.0.0.7")), Step::Nothing);
         for (in_lease, is_serving, is_written) in [(7, true, false), (6, false, false), (6, true, true)] {
             let api = understudy_testkit::FakeApi::default();
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_higher_epoch_replaces_what_was_read_and_keeps_what_others_wrote() {
+    fn a_higher_epoch_replaces_the_version_read_and_keeps_foreign_metadata() {
         let Step::Replace(written) = step(&live(7, "10.0.0.7"), &at(8, "10.0.0.8")) else { panic!("no replace") };
         assert_eq!(written.metadata.resource_version.as_deref(), Some("41"));
         let annotations = written.metadata.annotations.unwrap();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_slice_and_none_at_all() {
+    fn an_empty_slice_is_filled_and_a_missing_slice_is_created() {
         let mut empty = live(0, "10.0.0.7");
         empty.endpoints.clear();
         assert!(matches!(step(&empty, &at(1, "10.0.0.7")), Step::Replace(_)));

@@ -288,7 +288,7 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// orders-0 serves, all are in sync.
+    /// `orders-0` is the serving primary, and all replicas are in sync.
     fn view() -> ClusterView {
         ClusterView {
             pods: (0..3).map(name).collect(),
@@ -334,7 +334,7 @@ mod tests {
         view.serves = true;
         check(&mut switchover, 102, &view, expect!["done: orders-1 is the primary; publishers waited at most 2000 ms"]);
         check(&mut switchover, 103, &view, expect!["nothing"]);
-        // The annotation has gone, and comes again.
+        // The annotation is removed and then set again.
         switchover.note_request(secs(104), None);
         switchover
             .note_request(secs(105), Some(Request { kind: RequestKind::Switchover, to: ReplicaName::new("orders-1") }));
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_the_reason() {
+    fn an_impossible_switchover_is_refused_with_the_reason() {
         let mut without_2 = view();
         without_2.in_sync.remove(&name(2));
         check(
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hand_over_that_fails_is_tried_again_and_then_the_reason_is_told() {
+    fn a_failed_switchover_is_retried_and_then_refused_with_its_error() {
         let mut switchover = asked(RequestKind::Switchover, "orders-1");
         for second in 0..3 {
             assert!(matches!(switchover.step(secs(100 + second), &view()), Step::HandOver { .. }), "{second}");
@@ -376,9 +376,9 @@ mod tests {
         check(&mut switchover, 103, &view(), expect!["refused: the Lease could not be changed: forbidden"]);
     }
 
-    /// Force is an election's business, unless a hand-over does it without a loss.
+    /// A forced election is needed only if a switchover, which loses no messages, is impossible.
     #[test]
-    fn one_that_is_forced_is_handed_the_role_if_that_costs_nothing() {
+    fn forcing_an_in_sync_replica_uses_a_switchover() {
         let mut switchover = asked(RequestKind::Force, "orders-2");
         check(&mut switchover, 100, &view(), expect!["orders-0 hands over to orders-2: requested by an administrator"]);
         assert_eq!(switchover.forced(&view()), None);
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn the_preferred_one_gets_the_role_once_it_has_settled_and_never_twice_within_a_minute() {
+    fn the_preferred_pod_becomes_primary_once_stable_and_at_most_once_a_minute() {
         let mut switchover = Planner::default();
         let mut view = ClusterView { preferred: Some(name(1)), ..view() };
         view.in_sync.remove(&name(1));
@@ -409,14 +409,14 @@ mod tests {
         check(&mut switchover, 110, &rolling, expect!["nothing"]);
         check(&mut switchover, 110, &view, expect!["orders-0 hands over to orders-1: it is the preferred primary"]);
         switchover.note_asked(secs(110));
-        // It dies at once, and comes back at once: the others keep the role for a minute.
+        // The preferred pod crashes and returns immediately. Another pod stays primary for a minute.
         switchover.note_moved(secs(112));
         check(&mut switchover, 171, &view, expect!["nothing"]);
         check(&mut switchover, 172, &view, expect!["orders-0 hands over to orders-1: it is the preferred primary"]);
     }
 
     #[test]
-    fn one_that_flaps_never_settles() {
+    fn a_flapping_preferred_pod_causes_no_switchover() {
         let mut switchover = Planner::default();
         let there = ClusterView { preferred: Some(name(1)), ..view() };
         let mut away = there.clone();
@@ -429,16 +429,16 @@ mod tests {
     }
 
     #[test]
-    fn it_stays_where_it_is_preferred() {
+    fn no_switchover_happens_if_the_preferred_pod_is_primary() {
         let mut switchover = Planner::default();
         let view = ClusterView { preferred: Some(name(0)), ..view() };
         check(&mut switchover, 100, &view, expect!["nothing"]);
         check(&mut switchover, 1_000, &view, expect!["nothing"]);
     }
 
-    /// A cordoned node, a fenced pod and one that is scaled away lose the role at once, to one that may keep it.
+    /// This applies to a primary that is on a cordoned node, fenced or no longer in the spec.
     #[test]
-    fn who_is_to_leave_hands_over_first() {
+    fn a_leaving_primary_switches_over_at_once_to_a_replica_that_stays() {
         let mut switchover = Planner::default();
         let leaving = |names: &[(u32, Leaving)]| ClusterView {
             leaving: names.iter().map(|(ordinal, why)| (name(*ordinal), *why)).collect(),
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn the_preferred_one_gets_nothing_while_it_is_to_leave() {
+    fn a_leaving_preferred_pod_does_not_become_primary() {
         let mut switchover = Planner::default();
         let view =
             ClusterView { preferred: Some(name(1)), leaving: [(name(1), Leaving::NodeCordoned)].into(), ..view() };

@@ -31,7 +31,7 @@ fn policy(length: u32) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn resources_wait_for_what_they_need_and_are_quiet_once_ready() {
+async fn resources_wait_for_their_dependencies_and_cause_no_writes_once_ready() {
     let scene = Scene::new();
     let cluster = scene.broker().cluster.take();
     let [others @ .., (vhost, vhost_spec)] = application();

@@ -87,7 +87,7 @@ async fn an_imported_password_is_awaited_and_rotated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_user_cannot_take_what_belongs_to_others() {
+async fn a_user_cannot_take_a_foreign_name_or_a_privileged_tag() {
     let cases = [
         (json!({"name": "app"}), "Stalled: Conflict"),
         (json!({"name": "manual"}), "Stalled: Conflict"),
