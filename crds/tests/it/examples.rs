@@ -1,4 +1,4 @@
-//! The examples are what the API server takes and the operator understands, and one of them shows every field there is.
+//! Tests that the examples pass both the schema and the operator's validation, and that one of them shows every field.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -86,7 +86,7 @@ fn check_other(document: &Value, path: &Path) {
 }
 
 #[test]
-fn the_definitions_of_the_example_are_there() {
+fn the_definitions_that_the_example_refers_to_exist() {
     let documents = documents(&std::fs::read_to_string(folder().join("definitions.yaml")).unwrap());
     let [map, cluster] = documents.as_slice() else { panic!("a ConfigMap and a cluster are expected") };
     let reference = &cluster["spec"]["definitions"];
@@ -121,7 +121,7 @@ fn the_production_example_suits_managed_kubernetes() {
 }
 
 #[test]
-fn the_check_finds_what_is_wrong() {
+fn the_schema_check_detects_invalid_specs() {
     let wrong = |yaml: &str| {
         let mut wrong = Vec::new();
         check("spec", &spec_schema(), &serde_yaml::from_str(yaml).unwrap(), &mut wrong);
@@ -163,7 +163,8 @@ fn leaves(path: &str, value: &Value, known: &BTreeSet<String>, shown: &mut BTree
     }
 }
 
-/// As the API server checks a structural schema, as far as ours uses it; and a field that it would prune is wrong.
+/// Validates a value as the API server would, for the schema features that the CRD uses. A field that the API server
+/// would prune counts as an error.
 fn check(path: &str, schema: &Value, value: &Value, wrong: &mut Vec<String>) {
     let mut say = |text: String| wrong.push(format!("{path}{text}"));
     if value.is_null() {

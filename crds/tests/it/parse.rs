@@ -1,4 +1,4 @@
-//! What the parse makes of specs, by table.
+//! Table-driven tests of spec parsing and validation.
 
 use std::time::Duration;
 
@@ -209,7 +209,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
 }
 
 #[test]
-fn min_in_sync_follows_replicas_where_it_is_absent() {
+fn the_default_min_in_sync_depends_on_replicas() {
     for (spec, expected) in
         [("replicas: 1", 1), ("replicas: 2", 2), ("replicas: 5", 2), ("{replicas: 5, minInSync: 4}", 4)]
     {
@@ -218,16 +218,16 @@ fn min_in_sync_follows_replicas_where_it_is_absent() {
 }
 
 #[test]
-fn times_are_read() {
+fn durations_are_parsed() {
     let times = parse("failover: {leaseDuration: 1m, backupTimeout: 500ms, stallTimeout: 3s}").failover;
     assert_eq!(times.lease_duration, Duration::from_secs(60));
     assert_eq!(times.backup_timeout, Duration::from_millis(500));
     assert_eq!(times.stall_timeout, Duration::from_secs(3));
 }
 
-/// A quota refuses a container that leaves a request or a limit open.
+/// A quota refuses a container that omits a request or a limit.
 #[test]
-fn requests_and_limits_are_both_set_whatever_is_given() {
+fn omitted_requests_and_limits_get_defaults() {
     let table = [
         ("resources: {requests: {cpu: 4}}", ["4", "512Mi", "4", "1Gi"]),
         ("resources: {requests: {memory: 100Mi}}", ["200m", "100Mi", "2", "1Gi"]),
@@ -254,7 +254,7 @@ fn watermarks_and_the_budget_become_bytes() {
 }
 
 #[test]
-fn impossible_values_are_refused_with_cause_and_cure() {
+fn invalid_values_are_refused_with_cause_and_remedy() {
     refused("replicas: 0", expect!["spec.replicas is 0: choose 1 to 9"]);
     refused("replicas: 300", expect!["spec.replicas is 300: choose 1 to 9"]);
     refused("{replicas: 2, minInSync: 3}", expect!["spec.minInSync is 3, but spec.replicas is 2: choose 1 to 2"]);
@@ -324,9 +324,9 @@ fn impossible_values_are_refused_with_cause_and_cure() {
     );
 }
 
-/// As `kubectl scale` leaves it behind.
+/// `kubectl scale` can produce such a spec.
 #[test]
-fn a_preferred_pod_that_is_gone_is_told_and_not_followed() {
+fn a_preferred_pod_outside_the_cluster_is_reported_and_ignored() {
     let parsed = parse("{replicas: 2, primary: {preferred: orders-2}}");
     assert_eq!(parsed.preferred_primary, None);
     expect![[
@@ -345,7 +345,7 @@ fn mistakes(cluster: &ValidatedCluster) -> String {
 }
 
 #[test]
-fn names_that_do_not_fit_are_refused() {
+fn invalid_cluster_names_are_refused() {
     for name in ["", "9lives", "Orders", "orders-", "or.ders", "orders_1", &"o".repeat(41)] {
         let mut cluster = cluster("{}");
         cluster.metadata.name = Some(name.to_owned());
@@ -370,7 +370,7 @@ fn a_forced_recovery_names_its_epoch() {
 }
 
 #[test]
-fn requests_by_annotation_are_kept_as_they_are() {
+fn switchover_and_force_primary_targets_are_trimmed_but_not_validated() {
     let mut cluster = cluster("{}");
     let annotations = [("understudy.dev/switchover", " orders-1 "), ("understudy.dev/force-primary", "elsewhere")];
     cluster.metadata.annotations = Some(annotations.map(|(key, text)| (key.to_owned(), text.to_owned())).into());
@@ -380,7 +380,7 @@ fn requests_by_annotation_are_kept_as_they_are() {
 }
 
 #[test]
-fn replication_has_its_limits() {
+fn replication_settings_are_parsed_and_validated() {
     let parsed = parse("replication: {catchUpBandwidth: 50Mi, maxCatchUps: 2, default: configuration}");
     assert_eq!((parsed.catch_up_bandwidth, parsed.max_catch_ups), (Some(50 << 20), 2));
     assert_eq!(parsed.replicate, Replicate::Configuration);
@@ -412,7 +412,7 @@ fn each_catch_up_needs_a_mebibyte_per_second() {
 }
 
 #[test]
-fn what_clients_meet() {
+fn client_and_service_settings_are_parsed_and_validated() {
     let parsed = parse(
         "clients: {plaintext: Refuse, tls: {}, maxConnections: 10, maxMessageSize: 1Mi, consumerTimeout: 0s, loginFailureDelay: 250ms}\n\
          service: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], externalTrafficPolicy: Local, amqpsPort: 443}",
@@ -471,7 +471,7 @@ fn what_clients_meet() {
 }
 
 #[test]
-fn what_pods_are_to_be() {
+fn scheduling_and_the_pod_template_are_parsed_and_validated() {
     let parsed = parse(
         "scheduling: {affinity: {nodeAffinity: {}}, tolerations: [{key: a, operator: Exists}], topologySpreadConstraints: [{topologyKey: zone}]}\n\
          podTemplate: {metadata: {labels: {team: shop}}, spec: {containers: [{name: broker, env: [{name: A, value: b}]}, {name: side, image: x}]}}",
@@ -504,7 +504,7 @@ fn what_pods_are_to_be() {
     );
 }
 
-/// Of two replicas.
+/// A cluster of two replicas with these annotations.
 fn ordered(pairs: &[(&str, &str)]) -> ValidatedCluster {
     let mut object = cluster("replicas: 2");
     let pairs = pairs.iter().map(|(key, value)| (format!("understudy.dev/{key}"), (*value).to_owned()));
@@ -513,7 +513,7 @@ fn ordered(pairs: &[(&str, &str)]) -> ValidatedCluster {
 }
 
 #[test]
-fn what_annotations_order() {
+fn override_annotations_are_parsed() {
     let cluster = ordered(&[("reconcile", "paused"), ("hibernation", " on"), ("maintenance", "on")]);
     assert!(cluster.orders.paused && cluster.orders.hibernated && cluster.orders.maintenance);
     let fenced = ordered(&[("fenced", "orders-0, orders-1,")]);
@@ -522,9 +522,8 @@ fn what_annotations_order() {
     assert_eq!(ordered(&[("reconcile", ""), ("maintenance", " ")]).orders, Default::default());
 }
 
-/// What cannot be done is told, and the rest is done.
 #[test]
-fn an_order_that_makes_no_sense_takes_nothing_from_the_others() {
+fn an_invalid_annotation_is_reported_and_does_not_affect_the_others() {
     let cluster = ordered(&[
         ("reconcile", "off"),
         ("hibernation", "yes"),
@@ -553,7 +552,7 @@ fn the_log_format_is_text_unless_json_is_set() {
 }
 
 #[test]
-fn the_brokers_options_in_its_own_units() {
+fn broker_options_are_converted_to_the_brokers_units() {
     let parsed = parse(
         "broker: {segmentSize: 16Mi, checkpointRate: 1Gi, scrubInterval: 0s, handshakeTimeout: 1500ms, resumeRecords: 0}",
     );

@@ -229,7 +229,7 @@ fn type_of(field: &Value) -> String {
     }
 }
 
-/// By the rules that compare with the old value, here or at the object that the field is in.
+/// Whether the field is immutable, according to the transition rules on it or on its parent object.
 fn is_fixed(object: &Value, name: &str, field: &Value) -> bool {
     let has_rule = |schema: &Value, is_it: &dyn Fn(&str) -> bool| {
         let rules = schema["x-kubernetes-validations"].as_array().into_iter().flatten();

@@ -1,4 +1,5 @@
-//! The generated schema is the committed one. `UPDATE_EXPECT=1 cargo test -p understudy-crds` writes it anew.
+//! Tests that the generated schema matches the committed one. `UPDATE_EXPECT=1 cargo test -p understudy-crds`
+//! regenerates it.
 
 use expect_test::expect_file;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
@@ -51,7 +52,7 @@ fn the_crd_fits_in_an_annotation() {
     assert!(bytes < 256 << 10, "{bytes} bytes");
 }
 
-/// What the API server stores can be decoded: no number is larger than the type that it is decoded to.
+/// The bounds ensure that every number that the API server stores fits into its Rust type.
 #[test]
 fn every_integer_of_the_spec_has_its_bounds() {
     fn walk(path: &str, schema: &serde_json::Value, found: &mut u32) {
