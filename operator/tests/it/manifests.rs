@@ -178,7 +178,7 @@ fn the_chart_has_the_crd_and_the_rules() {
 
 #[test]
 #[ignore = "needs kustomize"]
-fn install_yaml_matches_the_kustomize_output() {
+fn the_one_file_is_what_kustomize_makes() {
     let text = format!(
         "# Installs the CRDs and the operator on nodes that already have the images. For a registry, use `make push`.\n# Generated from manifests/preloaded by `make manifests`; do not edit.\n{}",
         kustomized("preloaded")
@@ -383,7 +383,7 @@ fn every_value_of_the_chart_has_its_effect_and_others_are_refused() {
 }
 
 #[test]
-fn install_yaml_has_only_fields_that_kubernetes_knows() {
+fn the_one_file_has_only_fields_that_kubernetes_knows() {
     let objects = objects(&std::fs::read_to_string(manifests().join("install.yaml")).unwrap());
     assert!(objects.len() >= 8);
     objects.values().for_each(assert_known);
