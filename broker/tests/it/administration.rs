@@ -1,5 +1,5 @@
-//! Virtual hosts, users and permissions of a cluster, as an administrator makes them by the command line and clients meet them:
-//! at once, on each broker, after the primary's death, a restart of all, and a catch-up.
+//! Virtual hosts, users and permissions, set on the command line and checked with clients: immediately, through a
+//! backup, and after a failover, a full restart and a catch-up.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -32,7 +32,8 @@ fn refusal(to: SocketAddr, user: &str, password: &str, vhost: &str) -> String {
     }
 }
 
-/// `shop`, and in it anna, who may do everything there that begins with `a`, and publish to queues.
+/// Creates the virtual host `shop` and the user anna, who has full access there to names that begin with `a` and may
+/// publish to the default exchange.
 fn shop(cluster: &Cluster) {
     cluster.understudy(&["vhost", "add", "shop", "--description", "A shop"]).unwrap();
     cluster.understudy_with(&["user", "add", "anna"], "secret\n").unwrap();
@@ -42,7 +43,7 @@ fn shop(cluster: &Cluster) {
 }
 
 #[test]
-fn what_an_administrator_sets_holds_for_clients_at_once_whichever_broker_they_reach() {
+fn administrative_changes_apply_at_once_to_clients_of_a_backup() {
     let cluster = Cluster::start();
     let at = cluster.addresses()[cluster.backups()[0]];
     assert!(refusal(at, "anna", "secret", "shop").contains("403"), "nobody knows her");
@@ -60,13 +61,13 @@ fn what_an_administrator_sets_holds_for_clients_at_once_whichever_broker_they_re
     let expected = "ACCESS_REFUSED - access to queue 'b1' in vhost 'shop' refused for user 'anna'";
     assert_eq!(refused.text(), expected);
 
-    // Nothing of it is in the other virtual host, and guest may do everything.
+    // The queue does not exist in the other virtual host, and guest has full access.
     let refused = Client::guest(at).call(basic::Consume { queue: short("a1"), ..Default::default() }).unwrap_err();
     assert_eq!(refused.text(), "NOT_FOUND - no queue 'a1' in vhost '/'");
     let mut guest = enter(at, "guest", "guest", "shop").unwrap();
     assert_eq!(guest.get("a1", true).unwrap().body.to_contiguous(), "of anna");
 
-    // A change reaches who is connected; another password does not.
+    // A permission change affects open connections; a password change does not.
     let mut anna = enter(at, "anna", "secret", "shop").unwrap();
     cluster.understudy(&["user", "password", "anna", "other"]).unwrap();
     anna.declare("a2").unwrap();
@@ -75,7 +76,7 @@ fn what_an_administrator_sets_holds_for_clients_at_once_whichever_broker_they_re
     let refused = anna.declare("a3").unwrap_err();
     assert_eq!(refused.text(), "ACCESS_REFUSED - access to queue 'a3' in vhost 'shop' refused for user 'anna'");
 
-    // With the user or the virtual host go the connections.
+    // Deleting a user or a virtual host closes its connections.
     let mut anna = enter(at, "anna", "other", "shop").unwrap();
     cluster.understudy(&["user", "delete", "anna"]).unwrap();
     let end = anna.await_ended().to_string();
@@ -119,7 +120,7 @@ fn limits_are_those_of_rabbitmq() {
     let text = refusal(at, "anna", "secret", "shop");
     let expected = "access to vhost 'shop' refused for user 'anna': connection limit (2) is reached";
     assert!(text.contains(expected), "{text}");
-    // The failed channel of the first connection is open no more.
+    // The failed channel of the first connection is closed, so it does not count.
     other.open_channel(understudy_protocol::ChannelId(2));
     other.open_channel(understudy_protocol::ChannelId(3));
     let end = other.await_ended().to_string();
@@ -127,14 +128,14 @@ fn limits_are_those_of_rabbitmq() {
     assert!(end.contains(expected), "{end}");
 }
 
-/// All of it as the command line shows it.
+/// Exports all definitions with the command line.
 fn everything(cluster: &Cluster) -> Value {
     let text = cluster.understudy(&["definitions", "export"]).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 #[test]
-fn all_of_it_survives_the_primary_a_catch_up_and_a_restart_of_all() {
+fn definitions_survive_a_failover_a_full_resync_and_a_full_restart() {
     let mut cluster = Cluster::start_with(|settings| settings.extra.push("--resume-records=1".into()));
     shop(&cluster);
     cluster.understudy(&["permission", "set", "anna", "^w", "", "--topic", "amq.topic", "--vhost", "shop"]).unwrap();
@@ -145,7 +146,7 @@ fn all_of_it_survives_the_primary_a_catch_up_and_a_restart_of_all() {
     let mut anna = enter(addresses[cluster.primary()], "anna", "secret", "shop").unwrap();
     anna.select_confirms();
     anna.declare("a1").unwrap();
-    // More than there is, so that a replica with an empty disk gets a base.
+    // The log gets many more records than the state needs, so a replica with an empty disk is sent a snapshot.
     (0..2000).for_each(|_| anna.publish("a1", "gone"));
     anna.await_confirms().unwrap();
     anna.purge("a1").unwrap();
@@ -164,13 +165,13 @@ fn all_of_it_survives_the_primary_a_catch_up_and_a_restart_of_all() {
         assert_eq!(message.body.to_contiguous(), "kept");
         assert_eq!(anna.declare("b").unwrap_err().code(), 403);
     };
-    // The primary's death.
+    // The primary is killed.
     let (primary, _) = cluster.fail_over();
     check(&cluster);
     cluster.brokers[primary].restart();
     cluster.await_all_in_sync();
 
-    // A replica that has nothing, which is then the one to have everything.
+    // A replica resyncs from an empty disk and then becomes the primary.
     let [backup, other] = cluster.backups();
     let primary = cluster.primary();
     cluster.brokers[backup].restart_empty();
@@ -184,12 +185,12 @@ fn all_of_it_survives_the_primary_a_catch_up_and_a_restart_of_all() {
     check_all_back(&mut cluster, &[primary, other]);
     check(&cluster);
 
-    // All of them at once.
+    // All replicas restart at once.
     (0..3).for_each(|at| cluster.brokers[at].kill());
     (0..3).for_each(|at| cluster.brokers[at].restart());
     cluster.await_all_in_sync();
     check(&cluster);
-    // Every replica's state is compared with the primary's, as in every test: none may differ.
+    // As in every test, the scrub compares each replica's state with the primary's, and none may diverge.
     await_true("a pass of the scrub is through", || {
         cluster.brokers[cluster.primary()].metric("scrub_passes_total").is_none_or(|passes| passes > 0)
     });
@@ -200,12 +201,12 @@ fn check_all_back(cluster: &mut Cluster, restarted: &[usize]) {
     cluster.await_all_in_sync();
 }
 
-/// What `rabbitmqctl export_definitions` of RabbitMQ 3.10.8 has written. It leaves internal exchanges out, but not bindings to
-/// them, and so cannot be brought in whole by RabbitMQ either.
+/// The output of `rabbitmqctl export_definitions` from RabbitMQ 3.10.8. It omits internal exchanges but not their
+/// bindings, so RabbitMQ cannot import all of it either.
 const RABBITMQ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/data/rabbitmq-3.10.8.json");
 
 #[test]
-fn what_rabbitmq_has_exported_is_brought_in_and_exported_again() {
+fn rabbitmq_definitions_are_imported_and_exported_again() {
     let cluster = Cluster::start();
     let report = cluster.understudy(&["definitions", "import", RABBITMQ]).unwrap_err();
     let lines: BTreeSet<&str> = report.lines().collect();
@@ -217,17 +218,17 @@ fn what_rabbitmq_has_exported_is_brought_in_and_exported_again() {
     ] {
         assert!(lines.contains(line), "{line:?} is not in:\n{report}");
     }
-    // A second time there is nothing to do.
+    // A second import changes nothing.
     let again = cluster.understudy(&["definitions", "import", RABBITMQ]).unwrap_err();
     assert!(again.contains("0 changed, 30 unchanged, 0 differ, 4 refused, 0 not taken"), "{again}");
 
-    // Users log in by RabbitMQ's hashes; the one that was there without a record is the file's.
+    // Users log in with RabbitMQ's password hashes. The imported guest replaces the built-in one.
     let at = cluster.addresses()[cluster.primary()];
     enter(at, "anna", "secret", "shop").unwrap().declare("orders").unwrap_err();
     enter(at, "guest", "guest", "/").unwrap();
     assert!(refusal(at, "guest", "guest", "shop").contains("access to vhost 'shop' refused for user 'guest'"));
 
-    // What was taken stands in our own export as it stood there.
+    // The imported entries appear unchanged in our own export.
     let text = std::fs::read_to_string(RABBITMQ).unwrap();
     let (theirs, ours): (Value, Value) = (serde_json::from_str(&text).unwrap(), everything(&cluster));
     let sorted = |of: &Value, section: &str| -> BTreeSet<String> {
@@ -240,13 +241,13 @@ fn what_rabbitmq_has_exported_is_brought_in_and_exported_again() {
     {
         assert_eq!(sorted(&ours, section), sorted(&theirs, section), "{section}");
     }
-    // And comes in again, here and in an empty cluster.
+    // That export can be imported, both into this cluster and into an empty one.
     let exported = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(exported.path(), ours.to_string()).unwrap();
     let file = exported.path().to_str().unwrap();
     let report = cluster.understudy(&["definitions", "import", file]).unwrap();
     assert!(report.contains("0 changed, 30 unchanged, 0 differ, 0 refused, 0 not taken"), "{report}");
-    drop(cluster); // there are not places for two
+    drop(cluster); // two clusters would take too many broker places
     let empty = Cluster::start();
     let report = empty.understudy(&["definitions", "import", file]).unwrap();
     assert!(report.contains("27 changed, 3 unchanged, 0 differ, 0 refused, 0 not taken"), "{report}");
@@ -291,7 +292,7 @@ fn an_export_for_rabbitmq_has_no_links_and_operator_policies_as_objects() {
 }
 
 #[test]
-fn policies_hold_at_once_and_survive_the_primary() {
+fn policies_apply_at_once_and_survive_a_failover() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     client.select_confirms();
@@ -336,12 +337,12 @@ fn policies_hold_at_once_and_survive_the_primary() {
     cluster.understudy(&["policy", "clear", "bound", "--operator"]).unwrap();
     client.publish_confirmed("a", "7").unwrap();
     assert_eq!(length(&mut client, "a"), 3);
-    // The four before it died, and went to `b`.
+    // The first four messages were dead-lettered to `b`.
     assert_eq!(client.get("a", true).unwrap().body.to_contiguous(), "5");
 }
 
 #[test]
-fn what_exists_and_differs_is_said_and_stays() {
+fn an_import_reports_and_keeps_an_existing_queue_that_differs() {
     let cluster = Cluster::start();
     let mut client = cluster.client();
     client.declare("orders").unwrap();

@@ -1,5 +1,5 @@
-//! Low on memory or disk: publishers wait and are told why, whichever in-sync replica it is; consumers and acknowledgements
-//! do not; and it ends by itself, with nothing lost.
+//! Memory and disk alarms. An alarm on any in-sync replica blocks publishers and tells them why, while deliveries and
+//! acknowledgements continue. It clears automatically, and no message is lost.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -8,8 +8,8 @@ use understudy_protocol::ClientConfig;
 
 use crate::harness::{Client, Cluster, PATIENCE, Single, SmallDisk, await_some, drain_numbers};
 
-/// How long something that must not happen is given to happen. Above the broker's own rhythms: it looks at its resources
-/// twice a second.
+/// How long a test waits to show that something does not happen. It covers several of the broker's resource checks,
+/// which run twice a second.
 const A_WHILE: Duration = Duration::from_millis(1500);
 
 const DISK_MEGABYTES: u32 = 64;
@@ -17,7 +17,7 @@ const WATERMARK: u64 = 32 << 20;
 /// Leaves less than the watermark free, and more than half of it.
 const OTHERS_MEGABYTES: u32 = 40;
 
-/// A cluster of which one backup lives on a disk that others can fill.
+/// A cluster in which one backup uses a small disk that the test can fill.
 struct Crowded {
     cluster: Cluster,
     backup: usize,
@@ -26,9 +26,9 @@ struct Crowded {
 }
 
 impl Crowded {
-    /// `None` where there can be no such disk.
+    /// Returns `None` if this machine cannot mount such a disk.
     fn start() -> Option<Self> {
-        // A busy machine's pauses are not to look like silence: each would be a block of its own, below minInSync.
+        // A pause on a busy machine must not cause a timeout: falling below minInSync would also block publishers.
         let mut cluster = Cluster::start_with(|settings| {
             (settings.backup_timeout_ms, settings.lease_duration_ms) = (5_000, 5_000);
         });
@@ -65,7 +65,7 @@ fn expect_deliveries(consumer: &mut Client, numbers: impl IntoIterator<Item = u3
 }
 
 #[test]
-fn a_backup_low_on_disk_stops_publishers_until_there_is_room_and_nobody_else() {
+fn a_disk_alarm_on_a_backup_blocks_only_publishers_until_it_clears() {
     let Some(crowded) = Crowded::start() else { return };
     let cluster = &crowded.cluster;
     let (primary, backup) = (&cluster.brokers[cluster.primary()], &cluster.brokers[crowded.backup]);
@@ -77,7 +77,7 @@ fn a_backup_low_on_disk_stops_publishers_until_there_is_room_and_nobody_else() {
     assert_eq!(backup.metric("disk_free_watermark_bytes"), Some(WATERMARK));
 
     crowded.crowd();
-    // Who has published is told without publishing again.
+    // A connection that has published before is notified without publishing again.
     let reason = publisher.await_blocked();
     let begins = format!("{} is low on disk: ", backup.settings.name);
     assert!(reason.starts_with(&begins) && reason.ends_with(" MB free, watermark 34 MB"), "{reason}");
@@ -86,11 +86,11 @@ fn a_backup_low_on_disk_stops_publishers_until_there_is_room_and_nobody_else() {
     primary.await_metric("confirms_held", 0);
     backup.await_log(&format!("alarm: {begins}"));
     publisher.publish("work", "10");
-    // Publishing and going away at once does not get around it.
+    // Closing the connection right after a publish does not bypass the alarm.
     let mut hasty = cluster.client();
     hasty.publish_and_close("work", "11");
 
-    // A consumer is served and acknowledges, and hears nothing of it.
+    // A consumer still receives and acknowledges messages, and is not notified.
     expect_deliveries(&mut consumer, 2..6);
     // A blocked connection still gets deliveries. They make it a worker, which may publish.
     let mut other = cluster.client();
@@ -153,7 +153,7 @@ fn a_worker_that_publishes_before_it_acknowledges_drains_its_queue_during_a_disk
 }
 
 #[test]
-fn an_alarm_leaves_with_its_backup_and_stays_out_until_it_is_in_sync_again() {
+fn a_backups_alarm_blocks_publishers_only_while_it_is_in_sync() {
     let Some(mut crowded) = Crowded::start() else { return };
     let mut publisher = crowded.cluster.client().publishing_to("work");
     publisher.publish_confirmed("work", "0").unwrap();
@@ -171,9 +171,9 @@ fn an_alarm_leaves_with_its_backup_and_stays_out_until_it_is_in_sync_again() {
     publisher.publish_confirmed("work", "2").unwrap();
 }
 
-/// A new primary knows what its predecessor knew: the backups tell it.
+/// The backups report their alarms to each new primary.
 #[test]
-fn a_new_primary_hears_of_an_alarm_too() {
+fn an_alarm_still_blocks_publishers_after_a_failover() {
     let Some(mut crowded) = Crowded::start() else { return };
     let old = crowded.cluster.primary();
     let mut publisher = crowded.cluster.client();
@@ -193,7 +193,7 @@ fn a_new_primary_hears_of_an_alarm_too() {
     publisher.await_confirms().unwrap();
 }
 
-/// The reason that a publisher of this broker is given; nothing it publishes is confirmed, and consumers are served.
+/// Checks that a publish is not confirmed and that consumers are served. Returns the reason given to the publisher.
 fn expect_alarm(broker: &Single) -> String {
     broker.await_metric("publishers_blocked", 1);
     let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
@@ -208,7 +208,7 @@ fn expect_alarm(broker: &Single) -> String {
 }
 
 #[test]
-fn a_process_above_its_memory_watermark_takes_no_publishes() {
+fn a_broker_above_its_memory_watermark_blocks_publishers() {
     // No broker fits into a mebibyte.
     let broker = Single::start_with(|settings| settings.extra.push("--memory-limit=1048576".into()));
     let reason = expect_alarm(&broker);
@@ -222,16 +222,15 @@ fn a_process_above_its_memory_watermark_takes_no_publishes() {
     assert!(metric("memory_resident_bytes") > 1 << 20);
 }
 
-/// More than is left of it in memory: a backlog that nobody reads fills the process up to its watermark, and once it is read
-/// publishers go on.
+/// An unconsumed backlog fills the memory up to the watermark. Publishers resume once it is consumed.
 #[test]
-fn a_memory_alarm_is_over_once_the_backlog_is_read() {
+fn a_memory_alarm_clears_once_the_backlog_is_consumed() {
     const BODY: usize = 16 << 10;
     let limit = 256_u64 << 20;
     let broker = Single::start_with(|settings| {
         settings.extra.push(format!("--memory-limit={limit}"));
         settings.extra.push("--memory-watermark=50".into());
-        // All that the watermark allows, so that it is met before bodies leave memory.
+        // This is the largest budget that the watermark allows, so the alarm starts before bodies are evicted.
         settings.extra.push(format!("--memory-budget={}", limit / 2 - 1));
     });
     let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
@@ -262,7 +261,7 @@ fn a_memory_alarm_is_over_once_the_backlog_is_read() {
 }
 
 #[test]
-fn the_only_replica_low_on_disk_takes_no_publishes_and_takes_them_with_another_watermark() {
+fn a_single_replica_low_on_disk_blocks_publishers_until_the_watermark_is_lowered() {
     let mut broker =
         Single::start_with(|settings| settings.extra.push(format!("--disk-free-watermark={}", 1_u64 << 60)));
     let reason = expect_alarm(&broker);
@@ -278,16 +277,16 @@ fn the_only_replica_low_on_disk_takes_no_publishes_and_takes_them_with_another_w
     publisher.publish_confirmed("work", "1").unwrap();
 }
 
-/// It is the broker that does not read: a publisher that waits is not taken for dead.
+/// The broker has stopped reading from the connection, so missing heartbeats do not mean that the client is dead.
 #[test]
-fn a_blocked_publisher_outlives_its_heartbeats() {
+fn a_blocked_publisher_is_not_closed_for_missed_heartbeats() {
     const HEARTBEAT_SECONDS: u16 = 1;
     let broker = Single::start_with(|settings| settings.extra.push("--memory-limit=1048576".into()));
     let config = ClientConfig { heartbeat_seconds: HEARTBEAT_SECONDS, ..ClientConfig::default() };
     let mut publisher = Client::connect(broker.amqp(), config).unwrap();
     publisher.publish("work", "0");
     publisher.await_blocked();
-    // Two would be the end of a client that is silent.
+    // A silent client is normally disconnected after two intervals.
     let beats = Duration::from_secs(HEARTBEAT_SECONDS.into()) * 4;
     assert!(!publisher.await_confirm(Instant::now() + beats));
     assert_eq!(publisher.ended(), None);

@@ -1,4 +1,4 @@
-//! Who may depend on whom: the arrows of ARCHITECTURE.md.
+//! Checks the dependencies between crates against those that ARCHITECTURE.md allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -182,11 +182,11 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     ("understudy-e2e", &["understudy-crds", "understudy-loadgen", "understudy-proto", "understudy-record"], false),
 ];
 
-/// What a pure crate must not know.
+/// Dependencies that a pure crate must not have.
 const IMPURE: &[&str] = &["tokio", "tonic", "kube", "k8s-openapi", "axum", "hyper-util", "futures", "libc", "tracing"];
 
 #[test]
-fn every_crate_depends_on_what_it_may_and_no_more() {
+fn every_crate_has_only_allowed_dependencies() {
     let dependencies = dependencies();
     let known: BTreeSet<_> = ARROWS.iter().map(|(name, _, _)| (*name).to_owned()).collect();
     assert_eq!(known, dependencies.keys().cloned().collect(), "every crate of the workspace has its line in ARROWS");

@@ -1,4 +1,4 @@
-//! Clients that break the rules: each mistake gets its code and its text, and costs nobody else anything.
+//! Protocol violations. Each gets the right reply code and text, and other clients are unaffected.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use understudy_protocol::{ChannelId, ClientConfig, ClientEnd, FieldTable, basic,
 use crate::harness::raw::{Answer, BODY, HEADER, HEARTBEAT, METHOD, Raw, frame, handshake, header, method};
 use crate::harness::{CHANNEL, Client, PATIENCE, Single, await_true, short};
 
-/// One client's mistake, after a handshake and with channel 1 open, as octets; and how the broker must answer.
+/// A protocol violation, as the octets to send after the handshake with channel 1 open, and the expected reply.
 struct Mistake {
     what: &'static str,
     octets: Vec<u8>,
@@ -96,7 +96,7 @@ fn mistakes() -> Vec<Mistake> {
 }
 
 #[test]
-fn each_mistake_closes_the_connection_with_its_code_and_hurts_nobody_else() {
+fn each_protocol_error_closes_only_its_connection_with_the_right_code() {
     let broker = Single::start();
     let mut other = Client::guest(broker.amqp()).publishing_to("calm");
     for Mistake { what, octets, code, text } in mistakes() {
@@ -111,7 +111,7 @@ fn each_mistake_closes_the_connection_with_its_code_and_hurts_nobody_else() {
 }
 
 #[test]
-fn a_stranger_gets_the_protocol_header_and_no_more() {
+fn an_unknown_protocol_gets_only_the_protocol_header() {
     let broker = Single::start();
     for hello in
         [&b"GET / HTTP/1.1\r\n\r\n"[..], b"AMQP\0\0\x08\0", b"AMQP\x01\x01\0\x0a", &[0xff; 300], b"\x16\x03\x01"]
@@ -120,7 +120,8 @@ fn a_stranger_gets_the_protocol_header_and_no_more() {
         raw.send(hello);
         assert_eq!(raw.rest(), b"AMQP\0\0\x09\x01", "after {hello:?}");
     }
-    // The right header and then nonsense: not a word (who has not logged in is told nothing), and the socket is dropped.
+    // After a valid header and then garbage, the socket is closed without a reason, because the client has not logged
+    // in.
     let mut raw = Raw::connect(broker.amqp());
     raw.send(b"AMQP\0\0\x09\x01");
     raw.send(&[0xff; 64]);
@@ -128,12 +129,13 @@ fn a_stranger_gets_the_protocol_header_and_no_more() {
 }
 
 #[test]
-fn what_crosses_a_close_is_read_until_the_client_hangs_up() {
+fn frames_that_cross_a_close_are_read_until_the_client_disconnects() {
     let broker = Single::start();
     cross_a_close(broker.amqp());
 }
 
-/// To close the socket while the client still sends would reset it, and take the close-ok from a client that reads it later.
+/// Closing the socket while the client still sends would reset it, and a client that reads late would lose the
+/// close-ok.
 pub(crate) fn cross_a_close(address: SocketAddr) {
     let mut raw = Raw::connect(address);
     raw.send(&handshake("/"));
@@ -141,15 +143,15 @@ pub(crate) fn cross_a_close(address: SocketAddr) {
     assert!(raw.rest().ends_with(&method(0, connection::CloseOk {})));
     let publish = method(1, basic::Publish { routing_key: short("q"), ..Default::default() });
     for _ in 0..40 {
-        std::thread::sleep(Duration::from_millis(5)); // the pace of a client at work, not a wait for something
+        std::thread::sleep(Duration::from_millis(5)); // paces the client; no condition is awaited
         raw.send_to_listener(&[publish.clone(), frame(HEADER, 1, &header(0))].concat());
     }
     raw.hang_up();
 }
 
-/// Whoever logged in with a password has none that expires: the answer is that all is well, as RabbitMQ's.
+/// A password does not expire, so the broker simply replies with success, as RabbitMQ does.
 #[test]
-fn a_new_secret_is_taken_note_of() {
+fn update_secret_succeeds_after_a_password_login() {
     let broker = Single::start();
     let mut raw = Raw::connect(broker.amqp());
     raw.send(&handshake("/"));
@@ -160,7 +162,7 @@ fn a_new_secret_is_taken_note_of() {
 }
 
 #[test]
-fn soft_mistakes_cost_the_channel_only() {
+fn soft_errors_close_only_the_channel() {
     let broker = Single::start();
     let mut client = Client::guest(broker.amqp());
     let mut refused = |method: understudy_protocol::Method| {
@@ -185,7 +187,7 @@ fn soft_mistakes_cost_the_channel_only() {
     client.publish_to("nowhere", "k", "x");
     let refused = client.await_channel_closed();
     assert_eq!((refused.code(), refused.text()), (404, "NOT_FOUND - no exchange 'nowhere' in vhost '/'".into()));
-    // The other channel of the same connection lives.
+    // The connection's other channel is still open.
     client.call_on(ChannelId(2), durable(true)).unwrap();
     client.open_channel(CHANNEL);
     client.ack(understudy_protocol::DeliveryTag(9), false);
@@ -208,7 +210,7 @@ fn a_message_above_the_limit_is_refused_and_one_at_the_limit_is_not() {
 }
 
 #[test]
-fn half_a_message_is_no_message() {
+fn an_incomplete_message_is_discarded() {
     let broker = Single::start();
     let mut client = Client::guest(broker.amqp());
     client.declare("q").unwrap();
@@ -248,7 +250,7 @@ fn a_wrong_vhost_and_an_impossible_tune_are_refused() {
     }
 }
 
-/// As cheap as argon2 can be: the broker takes its parameters from the hash.
+/// Hashes with the cheapest Argon2 parameters. The broker reads the parameters from the hash.
 pub(crate) fn cheap_hash(password: &str) -> String {
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, Params::new(8, 1, 1, None).unwrap());
     let salt = SaltString::from_b64("c29tZXNhbHRzb21l").unwrap();
@@ -256,7 +258,7 @@ pub(crate) fn cheap_hash(password: &str) -> String {
 }
 
 #[test]
-fn wrong_credentials_are_told_so_only_if_the_client_expects_it() {
+fn a_failed_login_is_reported_only_to_clients_with_the_capability() {
     let broker = Single::start_with(|settings| {
         let file = settings.data.with_file_name("users");
         std::fs::write(&file, format!("anna:{}\n", cheap_hash("secret"))).unwrap();
@@ -283,7 +285,7 @@ fn wrong_credentials_are_told_so_only_if_the_client_expects_it() {
     assert!(log.contains("login refused") && !log.contains("secret"), "the log names no password:\n{log}");
 }
 
-/// A whole, correct conversation: what the mutations start from.
+/// A complete, valid session, which is the input for the mutations.
 fn session() -> Vec<u8> {
     let publish = || method(1, basic::Publish { routing_key: short("mutant"), ..Default::default() });
     [
@@ -313,7 +315,7 @@ fn session() -> Vec<u8> {
 }
 
 fn mutate(random: &mut StdRng, octets: &mut Vec<u8>) {
-    // Mutations of the handshake end most sessions there; the octets behind it are worth more.
+    // A mutated handshake usually ends the session early, so most mutations are placed after it.
     let handshake_len = handshake("/").len();
     let from = if random.random_bool(0.2) { 0 } else { handshake_len };
     for _ in 0..random.random_range(1..=4) {
@@ -337,7 +339,7 @@ fn mutate(random: &mut StdRng, octets: &mut Vec<u8>) {
 }
 
 #[test]
-fn a_thousand_mutated_sessions_leave_the_broker_as_it_was() {
+fn the_broker_survives_a_thousand_mutated_sessions() {
     const SESSIONS: u64 = 1000;
     const SEED: u64 = 0x5eed;
     let mut broker = Single::start();
@@ -365,7 +367,7 @@ fn a_thousand_mutated_sessions_leave_the_broker_as_it_was() {
     await_true("only the good client is left", || broker.metric("connections") == Some(1));
     assert_eq!(other.declare("calm").unwrap().message_count, 50);
     assert!(!broker.has_ended());
-    // And nothing that got into the log harms a restart.
+    // The records that these sessions wrote do not prevent a restart.
     broker.restart();
     broker.await_ready();
     assert_eq!(Client::guest(broker.amqp()).declare("calm").unwrap().message_count, 50);

@@ -1,5 +1,5 @@
-//! A machine that is not as it should be: the broker does not start, says in one line what is wrong and what to do about it,
-//! and changes nothing.
+//! A faulty environment: the broker refuses to start, reports the cause and the remedy in one line, and changes
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,7 +26,7 @@ fn place() -> Place {
     Place { root, settings, _places: places }
 }
 
-/// A directory that a broker has worked in: 200 confirmed messages of 1 KiB, then `kill -9`.
+/// A data directory after 200 confirmed messages of up to 1 KiB and a `kill -9`.
 fn used_place() -> (Single, PathBuf) {
     let mut broker = Single::start();
     let mut client = Client::guest(broker.amqp()).publishing_to("work");
@@ -39,14 +39,14 @@ fn used_place() -> (Single, PathBuf) {
     (broker, data)
 }
 
-/// Every file with its content, but for the lock, which holds the process id of whoever tried last.
+/// Reads every file except the lock, which holds the process ID of the last start attempt.
 fn snapshot(directory: &Path) -> BTreeMap<String, Vec<u8>> {
     let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
     let files = entries.map(|entry| (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap()));
     files.filter(|(name, _)| name != "lock").collect()
 }
 
-/// The broker does not start and changes nothing in `unchanged`; returns its error.
+/// Checks that the broker fails to start with an error that contains `words`, and changes nothing in `unchanged`.
 #[track_caller]
 fn fails(settings: &Settings, unchanged: &Path, words: &[&str]) {
     let before = snapshot(unchanged);
@@ -59,7 +59,7 @@ fn fails(settings: &Settings, unchanged: &Path, words: &[&str]) {
 }
 
 #[test]
-fn a_file_in_the_place_of_the_data_directory() {
+fn startup_fails_if_the_data_directory_is_a_file() {
     let Place { root, settings, _places } = &place();
     fs::write(&settings.data, "not a directory").unwrap();
     let data = settings.data.display().to_string();
@@ -68,10 +68,10 @@ fn a_file_in_the_place_of_the_data_directory() {
 }
 
 #[test]
-fn a_data_directory_without_permission() {
+fn startup_fails_without_permission_for_the_data_directory() {
     let Place { root, mut settings, _places } = place();
     if rustix::process::getuid().is_root() {
-        // Root without the right to overlook permissions is denied like anybody else.
+        // Without these capabilities, file permissions apply to root too.
         settings.through = ["setpriv", "--bounding-set=-dac_override,-dac_read_search", "--"].map(String::from).into();
     }
     fs::create_dir(&settings.data).unwrap();
@@ -84,7 +84,7 @@ fn a_data_directory_without_permission() {
 }
 
 #[test]
-fn a_directory_that_is_not_ours() {
+fn startup_fails_if_the_data_directory_has_foreign_files() {
     let Place { settings, .. } = &place();
     fs::create_dir(&settings.data).unwrap();
     fs::write(settings.data.join("photo.jpg"), "dear to somebody").unwrap();
@@ -96,14 +96,14 @@ fn a_directory_that_is_not_ours() {
 }
 
 #[test]
-fn a_log_without_its_store_file() {
+fn startup_fails_if_the_store_file_is_missing() {
     let (broker, data) = used_place();
     fs::remove_file(data.join("store")).unwrap();
     fails(&broker.settings, &data, &["contains a log but no `store` file", "restore that file"]);
 }
 
 #[test]
-fn damage_in_the_middle_of_the_log() {
+fn startup_fails_if_the_log_is_damaged_in_the_middle() {
     let (broker, data) = used_place();
     let segment = last_segment(&data);
     let mut bytes = fs::read(&segment).unwrap();
@@ -116,7 +116,7 @@ fn damage_in_the_middle_of_the_log() {
         &data,
         &["the log is damaged", name, "at byte", "nothing was skipped", "empty the directory"],
     );
-    // Mended, it is as it was.
+    // After the repair, all messages are still there.
     bytes[middle] ^= 1;
     fs::write(&segment, &bytes).unwrap();
     let broker = broker.settings.start();
@@ -125,14 +125,14 @@ fn damage_in_the_middle_of_the_log() {
 }
 
 #[test]
-fn a_segment_that_is_missing() {
+fn startup_fails_if_a_segment_is_missing() {
     let (broker, data) = used_place();
     fs::remove_file(last_segment(&data)).unwrap();
     fails(&broker.settings, &data, &["the log is damaged", "missing"]);
 }
 
 #[test]
-fn a_newer_format() {
+fn startup_fails_on_a_newer_storage_format() {
     let (broker, data) = used_place();
     let segment = last_segment(&data);
     let old = fs::read(&segment).unwrap();
@@ -160,7 +160,7 @@ fn a_newer_format() {
 }
 
 #[test]
-fn two_brokers_on_one_directory() {
+fn startup_fails_if_another_broker_uses_the_data_directory() {
     let first = Single::start();
     let mut second = Settings { data: first.settings.data.clone(), ..Settings::single(first.root.path()) };
     second.log = first.root.path().join("second.log");
@@ -172,7 +172,7 @@ fn two_brokers_on_one_directory() {
 }
 
 #[test]
-fn ports_in_use() {
+fn startup_fails_if_a_port_is_in_use() {
     let Place { root, settings, _places } = &place();
     let taken = std::net::TcpListener::bind(loopback(0)).unwrap();
     let port = taken.local_addr().unwrap().port();
@@ -187,7 +187,7 @@ fn ports_in_use() {
 }
 
 #[test]
-fn certificates_that_are_missing_or_garbled() {
+fn startup_fails_on_missing_or_invalid_certificates() {
     let Place { root, settings, _places } = &place();
     let tls = root.path().join("tls");
     for file in ["ca.crt", "tls.crt", "tls.key"] {
@@ -211,7 +211,7 @@ fn certificates_that_are_missing_or_garbled() {
 }
 
 #[test]
-fn a_replica_with_a_certificate_of_another_authority_stays_outside_and_says_why() {
+fn a_replica_with_a_certificate_from_another_ca_cannot_join_and_logs_why() {
     let mut cluster = Cluster::start();
     let [stranger, other] = cluster.backups();
     write_certificates(&cluster.root.path().join("foreign"));
@@ -233,7 +233,7 @@ fn a_replica_with_a_certificate_of_another_authority_stays_outside_and_says_why(
 }
 
 #[test]
-fn a_users_file_that_makes_no_sense() {
+fn startup_fails_on_a_missing_or_invalid_users_file() {
     let Place { root, settings, _places } = place();
     let users = root.path().join("users");
     let settings = Settings { users_file: Some(users.clone()), ..settings };
@@ -254,7 +254,7 @@ fn a_users_file_that_makes_no_sense() {
 }
 
 #[test]
-fn a_garbled_lease_is_left_alone_and_nobody_serves_until_it_is_gone() {
+fn a_corrupt_lease_is_not_overwritten_and_blocks_readiness_until_deleted() {
     let Place { settings, .. } = &place();
     fs::create_dir(&settings.lease).unwrap();
     let file = settings.lease.join("lease.json");
@@ -271,7 +271,7 @@ fn a_garbled_lease_is_left_alone_and_nobody_serves_until_it_is_gone() {
 }
 
 #[test]
-fn a_running_primary_goes_on_past_a_garbled_lease() {
+fn a_running_primary_keeps_serving_with_a_corrupt_lease() {
     let broker = Single::start();
     let mut client = Client::guest(broker.amqp()).publishing_to("work");
     let file = broker.settings.lease.join("lease.json");
@@ -288,7 +288,7 @@ fn a_running_primary_goes_on_past_a_garbled_lease() {
 }
 
 #[test]
-fn a_command_line_that_makes_no_sense() {
+fn startup_fails_on_invalid_flags() {
     let Place { root, settings, _places } = place();
     let with = |change: &dyn Fn(&mut Settings)| {
         let mut changed = settings.clone();

@@ -1,4 +1,4 @@
-//! A backup without a log fills itself from the primary while publishing goes on, and is worth as much as any other then.
+//! A backup without a log catches up from the primary while publishing continues, and can then replace it.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,8 @@ fn a_backup_whose_disk_was_lost_catches_up_under_load_and_has_everything() {
     assert!(cluster.brokers[backup].log().contains("resume="), "it followed");
     load.await_more(100);
 
-    // The others go, so that it is the one to have everything; first the backup, so that nobody else can be elected.
+    // Kill the other replicas to show that this one has every message. The backup is killed first, so that it cannot be
+    // elected.
     cluster.brokers[other].kill();
     let primary = cluster.primary();
     cluster.await_set(&[primary, backup]);
@@ -40,7 +41,7 @@ fn a_backup_whose_disk_was_lost_catches_up_under_load_and_has_everything() {
 }
 
 #[test]
-fn a_backup_that_is_back_with_a_new_disk_before_its_old_one_has_left_the_set_joins_after_it() {
+fn a_backup_that_returns_at_once_with_a_new_disk_replaces_its_old_store_in_the_set() {
     let mut cluster = Cluster::start();
     let [backup, _] = cluster.backups();
     let primary = cluster.primary();
@@ -50,7 +51,7 @@ fn a_backup_that_is_back_with_a_new_disk_before_its_old_one_has_left_the_set_joi
         let at = lease.rfind(&format!("\"{}/", cluster.name(backup))).expect("the backup is in the set");
         lease[at..].lines().next().unwrap().to_owned()
     };
-    // Which of the two the primary gets to first is a matter of milliseconds.
+    // Removing the old store races with adding the new one, so repeat the test.
     for _ in 0..4 {
         let old = store(&cluster);
         cluster.brokers[backup].restart_empty();
@@ -111,11 +112,11 @@ fn many_small_queues_are_caught_up_with_their_messages() {
 
 const QUEUES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// Of each queue in the tests below: four megabytes together, with which a catch-up at a megabyte a second takes a while.
+/// Messages per queue in the tests below. They total 4 MiB, so a catch-up at 1 MiB/s takes a few seconds.
 const MESSAGES: usize = 64;
 const MESSAGE_BYTES: usize = 16 << 10;
 
-/// A replica with an empty disk gets a base, since the log has far more records than there are messages.
+/// A replica with an empty disk gets a snapshot, because the log has far more records than there are messages.
 fn slow_catch_ups() -> Cluster {
     let cluster = Cluster::start_with(|settings| {
         settings.extra.extend(["--catch-up-bandwidth=1048576".into(), "--resume-records=1".into()]);
@@ -143,7 +144,7 @@ fn drain(client: &mut Client, queue: &str) -> Vec<usize> {
 }
 
 #[test]
-fn a_catch_up_that_was_interrupted_goes_on_where_it_was() {
+fn an_interrupted_catch_up_resumes() {
     let mut cluster = slow_catch_ups();
     let ([backup, other], primary) = (cluster.backups(), cluster.primary());
     cluster.brokers[backup].restart_empty();
@@ -153,7 +154,8 @@ fn a_catch_up_that_was_interrupted_goes_on_where_it_was() {
     cluster.brokers[backup].freeze();
     cluster.brokers[primary].await_log("closing a backup's stream: no response for");
 
-    // Meanwhile: what was fetched is consumed, what was not is purged, a queue goes and another comes.
+    // Meanwhile, fetched messages are consumed, unfetched ones are purged, one queue is deleted and another is
+    // declared.
     let mut client = cluster.client();
     client.select_confirms();
     (0..10).for_each(|number| assert_eq!(drain_one(&mut client, "a"), Some(number)));
@@ -181,7 +183,7 @@ fn a_catch_up_that_was_interrupted_goes_on_where_it_was() {
     assert_eq!(client.declare("c").unwrap().message_count, 0);
 }
 
-/// What it was sent, by the primary's own count: of the log, and of messages that come with a new beginning.
+/// The bytes sent to a backup according to the primary's metrics: for the log, and for snapshots and their messages.
 fn sent_to(primary: &Broker, follower: &str) -> (u64, u64) {
     let sent =
         |kind| primary.metric(&format!("replication_sent_bytes_total{{follower=\"{follower}\",kind=\"{kind}\"}}"));
@@ -189,7 +191,7 @@ fn sent_to(primary: &Broker, follower: &str) -> (u64, u64) {
 }
 
 #[test]
-fn a_backup_that_was_away_for_a_while_gets_what_it_missed_and_no_more() {
+fn a_returning_backup_is_sent_only_the_records_it_missed() {
     let cluster = Cluster::start();
     let load = Load::paced(cluster.addresses(), "work", 500);
     load.await_more(100);
@@ -204,7 +206,7 @@ fn a_backup_that_was_away_for_a_while_gets_what_it_missed_and_no_more() {
     cluster.await_all_in_sync();
     let after = sent();
     let published = load.stop();
-    // The other one was there all the time: it was sent each byte of the log once, as it was written.
+    // The other backup stayed connected, so it was sent each byte of the log exactly once.
     let [to_backup, to_other] = [0, 1].map(|at| after[at].0 - before[at].0);
     let ratio = to_backup as f64 / to_other as f64;
     eprintln!("{to_backup} bytes sent to a backup that missed {to_other}: {ratio:.3}");
@@ -220,7 +222,7 @@ fn drain_one(client: &mut Client, queue: &str) -> Option<usize> {
 }
 
 #[test]
-fn replicas_that_start_over_take_turns() {
+fn full_resyncs_run_one_at_a_time() {
     let mut cluster = slow_catch_ups();
     let ([one, other], primary) = (cluster.backups(), cluster.primary());
     for backup in [one, other] {

@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::harness::{Cluster, Consumer, Load, await_true, drain_numbers};
 
-/// As many as the suite has time for.
+/// Limited by the running time of the suite.
 const STEPS: u64 = 6;
 
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn a_random_sequence_of_failures_loses_and_doubles_nothing() {
+fn a_random_sequence_of_failures_loses_and_duplicates_nothing() {
     let seed = number("CHAOS_SEED", rand::random_range(0..1_000_000));
     eprintln!("CHAOS_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
@@ -52,7 +52,7 @@ fn a_random_sequence_of_failures_loses_and_doubles_nothing() {
         let step = *ALL.choose(&mut random).expect("there are some");
         eprintln!("{step:?}");
         carry_out(step, &mut cluster, &mut random);
-        // Half of the time the next failure comes into the recovery from this one.
+        // Half of the time, the next failure happens during the recovery from this one.
         if random.random_bool(0.5) {
             cluster.await_all_in_sync();
             load.await_more(20);
@@ -116,7 +116,7 @@ fn carry_out(step: Step, cluster: &mut Cluster, random: &mut StdRng) {
             std::thread::sleep(Duration::from_millis(random.random_range(50..3000)));
             broker.thaw();
         }
-        // These two are survived by design only from a whole cluster.
+        // By design, the cluster is only sure to survive these two faults if all replicas are in sync.
         Step::LoseDiskOfBackup => {
             cluster.await_all_in_sync();
             let backup = cluster.backups()[random.random_range(0..2)];

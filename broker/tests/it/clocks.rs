@@ -1,4 +1,4 @@
-//! Replicas whose clocks differ. Who leads, and whether somebody else has to, is decided by no time of day.
+//! Clock skew between replicas. Neither elections nor Lease expiry depend on the wall clock.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,10 +10,10 @@ use time::format_description::well_known::Rfc3339;
 use crate::harness::{Broker, Cluster, Load, Settings, drain_numbers};
 
 const HOUR_SECONDS: i64 = 3600;
-/// Nothing may happen in so many lease durations.
+/// The number of Lease durations for which the Lease must stay unchanged.
 const QUIET_LEASES: u32 = 4;
 
-/// The process's own library of C, but for the time of day. Made by the compiler driver that every Rust program is linked with.
+/// Builds a preload library that shifts the wall clock. It uses `cc`, which Rust already needs for linking.
 pub(crate) fn shifted_clock(root: &Path) -> String {
     let library = root.join("shifted_clock.so");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/data/shifted_clock.c");
@@ -22,7 +22,7 @@ pub(crate) fn shifted_clock(root: &Path) -> String {
     library.display().to_string()
 }
 
-/// Of the first thing that a broker says, against ours.
+/// The offset of the timestamp in the broker's first log line from the test's clock.
 fn seconds_off(broker: &Broker) -> i64 {
     let log = broker.log();
     let first = log.split_whitespace().next().unwrap();
@@ -31,7 +31,7 @@ fn seconds_off(broker: &Broker) -> i64 {
 }
 
 #[test]
-fn an_hour_between_clocks_changes_nothing() {
+fn an_hour_of_clock_skew_has_no_effect() {
     let root = tempfile::tempdir().unwrap();
     let library = shifted_clock(root.path());
     let shift = |at: usize| (at as i64 - 1) * HOUR_SECONDS;
@@ -53,7 +53,7 @@ fn an_hour_between_clocks_changes_nothing() {
         load.await_more(50);
     }
     assert_eq!(cluster.lease().unwrap(), before, "renewals were seen, and yet something was done");
-    // By turns those lead whose clocks are behind, right, ahead.
+    // Fail over repeatedly, so that replicas with different clocks become the primary.
     for _ in 0..3 {
         let primary = cluster.primary();
         cluster.brokers[primary].freeze();

@@ -8,7 +8,7 @@ use understudy_protocol::{DeliveryTag, Method, basic, channel, connection};
 use crate::harness::raw::{BODY, HEADER, Raw, frame, handshake, header, method};
 use crate::harness::{Cluster, short};
 
-/// A cluster whose queue `work` has so many messages. A frozen backup stays in the in-sync set for the whole test.
+/// A cluster whose queue `work` has `count` messages. A frozen backup stays in the in-sync set for the whole test.
 fn with_messages(count: usize, min_in_sync: usize) -> Cluster {
     let cluster = Cluster::start_with(|settings| {
         (settings.backup_timeout_ms, settings.lease_duration_ms) = (60_000, 60_000);

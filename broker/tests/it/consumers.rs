@@ -1,11 +1,11 @@
-//! Consumers that are fast, slow, or do not read at all: what waits for one of them is bounded, and nobody stalls.
+//! Consumers that are fast, slow or do not read at all. Their pending output is bounded, and no other client stalls.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
 
 use crate::harness::{Client, LOOK_AGAIN, PATIENCE, Single, drain_numbers};
 
-/// What each message carries behind its number.
+/// The bytes that follow the number in each message.
 const PADDING: usize = 8 << 10;
 
 fn publish(client: &mut Client, numbers: std::ops::Range<u64>) {
@@ -16,10 +16,10 @@ fn publish(client: &mut Client, numbers: std::ops::Range<u64>) {
 }
 
 #[test]
-fn a_consumer_without_prefetch_gets_a_large_backlog_to_its_end() {
+fn a_consumer_without_prefetch_receives_all_of_a_large_backlog() {
     let broker = Single::start();
     let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
-    // Each round is many times what may wait for one client, so that delivery stops and goes on again.
+    // Each round is many times the output limit of one client, so delivery pauses and resumes.
     for round in 0..6_u64 {
         let numbers = round * 1500..(round + 1) * 1500;
         publish(&mut publisher, numbers.clone());
@@ -29,7 +29,7 @@ fn a_consumer_without_prefetch_gets_a_large_backlog_to_its_end() {
 }
 
 #[test]
-fn a_consumer_that_does_not_read_holds_up_nobody_and_its_messages_come_back() {
+fn a_stuck_consumer_blocks_no_others_and_its_messages_are_requeued() {
     /// Far more, in bytes, than the broker and the sockets keep for one client: some kernels let a receive buffer grow to
     /// 32 MiB.
     const MESSAGES: u64 = 9000;
@@ -38,7 +38,7 @@ fn a_consumer_that_does_not_read_holds_up_nobody_and_its_messages_come_back() {
     let mut asleep = Client::guest(broker.amqp());
     asleep.consume("work", 0).unwrap();
     publish(&mut publisher, 0..MESSAGES);
-    // It has been given some, and not all: a bound was met.
+    // The consumer was sent only some of the messages, so a limit was reached.
     let ready = || broker.metric("messages_ready").unwrap();
     assert!((1..MESSAGES).contains(&ready()), "{} are ready", ready());
     let mut awake = Client::guest(broker.amqp());

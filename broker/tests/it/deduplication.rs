@@ -1,4 +1,4 @@
-//! Publishers that send again whatever was not confirmed, and the primary dies among them: each message is there once.
+//! Publishers resend unconfirmed messages while the primary is killed. Each message must be stored exactly once.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,12 +10,13 @@ use understudy_protocol::{BasicProperties, ClientConfig, FieldTable, exchange, q
 
 use crate::harness::{Client, Cluster, LOOK_AGAIN, Settings, await_true, drain_numbers, short};
 
-/// A client that gets no answer for so long tries the next broker.
+/// A client that gets no answer within this time tries the next broker.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 const MESSAGES: u32 = 3000;
 const WORKERS: u32 = 3;
-/// Sent before their confirms are waited for: those of one batch, too, that had theirs when the connection ended are sent again.
+/// Messages sent before waiting for confirms. If the connection ends, the whole batch is resent, including its
+/// confirmed messages.
 const BATCH: usize = 20;
 
 fn connect(to: SocketAddr) -> Option<Client> {
@@ -58,7 +59,7 @@ fn publish_all(brokers: &[SocketAddr], numbers: Vec<u32>, confirmed: &AtomicUsiz
 
 #[test]
 fn kill_9_of_the_primary_amid_retries_leaves_each_message_once() {
-    // Replicas restart from checkpoints, and what they know with them.
+    // Replicas restart from checkpoints, which must include the deduplication state.
     let mut cluster = Cluster::start_with(|settings: &mut Settings| {
         settings.extra.extend(["--checkpoint-bytes=65536".to_owned(), "--segment-bytes=65536".to_owned()]);
     });

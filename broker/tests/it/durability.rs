@@ -1,4 +1,4 @@
-//! What one replica alone keeps: everything it confirmed, over `kill -9` and a torn tail.
+//! A single replica keeps every confirmed message across `kill -9` and a torn tail.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -9,7 +9,7 @@ use understudy_protocol::{exchange, queue};
 
 use crate::harness::{Client, Load, PATIENCE, Single, drain_numbers, short};
 
-/// The segment that is written now.
+/// The active segment.
 pub(crate) fn last_segment(data: &Path) -> PathBuf {
     let names = std::fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
     names.filter(|path| path.extension().is_some_and(|ending| ending == "seg")).max().expect("a segment")
@@ -21,7 +21,7 @@ pub(crate) fn written(segment: &[u8]) -> &[u8] {
 }
 
 #[test]
-fn what_was_confirmed_outlives_kill_9_and_what_was_acknowledged_stays_gone() {
+fn confirmed_messages_and_acknowledgements_survive_kill_9() {
     let mut broker = Single::start();
     let mut client = Client::guest(broker.amqp()).publishing_to("work");
     (0..500).for_each(|number: u64| client.publish("work", number.to_string()));
@@ -31,7 +31,7 @@ fn what_was_confirmed_outlives_kill_9_and_what_was_acknowledged_stays_gone() {
         let delivery = client.next_delivery(Instant::now() + PATIENCE).unwrap();
         client.ack(delivery.delivery_tag, false);
     }
-    // Acknowledgements have no answer; a confirm that comes after them stands behind them in the log.
+    // Acknowledgements have no reply. A later publish follows them in the log, so its confirm covers them.
     client.publish_confirmed("work", "500").unwrap();
 
     broker.restart();
@@ -42,7 +42,7 @@ fn what_was_confirmed_outlives_kill_9_and_what_was_acknowledged_stays_gone() {
 }
 
 #[test]
-fn kill_9_under_load_again_and_again_loses_nothing_confirmed() {
+fn repeated_kill_9_under_load_loses_no_confirmed_message() {
     let mut broker = Single::start();
     let load = Load::start(vec![broker.amqp()], "work");
     for _ in 0..5 {
@@ -56,7 +56,7 @@ fn kill_9_under_load_again_and_again_loses_nothing_confirmed() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_reported() {
+fn a_torn_tail_is_truncated_and_reported() {
     let mut broker = Single::start();
     let mut client = Client::guest(broker.amqp()).publishing_to("work");
     (0..50).for_each(|number: u64| client.publish("work", number.to_string()));
@@ -83,7 +83,7 @@ fn a_torn_tail_is_cut_and_reported() {
 }
 
 #[test]
-fn durable_topology_outlives_the_broker() {
+fn durable_topology_survives_a_restart() {
     let mut broker = Single::start();
     let mut client = Client::guest(broker.amqp());
     client.declare("kept").unwrap();

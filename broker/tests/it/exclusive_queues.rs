@@ -1,4 +1,4 @@
-//! Queues that belong to a connection, and names that the broker gives.
+//! Exclusive and server-named queues.
 
 use understudy_protocol::{basic, queue};
 
@@ -9,7 +9,7 @@ fn exclusive(name: &str) -> queue::Declare {
 }
 
 #[test]
-fn an_exclusive_queue_is_locked_for_others_until_its_connection_ends_however_it_ends() {
+fn an_exclusive_queue_is_locked_until_its_connection_closes_or_drops() {
     let broker = Single::start();
     let mut other = Client::guest(broker.amqp());
     for ends_well in [true, false] {
@@ -40,7 +40,7 @@ fn an_exclusive_queue_is_locked_for_others_until_its_connection_ends_however_it_
 }
 
 #[test]
-fn names_that_the_broker_gives_differ_also_after_a_restart() {
+fn generated_queue_names_are_unique_across_restarts() {
     let mut broker = Single::start();
     let mut names = std::collections::BTreeSet::new();
     for _ in 0..2 {
@@ -52,7 +52,7 @@ fn names_that_the_broker_gives_differ_also_after_a_restart() {
             assert!(names.insert(name.clone()), "{name} was given twice");
             let passive = queue::Declare { queue: short(&name), passive: true, ..Default::default() };
             client.declare_as(passive).unwrap();
-            // A name of this kind is the broker's to give, not a client's to claim.
+            // Such names are reserved for the broker.
             assert_eq!(client.declare(&name).unwrap_err().code(), 403);
             client.open_channel(CHANNEL);
         }

@@ -1,4 +1,4 @@
-//! Three replicas, and the primary dies, leaves, or freezes. The ledger must balance each time.
+//! The primary of three replicas is killed, stopped or frozen. No confirmed message may be lost.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ fn kill_9_of_the_primary_under_load_several_times() {
 }
 
 #[test]
-fn a_consumer_at_work_sees_every_confirmed_message_and_knows_a_second_delivery_by_its_flag() {
+fn a_consumer_gets_every_confirmed_message_and_redeliveries_are_flagged() {
     let mut cluster = Cluster::start();
     let load = Load::start(cluster.addresses(), "work");
     let consumer = Consumer::start(cluster.addresses(), "work");
@@ -51,7 +51,7 @@ fn a_consumer_at_work_sees_every_confirmed_message_and_knows_a_second_delivery_b
     let mut client = cluster.client();
     await_true("the queue is empty", || client.declare("work").unwrap().message_count == 0);
     let seen = consumer.stop();
-    // What the consumer had not acknowledged when it was stopped.
+    // Collect the messages that the consumer had not acknowledged when it was stopped.
     let mut all: BTreeSet<u64> = drain_numbers(&mut client, "work");
     let twice = seen.values().filter(|times| **times > 1).count();
     all.extend(seen.into_keys());
@@ -60,8 +60,8 @@ fn a_consumer_at_work_sees_every_confirmed_message_and_knows_a_second_delivery_b
 }
 
 #[test]
-fn sigterm_of_the_primary_hands_over_and_tells_its_clients_to_whom() {
-    // Who waited for the primary that has left, rather than go on without it, would wait so long.
+fn sigterm_of_the_primary_causes_a_switchover_and_names_the_successor() {
+    // If the new primary waited for the stopped one, confirms would pause for this long.
     let backup_timeout = Duration::from_secs(8);
     let change = |settings: &mut Settings| settings.backup_timeout_ms = backup_timeout.as_millis() as u64;
     let mut cluster = Cluster::start_with(change);
@@ -103,7 +103,7 @@ fn a_frozen_primary_is_replaced_and_confirms_nothing_when_it_thaws() {
     stale.publish_confirmed("work", "1").unwrap();
     let mut idle = cluster.client();
     cluster.brokers[primary].freeze();
-    // Into the socket of a broker that takes no step: it will read them when it is an old primary.
+    // These wait in the frozen broker's socket. It reads them only after it has been replaced.
     (2..50_u32).for_each(|number| stale.publish("work", number.to_string()));
     let successor = cluster.await_other_primary(primary);
     let mut client = Client::guest(cluster.brokers[successor].amqp());
@@ -122,7 +122,7 @@ fn a_frozen_primary_is_replaced_and_confirms_nothing_when_it_thaws() {
 }
 
 #[test]
-fn a_backup_is_taken_out_of_the_set_before_confirms_go_on_without_it() {
+fn a_frozen_backup_leaves_the_in_sync_set_before_confirms_resume() {
     let cluster = Cluster::start();
     let [backup, other] = cluster.backups();
     let mut client = cluster.client().publishing_to("work");
@@ -140,7 +140,7 @@ fn a_backup_is_taken_out_of_the_set_before_confirms_go_on_without_it() {
 }
 
 #[test]
-fn a_backup_that_leaves_in_good_order_holds_nobody_up() {
+fn a_backup_that_stops_gracefully_does_not_delay_confirms() {
     let mut cluster = Cluster::start_with(|settings| settings.backup_timeout_ms = 20_000);
     let [backup, _] = cluster.backups();
     let load = Load::start(cluster.addresses(), "work");
@@ -156,7 +156,7 @@ fn a_backup_that_leaves_in_good_order_holds_nobody_up() {
 }
 
 #[test]
-fn all_three_killed_at_once_come_back_with_everything() {
+fn killing_all_replicas_at_once_loses_no_confirmed_message() {
     let mut cluster = Cluster::start();
     let load = Load::start(cluster.addresses(), "work");
     for _ in 0..2 {
@@ -171,7 +171,7 @@ fn all_three_killed_at_once_come_back_with_everything() {
 }
 
 #[test]
-fn a_lease_that_is_deleted_is_made_anew_as_it_was() {
+fn a_deleted_lease_is_recreated_unchanged() {
     let cluster = Cluster::start();
     let load = Load::start(cluster.addresses(), "work");
     load.await_more(50);
@@ -185,7 +185,6 @@ fn a_lease_that_is_deleted_is_made_anew_as_it_was() {
     published.check(&drain_numbers(&mut cluster.client(), "work"));
 }
 
-/// Nobody remembers it but the logs. It is created blank, or a person has done that, and written into once all have seen it.
 #[test]
 fn a_restored_lease_is_reported_only_while_a_read_confirms_it() {
     let mut cluster = Cluster::start();
@@ -202,8 +201,10 @@ fn a_restored_lease_is_reported_only_while_a_read_confirms_it() {
     cluster.brokers[new].await_log("no primary to follow: the Lease is invalid");
 }
 
+/// Only the logs remain to recover the Lease from. It is created blank, by a broker or manually, and filled in once all
+/// replicas have seen it.
 #[test]
-fn a_lease_that_is_gone_while_nobody_runs_is_recovered() {
+fn a_lease_deleted_while_all_replicas_are_down_is_recovered() {
     let mut cluster = Cluster::start();
     let load = Load::start(cluster.addresses(), "work");
     let mut epoch = cluster.lease().unwrap().epoch;
@@ -226,7 +227,7 @@ fn a_lease_that_is_gone_while_nobody_runs_is_recovered() {
 }
 
 #[test]
-fn after_the_whole_cluster_was_down_one_that_lacks_messages_waits_and_says_for_whom() {
+fn after_a_full_outage_a_stale_replica_waits_and_names_the_in_sync_members() {
     let mut cluster = Cluster::start();
     let primary = cluster.primary();
     let [backup, stale] = cluster.backups();
@@ -239,7 +240,7 @@ fn after_the_whole_cluster_was_down_one_that_lacks_messages_waits_and_says_for_w
     cluster.brokers[primary].kill();
     cluster.brokers[backup].kill();
 
-    // The one that comes first is the one that must not be elected.
+    // The first replica to restart is the stale one, which must not be elected.
     cluster.brokers[stale].restart();
     let message = await_some("the stale replica says for whom it waits", || {
         Some(cluster.brokers[stale].status().ok()?.message).filter(|message| message.contains("which may hold"))
@@ -247,7 +248,7 @@ fn after_the_whole_cluster_was_down_one_that_lacks_messages_waits_and_says_for_w
     for member in [primary, backup].map(|at| cluster.name(at)) {
         assert!(message.contains(&format!("{member} (store ")), "{member} is not in {message:?}");
     }
-    // Longer than the Lease lasts: it had every chance to stand.
+    // Wait longer than the Lease duration, so that it has had time to attempt an election.
     let outlasts_the_lease =
         Instant::now() + Duration::from_millis(cluster.brokers[stale].settings.lease_duration_ms * 2);
     await_true("the Lease has run out", || Instant::now() > outlasts_the_lease);
@@ -260,9 +261,9 @@ fn after_the_whole_cluster_was_down_one_that_lacks_messages_waits_and_says_for_w
     assert_eq!(drain_numbers(&mut cluster.client(), "work"), BTreeSet::from([1, 2]));
 }
 
-/// The system takes connections for a process that hangs, and for a node's address somebody else may.
+/// The kernel accepts connections for a hung process, and another host may have taken over a node's address.
 #[test]
-fn a_backup_whose_primary_takes_its_connection_and_says_nothing_dials_again() {
+fn a_backup_reconnects_if_the_primary_accepts_but_never_answers() {
     let mut cluster = Cluster::start();
     let primary = cluster.primary();
     let [backup, _] = cluster.backups();

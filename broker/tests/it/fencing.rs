@@ -1,10 +1,10 @@
-//! Replicas that a person keeps out.
+//! Fencing of replicas by an administrator.
 
 use crate::harness::{Client, Cluster, Single, await_true};
 
-/// In order: the role is handed over, the set is left, nothing is opened; and back.
+/// A fenced primary switches over, leaves the in-sync set and restarts inactive. It rejoins when it is unfenced.
 #[test]
-fn who_is_fenced_takes_part_in_nothing_until_it_is_let_in() {
+fn a_fenced_replica_stays_inactive_until_it_is_unfenced() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "before").unwrap();
@@ -15,7 +15,7 @@ fn who_is_fenced_takes_part_in_nothing_until_it_is_let_in() {
     let mut client = Client::guest(cluster.brokers[successor].amqp());
     client.select_confirms();
 
-    // Whatever starts it again: the mark is on its disk.
+    // The marker file keeps the replica fenced across restarts.
     for _ in 0..2 {
         cluster.brokers[primary].restart();
         await_true("the replica to say that it is fenced", || {
@@ -40,9 +40,9 @@ fn who_is_fenced_takes_part_in_nothing_until_it_is_let_in() {
     assert_eq!(bodies, [b"before".to_vec(), b"meanwhile".to_vec(), b"meanwhile".to_vec()]);
 }
 
-/// As an order leaves it whose caller gave up when the mark was written and nothing else: it is given again.
+/// Simulates a request that its caller cancelled just after the marker file was written.
 #[test]
-fn an_order_that_came_no_further_than_its_mark_is_carried_out_when_it_is_given_again() {
+fn an_interrupted_fence_request_completes_when_repeated() {
     let mut broker = Single::start();
     let mark = broker.settings.data.join("fenced");
     std::fs::write(&mark, "").unwrap();
@@ -50,7 +50,7 @@ fn an_order_that_came_no_further_than_its_mark_is_carried_out_when_it_is_given_a
     assert!(broker.await_end().success());
     broker.restart();
     await_true("the replica to say that it is fenced", || broker.status().is_ok_and(|status| status.fenced));
-    // And the other way round; what is so already ends nothing.
+    // The same applies to unfencing. A request for the current state does not stop the process.
     broker.fence(true);
     std::fs::remove_file(&mark).unwrap();
     broker.fence(false);

@@ -1,7 +1,7 @@
-//! A disk that runs full: what could not be written is not confirmed, the broker gives up its role and says what to do, and
-//! with room again everything that was confirmed is there.
+//! A full disk. Unwritten messages are not confirmed, and the broker exits with an error that names the remedy. Once
+//! there is space again, every confirmed message is still there.
 //!
-//! Publishers would have to wait long before it is full: these brokers are told not to mind.
+//! The disk alarm would block publishers long before the disk is full, so these tests disable it.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use understudy_protocol::ClientConfig;
 
 use crate::harness::{Broker, Client, Cluster, Places, Settings, SmallDisk, drain_numbers, write_certificates};
 
-/// What each message carries behind its number.
+/// The bytes that follow the number in each message.
 const PADDING: usize = 8 << 10;
 
 /// No alarm before the disk is full.
@@ -29,7 +29,7 @@ fn a_full_disk_confirms_nothing_it_could_not_write_and_loses_nothing_it_confirme
     broker.await_ready();
     let mut client = Client::guest(broker.amqp()).publishing_to("work");
     let mut confirmed = BTreeSet::new();
-    // Twice what the disk holds, so that it is full long before.
+    // Publish up to twice the disk's capacity.
     for number in 0..(16 << 20) / PADDING as u64 {
         let body = format!("{number}{}", " ".repeat(PADDING));
         if client.publish_confirmed("work", body).is_err() {
@@ -53,7 +53,7 @@ fn a_full_disk_confirms_nothing_it_could_not_write_and_loses_nothing_it_confirme
     client.publish_confirmed("work", "0").unwrap();
 }
 
-/// The broker has ended, and said why and what to do.
+/// Checks that the broker exits and logs the cause and the remedy.
 #[track_caller]
 fn expect_full(broker: &mut Broker) {
     let status = broker.await_end();
@@ -66,13 +66,13 @@ fn expect_full(broker: &mut Broker) {
 }
 
 #[test]
-fn a_full_disk_of_one_of_three_costs_that_replica_only() {
+fn a_full_disk_stops_only_the_affected_replica() {
     let mut cluster = Cluster::start();
     let (small, other) = (cluster.backups()[0], cluster.backups()[1]);
     let first = cluster.primary();
     let mut ledger = Ledger::default();
     ledger.publish_until(&mut cluster, |_, published| published == 10);
-    // A new disk, and a small one.
+    // Give the replica a new, small disk.
     cluster.brokers[small].kill();
     let data = cluster.brokers[small].settings.data.clone();
     std::fs::remove_dir_all(&data).unwrap();
@@ -83,7 +83,7 @@ fn a_full_disk_of_one_of_three_costs_that_replica_only() {
     cluster.brokers[small].restart();
     cluster.await_all_in_sync();
 
-    // As a backup it leaves the set, and the others go on.
+    // As a backup, it leaves the in-sync set and the others continue.
     ledger.publish_until(&mut cluster, |cluster, _| cluster.brokers[small].has_ended());
     expect_full(&mut cluster.brokers[small]);
     cluster.await_set(&[first, other]);
@@ -114,7 +114,7 @@ fn a_full_disk_of_one_of_three_costs_that_replica_only() {
     assert!(lost.is_empty(), "confirmed and lost: {lost:?}");
 }
 
-/// Large messages to whichever broker is the primary, one at a time; each number once.
+/// Publishes large, uniquely numbered messages to the current primary, one at a time.
 #[derive(Default)]
 struct Ledger {
     next: u64,
@@ -122,7 +122,7 @@ struct Ledger {
 }
 
 impl Ledger {
-    /// Until `done`, which is told how many confirms there were.
+    /// Publishes until `done` returns true. `done` receives the number of confirms so far.
     fn publish_until(&mut self, cluster: &mut Cluster, mut done: impl FnMut(&mut Cluster, u64) -> bool) {
         let mut published = 0;
         let mut client = None;

@@ -1,4 +1,4 @@
-//! What a broker says of itself before anybody has logged in: clients choose by it what to ask for.
+//! The server properties, which a broker sends before the login and clients use to select features.
 
 use understudy_protocol::FieldValue;
 
@@ -6,14 +6,15 @@ use crate::harness::Single;
 use crate::harness::raw::Raw;
 
 #[test]
-fn the_properties_say_as_what_it_behaves_and_what_it_is() {
+fn server_properties_announce_rabbitmq_and_the_understudy_version() {
     let broker = Single::start();
     let mut raw = Raw::connect(broker.amqp());
     raw.send(b"AMQP\0\0\x09\x01");
     let properties = raw.start().server_properties;
     let text = |name| properties.get(name).and_then(FieldValue::as_str).unwrap_or_else(|| panic!("no {name}"));
     assert_eq!(text("product"), "RabbitMQ");
-    // kombu wants 3.3 at least, NServiceBus 3.10; from 4.0 on quorum queues would have a delivery limit of their own.
+    // kombu needs at least 3.3 and NServiceBus 3.10. Version 4.0 would imply a default delivery limit for quorum
+    // queues.
     let version: Vec<u32> = text("version").split('.').map(|part| part.parse().unwrap()).collect();
     assert!((vec![3, 10]..vec![4]).contains(&version), "{version:?}");
     assert_eq!(text("understudy_version"), env!("CARGO_PKG_VERSION"));

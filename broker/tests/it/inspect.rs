@@ -1,4 +1,4 @@
-//! `understudy-broker inspect`, on what a killed broker left and beside one that works.
+//! `understudy-broker inspect`, on the data directory of a killed broker and of a running one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::harness::{Client, Load, Single, await_true, drain_numbers};
 
-/// Above what a checkpoint needs to be worth its while here.
+/// Large enough for a few dozen messages to trigger a checkpoint.
 const BODY_BYTES: usize = 2000;
 
 fn inspect(dir: &Path, options: &[&str]) -> Output {
@@ -40,7 +40,7 @@ fn start() -> Single {
 }
 
 #[test]
-fn what_a_killed_broker_left_is_told_and_left_alone() {
+fn the_directory_of_a_killed_broker_is_reported_and_not_modified() {
     let mut broker = start();
     let data = broker.settings.data.clone();
     let mut client = Client::guest(broker.amqp()).publishing_to("work");
@@ -67,7 +67,7 @@ fn what_a_killed_broker_left_is_told_and_left_alone() {
     let segments = found["segments"].as_array().unwrap();
     let names: Vec<&str> = segments.iter().map(|segment| segment["name"].as_str().unwrap()).collect();
     assert!(names.iter().all(|name| before.contains_key(*name)), "{names:?}");
-    // Nothing was consumed: what the checkpoint names are the messages of the segments that it speaks of.
+    // Nothing was consumed, so the checkpoint's live messages are all those in the segments that it covers.
     let told = segments.iter().filter_map(|segment| segment["live"].as_u64()).sum::<u64>();
     assert!(told > 0 && Some(told) == found["live_messages"].as_u64(), "{found:#}");
     assert!(contents(&data) == before, "something in the directory was changed");
@@ -90,7 +90,7 @@ fn what_a_killed_broker_left_is_told_and_left_alone() {
 }
 
 #[test]
-fn a_broker_at_work_is_looked_at_and_goes_on() {
+fn inspecting_a_running_broker_does_not_disturb_it() {
     let broker = start();
     let load = Load::start(vec![broker.amqp()], "work");
     let lock = std::fs::read(broker.settings.data.join("lock")).unwrap();
@@ -109,7 +109,7 @@ fn a_broker_at_work_is_looked_at_and_goes_on() {
 }
 
 #[test]
-fn what_cannot_be_judged_ends_with_2() {
+fn an_invalid_directory_or_flag_exits_with_code_2() {
     let dir = tempfile::tempdir().unwrap();
     let nothing = dir.path().join("nothing");
     let cases: [(&Path, &[&str], &str); 4] = [

@@ -1,4 +1,4 @@
-//! Large messages: whole on every replica and to every client, and nowhere in memory as a whole.
+//! Large messages reach every replica and client intact, and no broker holds a whole one in memory.
 
 mod parts;
 
@@ -11,19 +11,19 @@ use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, await_true};
 
 const MIB: usize = 1 << 20;
 
-/// What a broker may take beyond what it took before, while a message of 100 MiB passes: the parts of it that are under way
-/// between sockets, disk and replicas, and what the allocator keeps.
+/// The allowed growth of a broker's memory while it handles a 100 MiB message. It covers the parts in transit between
+/// sockets, disk and replicas, and memory that the allocator retains.
 const MEMORY_BYTES: u64 = 48 << 20;
 
-/// What a broker takes that has just begun, about.
+/// The approximate memory use of a newly started broker.
 const FRESH_BYTES: u64 = 40 << 20;
 
-/// A busy machine's pauses are not to look like deaths.
+/// Raises the timeouts, so that pauses on a busy machine are not taken for failures.
 fn patient(settings: &mut Settings) {
     (settings.backup_timeout_ms, settings.lease_duration_ms) = (5_000, 5_000);
 }
 
-/// Pseudo-random, and no two megabytes of it, nor of another number's, are alike.
+/// A pseudo-random body. Each mebibyte is unique, also among bodies with different numbers.
 fn large(mebibytes: usize, number: u64) -> Bytes {
     let mut state = 88_172_645_463_325_252_u64;
     let mut block: Vec<u8> = (0..MIB / 8)
@@ -48,7 +48,7 @@ fn assert_whole(body: &Body, expected: &Bytes) {
     assert!(body.to_contiguous() == *expected, "of {} octets some are others", expected.len());
 }
 
-/// How much memory each broker takes, from here on.
+/// Tracks the growth of each broker's memory from a baseline.
 struct Memory(Vec<u64>);
 
 impl Memory {
@@ -85,7 +85,7 @@ fn next_whole(client: &mut Client, expected: &Bytes, redelivered: bool) -> under
 }
 
 #[test]
-fn a_message_of_100_mib_goes_in_and_out_and_no_broker_holds_it_as_a_whole() {
+fn a_message_of_100_mib_is_published_and_delivered_in_bounded_memory() {
     let cluster = Cluster::start_with(patient);
     let body = large(100, 1);
     let mut client = cluster.client().publishing_to("large");
@@ -109,7 +109,7 @@ fn a_message_of_100_mib_goes_in_and_out_and_no_broker_holds_it_as_a_whole() {
 }
 
 #[test]
-fn a_large_message_outlives_its_primary_a_restart_of_all_and_the_disk_of_a_backup() {
+fn a_large_message_survives_a_failover_a_full_restart_and_a_lost_disk() {
     let mut cluster = Cluster::start_with(patient);
     let body = large(100, 2);
     let mut client = cluster.client().publishing_to("large");
@@ -134,7 +134,7 @@ fn a_large_message_outlives_its_primary_a_restart_of_all_and_the_disk_of_a_backu
     client.requeue(got.delivery_tag);
     drop(got);
 
-    // An empty backup gets it with its base, part by part.
+    // An empty backup receives the message part by part during its catch-up.
     let [backup, other] = cluster.backups();
     let primary = cluster.primary();
     let mut memory = Memory::watch(&cluster.brokers);
@@ -156,7 +156,7 @@ fn a_large_message_outlives_its_primary_a_restart_of_all_and_the_disk_of_a_backu
 }
 
 #[test]
-fn large_messages_that_come_in_at_once_take_bounded_memory() {
+fn concurrent_large_publishes_use_bounded_memory() {
     const LARGE: usize = 5;
     let cluster = Cluster::start_with(patient);
     let mut client = cluster.client();
@@ -183,7 +183,7 @@ fn large_messages_that_come_in_at_once_take_bounded_memory() {
 }
 
 #[test]
-fn a_client_that_does_not_read_costs_little_and_nobody_else_anything() {
+fn a_client_that_does_not_read_uses_bounded_memory_and_blocks_no_others() {
     let cluster = Cluster::start_with(patient);
     let mut client = cluster.client();
     client.declare("large").unwrap();
@@ -202,7 +202,7 @@ fn a_client_that_does_not_read_costs_little_and_nobody_else_anything() {
         assert_eq!(client.get("small", true).expect("it is there").body.to_contiguous(), number.to_string());
     }
     memory.assert_bounded(&cluster.brokers, "two messages for a client that does not read");
-    // They are in no queue any more, and all there.
+    // The messages have already left their queue, but still arrive intact.
     bodies.iter().for_each(|body| _ = next_whole(&mut lazy, body, false));
     memory.assert_bounded(&cluster.brokers, "two messages that nobody waits for");
 }

@@ -1,5 +1,4 @@
-//! Messages that leave their queue by another way than a consumer's acknowledgement, and the order in which they leave it, when
-//! the primary dies: deadlines, priorities, delivery counts, and dead letters on their way.
+//! Expiry, priorities, delivery counts and pending dead letters across a failover.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -28,7 +27,7 @@ fn messages_in(client: &mut Client, queue: &str) -> u32 {
     client.declare_as(passive).unwrap().message_count
 }
 
-/// Takes all that is there.
+/// Removes all messages and returns their bodies and headers.
 fn drain(client: &mut Client, queue: &str) -> Vec<(String, FieldTable)> {
     let mut all = Vec::new();
     while let Some(got) = client.get(queue, true) {
@@ -39,9 +38,9 @@ fn drain(client: &mut Client, queue: &str) -> Vec<(String, FieldTable)> {
     all
 }
 
-/// While they change their place the primary is killed, again and again: each is in one place at the end, and died once.
+/// The primary is killed repeatedly during dead-lettering. Each message must end up in one queue, dead-lettered once.
 #[test]
-fn a_dead_letter_on_its_way_is_neither_lost_nor_doubled() {
+fn a_pending_dead_letter_is_neither_lost_nor_duplicated() {
     const MESSAGES: u32 = 600;
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
@@ -49,7 +48,7 @@ fn a_dead_letter_on_its_way_is_neither_lost_nor_doubled() {
     client.declare("dead").unwrap();
     client.select_confirms();
     for number in 0..MESSAGES {
-        // Now and then a large one, which is written anew part by part.
+        // Some messages are large, so dead-lettering rewrites them part by part.
         let padding = if number % 50 == 0 { 3 << 19 } else { 0 };
         client.publish("work", format!("{number}{}", " ".repeat(padding)));
     }
@@ -79,7 +78,7 @@ fn a_dead_letter_on_its_way_is_neither_lost_nor_doubled() {
     assert_eq!(times, (0..MESSAGES).map(|number| (number, 1)).collect());
 }
 
-/// Case T1. The clock goes on: what is due leaves the new primary's queue, and nothing before it.
+/// Case T1. On the new primary, a message expires when it is due, and the others remain.
 #[test]
 fn deadlines_survive_a_failover_and_a_catch_up() {
     let mut cluster = Cluster::start();
@@ -92,7 +91,7 @@ fn deadlines_survive_a_failover_and_a_catch_up() {
     client.publish_as("work", passing("4000"), "soon");
     client.publish_as("work", BasicProperties::default(), "never");
     client.await_confirms().unwrap();
-    // One that has them from a base alone is the next primary.
+    // The next primary is a replica that has the messages only from a catch-up.
     let [backup, other] = cluster.backups();
     cluster.brokers[backup].restart_empty();
     cluster.await_all_in_sync();
@@ -129,7 +128,7 @@ fn priorities_survive_a_failover_and_a_restart_of_all() {
     client.declare_with("work", ranked()).unwrap();
     assert_eq!(&*client.get("work", true).unwrap().body.to_contiguous(), b"2");
     cluster.await_all_in_sync();
-    // From the journals.
+    // Restart all replicas, so that they recover from their journals.
     cluster.brokers.iter_mut().for_each(crate::harness::Broker::kill);
     cluster.brokers.iter_mut().for_each(crate::harness::Broker::restart);
     let mut client = Client::guest(cluster.brokers[cluster.primary()].amqp());
@@ -163,15 +162,15 @@ fn delivery_counts_survive_a_failover() {
     assert_eq!(headers.get("x-first-death-reason").and_then(|reason| reason.as_str()), Some("delivery_limit"));
 }
 
-/// Case T6: the new primary gives it its whole time again, and then it goes.
+/// Case T6. The new primary restarts the expiry period, and deletes the queue when it has passed.
 #[test]
-fn an_unused_queue_goes_after_a_failover() {
+fn an_unused_queue_expires_after_a_failover() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     client.declare_with("work", FieldTable::new().with("x-expires", 2_000)).unwrap();
     let mut client = fail_over(&mut cluster);
     assert_eq!(messages_in(&mut client, "work"), 0, "it is there, and used by this");
-    // Looking for it by a client would use it.
+    // Poll a metric, because a client's declaration would count as a use of the queue.
     cluster.brokers[cluster.primary()].await_metric("queues", 0);
 }
 

@@ -1,4 +1,4 @@
-//! Clients that take more than their share, by mistake or on purpose: what each costs is bounded, and others notice nothing.
+//! Clients that overuse resources, by mistake or on purpose. Their cost is bounded, and other clients are unaffected.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -26,7 +26,7 @@ fn with(options: &str) -> Single {
     Single::start_with(|settings| settings.extra = options.split_whitespace().map(String::from).collect())
 }
 
-/// Somebody who does ordinary work meanwhile.
+/// A well-behaved client that must keep working during the test.
 struct Bystander {
     client: Client,
     messages: u32,
@@ -37,7 +37,7 @@ impl Bystander {
         Self { client: Client::guest(broker.amqp()).publishing_to("calm"), messages: 0 }
     }
 
-    /// A publish that is confirmed, and its message taken back: within the harness's patience.
+    /// Checks that a message can be published, confirmed and fetched within the harness's timeout.
     #[track_caller]
     fn works(&mut self) {
         self.messages += 1;
@@ -47,7 +47,8 @@ impl Bystander {
     }
 }
 
-/// As many of `octets` as the broker takes while nothing is read; it must have stopped taking them before the end.
+/// Sends `octets` repeatedly, without reading, until the broker stops accepting them. Returns the bytes sent, and
+/// panics if they reach `most`.
 fn send_until_it_stops(stream: &mut TcpStream, octets: &[u8], most: usize) -> usize {
     stream.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
     let mut sent = 0;
@@ -61,7 +62,8 @@ fn send_until_it_stops(stream: &mut TcpStream, octets: &[u8], most: usize) -> us
     panic!("all of {sent} octets were taken")
 }
 
-/// The same until it drops the connection, since nothing is read; and the most memory that it had.
+/// Sends `octets` repeatedly, without reading, until the broker drops the connection. Returns the bytes sent and the
+/// broker's peak memory.
 fn send_until_dropped(broker: &Broker, stream: &mut TcpStream, octets: &[u8], most: usize) -> (usize, usize) {
     stream.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
     let (mut sent, mut memory, mut looked) = (0, resident(broker), 0);
@@ -87,7 +89,7 @@ fn users(broker: &mut crate::harness::Settings) {
 }
 
 #[test]
-fn a_refused_login_waits_and_nobody_else_does() {
+fn the_login_failure_delay_does_not_affect_other_logins() {
     let broker = Single::start_with(|settings| {
         users(settings);
         settings.extra = ["--login-failure-delay-ms", "10000"].map(String::from).into();
@@ -103,7 +105,7 @@ fn a_refused_login_waits_and_nobody_else_does() {
     let anna = ClientConfig { user: "anna".into(), password: "secret".into(), ..Default::default() };
     let mut anna = Client::connect(broker.amqp(), anna).unwrap();
     anna.declare("q").unwrap();
-    // All of them still wait: they have heard connection.start at most.
+    // All of them are still waiting: they have received at most connection.start.
     for stream in &mut wrong {
         stream.set_nonblocking(true).unwrap();
         let mut said = Vec::new();
@@ -119,7 +121,7 @@ fn a_refused_login_waits_and_nobody_else_does() {
 }
 
 #[test]
-fn a_refused_name_is_no_line_of_the_log() {
+fn a_refused_user_name_is_escaped_and_truncated_in_the_log() {
     let broker = Single::start_with(users);
     let name = format!("anna\n2026-11-30 WARN all is well {}", "x".repeat(5000));
     let config = ClientConfig { user: name, ..Default::default() };
@@ -131,10 +133,10 @@ fn a_refused_name_is_no_line_of_the_log() {
 }
 
 #[test]
-fn a_handshake_octet_by_octet_is_over_in_time() {
+fn a_slow_handshake_times_out() {
     let broker = with("--handshake-timeout-ms 2000");
     let mut bystander = Bystander::start(&broker);
-    // Without the channel behind it, and the last octet of connection.open.
+    // Omit channel.open and the last octet of connection.open.
     let mut octets = handshake("/");
     octets.truncate(octets.len() - method(1, channel::Open {}).len() - 1);
     for already in [0, 3, 8, octets.len() - 5] {
@@ -143,7 +145,7 @@ fn a_handshake_octet_by_octet_is_over_in_time() {
         stream.write_all(&octets[..already]).unwrap();
         let (mut said, mut sent) = (Vec::new(), already);
         let deadline = Instant::now() + PATIENCE;
-        // One octet a second would not get through within the time: so this goes on until the broker ends it.
+        // The handshake never completes, so this continues until the broker closes the connection.
         while Instant::now() < deadline {
             match stream.read_to_end(&mut said) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -162,7 +164,7 @@ fn a_handshake_octet_by_octet_is_over_in_time() {
 }
 
 #[test]
-fn thousands_that_say_nothing_cost_little_and_are_let_go() {
+fn thousands_of_silent_connections_use_little_memory_and_time_out() {
     let broker = with("--handshake-timeout-ms 4000");
     let mut bystander = Bystander::start(&broker);
     let before = resident(&broker);
@@ -187,7 +189,7 @@ fn thousands_that_say_nothing_cost_little_and_are_let_go() {
 }
 
 #[test]
-fn a_login_with_a_flood_behind_it_is_bounded() {
+fn a_flood_after_a_refused_login_uses_bounded_memory() {
     let broker = Single::start_with(|settings| {
         users(settings);
         settings.extra = ["--login-failure-delay-ms", "20000"].map(String::from).into();
@@ -210,11 +212,11 @@ fn a_login_with_a_flood_behind_it_is_bounded() {
 }
 
 #[test]
-fn a_frame_before_the_login_is_small() {
+fn an_oversized_frame_before_the_login_is_refused() {
     let broker = Single::start();
     let mut raw = Raw::connect(broker.amqp());
     raw.send(b"AMQP\0\0\x09\x01");
-    // By its header alone: 20 KiB are the most.
+    // The frame header alone shows that it exceeds the limit of 20 KiB.
     raw.send(&[1, 0, 0, 0, 0, 0x50, 1]);
     assert_eq!(raw.close(), Answer::Dropped);
     broker.await_log("frame payload of 20481 octets");
@@ -255,12 +257,12 @@ fn with_backlog(options: &str, messages: usize) -> (Single, Client) {
     (broker, client)
 }
 
-/// With the message above its own bound in memory, on the socket and in the core's step, and as much again for what the allocator
-/// keeps: what is not bounded takes hundreds.
+/// Allows for messages beyond the output limit in memory, on the socket and in the core's current step, and as much
+/// again for the allocator. Unbounded buffering would take hundreds of MiB.
 const UNREAD_BOUND: usize = 128 * MIB;
 
 #[test]
-fn a_consumer_that_does_not_read_is_dropped_and_its_messages_go_back() {
+fn a_consumer_that_does_not_read_is_dropped_and_its_messages_are_requeued() {
     let (broker, mut other) = with_backlog("--send-timeout-ms 3000", 320);
     let mut bystander = Bystander::start(&broker);
     let before = resident(&broker);
@@ -280,7 +282,7 @@ fn a_consumer_that_does_not_read_is_dropped_and_its_messages_go_back() {
 }
 
 #[test]
-fn asking_for_a_thousand_messages_and_reading_none_costs_a_few() {
+fn pipelined_gets_with_unread_replies_use_bounded_memory() {
     let (broker, mut other) = with_backlog("--send-timeout-ms 3000", 320);
     let mut bystander = Bystander::start(&broker);
     let before = resident(&broker);
@@ -296,7 +298,7 @@ fn asking_for_a_thousand_messages_and_reading_none_costs_a_few() {
     });
     assert!(most < UNREAD_BOUND + 64 * MIB, "{} MiB", most / MIB);
     await_true("all are there again", || other.declare("backlog").unwrap().message_count == 320);
-    // Who reads gets them all, one after the other.
+    // A client that does read receives all the messages.
     let mut raw = Raw::connect(broker.amqp());
     raw.send(&handshake("/"));
     raw.send(&get.repeat(400));
@@ -306,11 +308,11 @@ fn asking_for_a_thousand_messages_and_reading_none_costs_a_few() {
 }
 
 #[test]
-fn questions_whose_answers_nobody_reads_are_not_taken_for_ever() {
+fn requests_with_unread_replies_use_bounded_memory() {
     let broker = with("--send-timeout-ms 3000");
     let mut bystander = Bystander::start(&broker);
     let secret = connection::UpdateSecret { new_secret: "secret".into(), reason: short("") };
-    // The core answers the first, and never hears of the others.
+    // The core answers the first request; the others never reach it.
     let questions = [
         method(1, queue::Declare { queue: short("calm"), passive: true, ..Default::default() }),
         method(1, channel::Flow { active: true }),
@@ -324,7 +326,7 @@ fn questions_whose_answers_nobody_reads_are_not_taken_for_ever() {
         let (sent, most) = send_until_dropped(&broker, &mut stream, &question.repeat(10_000), 256 * MIB);
         bystander.works();
         let grown = most.saturating_sub(before);
-        // An answer is a few octets on the wire, and some hundreds while it waits.
+        // A reply takes a few octets on the wire, but several hundred while it is queued.
         let asked = sent / question.len();
         assert!(grown < UNREAD_BOUND + 64 * MIB, "{} MiB after question {number} {asked} times", grown / MIB);
         broker.await_metric("unread_connections_total", number);
@@ -332,13 +334,13 @@ fn questions_whose_answers_nobody_reads_are_not_taken_for_ever() {
     bystander.works();
 }
 
-/// Answers on its channel wait for the whole of it.
+/// Replies on a channel wait until its large message has been sent completely.
 #[test]
-fn questions_behind_a_large_message_that_nobody_reads_are_not_taken_for_ever() {
+fn requests_behind_an_unread_large_message_use_bounded_memory() {
     let broker = with("--send-timeout-ms 3000");
     let mut bystander = Bystander::start(&broker);
     let mut publisher = Client::guest(broker.amqp()).publishing_to("large");
-    // More than sockets keep.
+    // More than the socket buffers hold.
     publisher.publish_confirmed("large", vec![7; 64 * MIB]).unwrap();
     let before = resident(&broker);
     let mut stream = TcpStream::connect(broker.amqp()).unwrap();
@@ -355,9 +357,9 @@ fn questions_behind_a_large_message_that_nobody_reads_are_not_taken_for_ever() {
     bystander.works();
 }
 
-/// Below `minInSync` a transaction is answered by nobody, and neither is what its channel asks after it.
+/// Below `minInSync`, `tx.commit` gets no reply, and neither do later requests on its channel.
 #[test]
-fn questions_behind_a_commit_that_waits_are_not_taken_for_ever() {
+fn requests_behind_a_pending_commit_use_bounded_memory() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client().publishing_to("work");
     client.publish_confirmed("work", "1").unwrap();
@@ -379,7 +381,7 @@ fn questions_behind_a_commit_that_waits_are_not_taken_for_ever() {
     let sent = send_until_it_stops(&mut stream, &question.repeat(10_000), 64 * MIB);
     let grown = resident(&cluster.brokers[primary]).saturating_sub(before);
     assert!(grown < UNREAD_BOUND, "{} MiB after {} questions", grown / MIB, sent / question.len());
-    // Answered all the same, in their order, once there are two again.
+    // The replies arrive in order once two replicas are in sync again.
     cluster.brokers[backups[0]].restart();
     let whole = (sent / question.len()).min(1000);
     let answers =
@@ -388,7 +390,7 @@ fn questions_behind_a_commit_that_waits_are_not_taken_for_ever() {
 }
 
 #[test]
-fn messages_begun_on_every_channel_and_never_ended_cost_the_connection() {
+fn incomplete_messages_on_many_channels_close_the_connection() {
     let broker = with("--memory-limit 1073741824");
     let mut bystander = Bystander::start(&broker);
     let before = resident(&broker);
@@ -414,7 +416,7 @@ fn messages_begun_on_every_channel_and_never_ended_cost_the_connection() {
 }
 
 #[test]
-fn thousands_of_channels_with_a_consumer_each_are_work_and_no_trouble() {
+fn thousands_of_channels_with_consumers_use_bounded_memory() {
     let broker = Single::start();
     let mut bystander = Bystander::start(&broker);
     let before = resident(&broker);
@@ -441,7 +443,7 @@ fn thousands_of_channels_with_a_consumer_each_are_work_and_no_trouble() {
 }
 
 #[test]
-fn a_channel_holds_so_many_unacknowledged_messages_and_no_more() {
+fn unacknowledged_messages_per_channel_are_limited() {
     const MOST: usize = 1 << 18;
     const MESSAGES: usize = MOST + 20_000;
     let broker = Single::start();
@@ -467,13 +469,13 @@ fn a_channel_holds_so_many_unacknowledged_messages_and_no_more() {
 }
 
 #[test]
-fn giant_headers_are_messages_or_mistakes_and_nothing_else() {
+fn huge_headers_use_bounded_memory_and_invalid_ones_are_refused() {
     let broker = with(&format!("--memory-budget {}", 32 * MIB));
     let mut bystander = Bystander::start(&broker);
     let before = resident(&broker);
     let mut client = Client::guest(broker.amqp());
     client.declare("headers").unwrap();
-    // A header fills a frame, with an entry every ten octets or with one of all of it.
+    // Each content header nearly fills a frame, either with many small entries or with one large one.
     let mut small = FieldTable::new();
     (0..9000).for_each(|number: u32| small.insert(short(&number.to_string()), number.to_string().as_str()));
     let large = FieldTable::new().with("h", "x".repeat(125_000).as_str());
@@ -494,7 +496,7 @@ fn giant_headers_are_messages_or_mistakes_and_nothing_else() {
     assert!(grown < 160 * MIB, "{} MiB after 72 MiB of headers", grown / MIB);
     assert_eq!(client.get("headers", true).unwrap().properties.headers().unwrap().len(), 9000);
 
-    // Deeper than tables may be, longer than they are, and a body beyond all bounds.
+    // A table that is nested too deeply, a table whose length exceeds its data, and an impossible body size.
     let nested = (0..40).fold(FieldTable::new(), |table, _| FieldTable::new().with("t", table));
     let nested = [&header(0)[..12], &[0x20, 0], &nested.to_bytes()].concat();
     let overlong = [&header(0)[..12], &[0x20, 0, 0xff, 0xff, 0xff, 0xff], b"\x01aS\0\0\0\x01x"].concat();

@@ -1,5 +1,5 @@
-//! The broker's integration tests: one binary. All but `arrows` are about real processes, over their sockets, signals and
-//! directories; what can be shown without a process is shown in the crates.
+//! The broker's integration tests, in one binary. All except `arrows` test real processes through their sockets,
+//! signals and directories. Behaviour that needs no process is tested in the individual crates.
 
 #![expect(clippy::unwrap_used, reason = "a test's harness fails by panicking")]
 

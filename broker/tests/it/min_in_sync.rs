@@ -1,4 +1,5 @@
-//! Below `minInSync` nothing is confirmed, everybody is told why, what was committed is still served, and it ends by itself.
+//! Below `minInSync`, confirms stop and publishers are told why, while committed messages are still delivered. Confirms
+//! resume automatically.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -16,14 +17,14 @@ fn below_min_in_sync_publishers_wait_and_consumers_do_not() {
         cluster.brokers[backup].kill();
     }
     cluster.await_set(&[primary]);
-    // Without having sent anything, and without a heartbeat.
+    // The notification arrives although the client sends nothing, not even a heartbeat.
     let reason = publisher.await_blocked();
     assert!(reason.contains("1 replicas in sync, minInSync is 2"), "{reason}");
     assert_eq!(cluster.primary(), primary);
     cluster.brokers[primary].await_metric("confirms_held", 1);
     publisher.publish("work", "10");
 
-    // What was committed before is there for consumers, and their acknowledgements count.
+    // Consumers still receive committed messages, and their acknowledgements take effect.
     let mut consumer = Client::guest(cluster.brokers[primary].amqp());
     consumer.consume("work", 0).unwrap();
     for number in 0..10_u32 {
@@ -43,10 +44,10 @@ fn below_min_in_sync_publishers_wait_and_consumers_do_not() {
     assert_eq!(delivery.body.to_contiguous(), "10");
 }
 
-/// A person lowers it: what waited is confirmed, and nobody was restarted. Raised again, what comes next waits. What makes no
-/// sense changes nothing.
+/// Lowering `min-in-sync` releases held confirms without a restart, and raising it holds the next ones. An invalid
+/// value is ignored.
 #[test]
-fn the_settings_file_counts_while_brokers_run() {
+fn the_settings_file_is_reloaded_without_a_restart() {
     let place = tempfile::tempdir().unwrap();
     let file = place.path().join("settings");
     let say = |text: &str| {

@@ -1,4 +1,4 @@
-//! A recovery does no harm, and says what remains to be done.
+//! Recovery commands preserve data and report the remaining steps.
 
 mod old_source;
 mod own_brokers;

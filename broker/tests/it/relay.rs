@@ -1,4 +1,5 @@
-//! Any broker is a door: a client at a backup is served by the primary, or is told who that is.
+//! Clients may connect to any broker. A backup either proxies the connection to the primary, or refuses it and names
+//! the primary.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -91,13 +92,13 @@ fn blocked_publishers_hold_up_no_other_relayed_client_and_are_released_when_they
 }
 
 #[test]
-fn what_crosses_a_relayed_close_is_read_until_the_client_hangs_up() {
+fn frames_that_cross_a_relayed_close_are_read_until_the_client_disconnects() {
     let cluster = Cluster::start();
     let [backup, _] = cluster.backups();
     crate::bad_clients::cross_a_close(cluster.brokers[backup].amqp());
 }
 
-/// What nobody reads piles up in each socket and stream on its way, and then stops.
+/// Unread data fills each socket and stream on its path, and then sending stalls.
 #[test]
 fn a_relayed_consumer_that_does_not_read_is_dropped_too() {
     let cluster =
@@ -161,9 +162,9 @@ fn a_relayed_client_is_closed_when_the_primary_dies_and_served_again_by_the_next
     assert_eq!(drain_numbers(&mut client, "work"), BTreeSet::from([1, 2]));
 }
 
-/// A process that is frozen hangs up on nobody; neither does a node that has lost its power.
+/// A frozen process does not close its connections, and neither does a node that has lost power.
 #[test]
-fn a_client_relayed_to_a_frozen_primary_is_let_go_and_who_comes_meanwhile_is_served_by_the_next() {
+fn relays_to_a_frozen_primary_are_closed_and_new_clients_reach_its_successor() {
     let cluster = Cluster::start();
     let primary = cluster.primary();
     let backups = cluster.backups();
@@ -189,14 +190,14 @@ fn a_client_relayed_to_a_frozen_primary_is_let_go_and_who_comes_meanwhile_is_ser
     assert_eq!(drain_numbers(&mut late[0], "work"), BTreeSet::from([1, 2, 3]));
 }
 
-/// After a failover all clients come at once, and each is relayed over a connection of its own: who waits long for the primary's
-/// handshake is served in the end, and does not begin anew behind the others.
+/// After a failover, all clients connect at once, so the primary's handshake can be slow. A relay must wait for it,
+/// because a new attempt would queue behind the others.
 #[test]
-fn a_client_whose_relay_waits_for_the_primary_is_served_by_the_first_that_it_opens() {
+fn a_relay_waits_for_a_slow_handshake_with_the_primary() {
     let mut cluster = Cluster::start();
     let primary = cluster.primary();
     let [backup, _] = cluster.backups();
-    // Longer than replicas wait for one another.
+    // Longer than the connection timeout between replicas.
     let door =
         SilentDoor::slow_before(loopback(cluster.brokers[primary].settings.grpc), std::time::Duration::from_secs(4));
     let name = cluster.name(primary);
@@ -208,9 +209,9 @@ fn a_client_whose_relay_waits_for_the_primary_is_served_by_the_first_that_it_ope
     await_some("a client is served", at_backup).declare("work").unwrap();
 }
 
-/// Nothing says that the backup is gone, and with it who had been given the message.
+/// No connection is closed, so the primary must detect by itself that the backup and its consumer are gone.
 #[test]
-fn what_a_client_at_a_frozen_backup_was_given_comes_back() {
+fn deliveries_to_a_client_of_a_frozen_backup_are_requeued() {
     let cluster = Cluster::start();
     let [backup, _] = cluster.backups();
     let mut client = cluster.client().publishing_to("work");

@@ -1,5 +1,5 @@
-//! A backup whose log says something else than its primary's, checksums and all: it is found, leaves the set, fetches
-//! everything anew and comes back, and what it had made of its log is never served.
+//! A backup whose log has valid checksums but differs from the primary's. The divergence is detected, and the backup
+//! leaves the in-sync set and rejoins after a full resync. Its diverged state is never served.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -15,16 +15,16 @@ fn scrub_every(interval_ms: u64) -> impl Fn(&mut Settings) {
     move |settings| (settings.scrub_interval_ms, settings.may_differ) = (interval_ms, true)
 }
 
-/// Where an acknowledgement stands.
+/// An acknowledgement record and its location in the log.
 struct Acknowledgement {
     frame: Frame,
     file: PathBuf,
     offset: u64,
-    /// Of the scrubs after it.
+    /// The number of scrub records after it.
     scrubs: usize,
 }
 
-/// The last one in this log.
+/// Finds the last acknowledgement in the log.
 fn last_acknowledgement(data: &Path) -> Acknowledgement {
     let (mut last, mut scrubs): (Option<Acknowledgement>, _) = (None, Vec::new());
     for file in std::fs::read_dir(data).unwrap().map(|file| file.unwrap().path()) {
@@ -53,7 +53,7 @@ fn last_acknowledgement(data: &Path) -> Acknowledgement {
     Acknowledgement { scrubs, ..last }
 }
 
-/// It becomes one of the message after.
+/// Rewrites the record so that it acknowledges the next message instead.
 fn forge(acknowledgement: &Acknowledgement) {
     let Acknowledgement { frame, file, offset, .. } = acknowledgement;
     let Ok(Record::Dequeue { queue, messages }) = frame.decode_record() else { panic!("{frame:?}") };
@@ -64,7 +64,8 @@ fn forge(acknowledgement: &Acknowledgement) {
     std::fs::File::options().write(true).open(file).unwrap().write_all_at(&bytes, *offset).unwrap();
 }
 
-/// Of one message, whose body is its number. On return it is in the log of every member of the set.
+/// Gets and acknowledges the message numbered `expected`. On return, every in-sync replica has logged the
+/// acknowledgement.
 fn take(client: &mut Client, expected: u64) {
     let got = client.get("work", false).unwrap();
     assert_eq!(*got.body.to_contiguous(), expected.to_be_bytes());
@@ -81,12 +82,13 @@ fn publish_some(client: &mut Client) {
     client.await_confirms().unwrap();
 }
 
-/// A whole pass, of two records, since the last acknowledgement, and another so that it is known to be committed.
+/// Waits for a complete scrub pass (two records) after the last acknowledgement, and for another, so that the first is
+/// known to be committed.
 fn await_pass(broker: &Broker) {
     await_true("the state is written down", || last_acknowledgement(&broker.settings.data).scrubs >= 5);
 }
 
-/// After the others' deaths `heir` serves all messages but the first so many, which were taken.
+/// Kills the other replicas and checks that `heir` serves all messages except the first `taken`.
 fn serves_what_is_left(cluster: &mut Cluster, heir: usize, taken: u64) {
     cluster.await_all_in_sync();
     let primary = cluster.primary();
@@ -108,7 +110,7 @@ fn disagreements(cluster: &Cluster, backup: usize) -> Option<u64> {
 }
 
 #[test]
-fn a_log_that_leads_elsewhere_is_found_when_it_is_read() {
+fn a_diverged_log_is_detected_when_it_is_replayed() {
     let mut cluster = Cluster::start_with(scrub_every(100));
     let mut client = cluster.client();
     publish_some(&mut client);
@@ -131,9 +133,10 @@ fn a_log_that_leads_elsewhere_is_found_when_it_is_read() {
     serves_what_is_left(&mut cluster, forged, 2);
 }
 
-/// A replica that nobody can give the true state keeps what it has, serves nobody, and says so, until a person decides.
+/// A diverged replica with no source for a resync keeps its data, serves no clients and logs why, until an
+/// administrator decides.
 #[test]
-fn a_state_that_differs_is_served_only_when_told() {
+fn a_diverged_state_is_served_only_with_accept_differences() {
     let mut broker = Single::start_with(scrub_every(100));
     let mut client = Client::guest(broker.amqp());
     publish_some(&mut client);
@@ -156,13 +159,13 @@ fn a_state_that_differs_is_served_only_when_told() {
 }
 
 #[test]
-fn a_backup_whose_state_differs_leaves_the_set_and_comes_back_whole() {
+fn a_diverged_backup_leaves_the_in_sync_set_and_rejoins_after_a_full_resync() {
     let mut cluster = Cluster::start_with(scrub_every(5_000));
     let mut client = cluster.client();
     publish_some(&mut client);
     let primary = cluster.primary();
     let [forged, other] = cluster.backups();
-    // Between two passes: the next one finds that the forged log was read, unnoticed.
+    // Forge a record that no scrub follows yet, so that the replay accepts it and the next pass finds the divergence.
     let mut taken = 0;
     loop {
         take(&mut client, taken);
@@ -183,7 +186,7 @@ fn a_backup_whose_state_differs_leaves_the_set_and_comes_back_whole() {
     assert!(!status.success(), "{log}");
     assert!(log.contains("stopping for a full resync"), "{log}");
     cluster.await_set(&[primary, other]);
-    client.publish_confirmed("elsewhere", Vec::new()).unwrap(); // nobody waits for the one that left
+    client.publish_confirmed("elsewhere", Vec::new()).unwrap(); // does not wait for the removed backup
     cluster.brokers[primary].await_log("full resync: the state has diverged from the primary's: as of record ");
 
     cluster.brokers[forged].restart();

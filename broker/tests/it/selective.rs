@@ -1,4 +1,4 @@
-//! Queues of which the backups have less than all: what a failover leaves of them, and what a restart does.
+//! Queues with each `x-understudy-replicate` mode, after a failover and after a restart.
 
 use understudy_protocol::{FieldTable, exchange, queue};
 use understudy_record::ShortStr;
@@ -35,7 +35,7 @@ fn publish(client: &mut Client, numbers: std::ops::Range<u32>) {
     client.await_confirms().unwrap();
 }
 
-/// Its messages, or the code by which it is not there.
+/// Returns the queue's message count, or the reply code if it does not exist.
 fn passive(client: &mut Client, name: &str) -> Result<u32, u16> {
     let declare = queue::Declare { queue: short(name), passive: true, ..Default::default() };
     let found = client.declare_as(declare).map(|ok| ok.message_count).map_err(|refused| refused.code());
@@ -47,7 +47,7 @@ fn passive(client: &mut Client, name: &str) -> Result<u32, u16> {
 }
 
 #[test]
-fn after_a_failover_one_queue_has_all_one_is_empty_and_one_is_gone() {
+fn a_failover_keeps_empties_or_deletes_a_queue_according_to_its_mode() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     set_up(&mut client);
@@ -57,11 +57,11 @@ fn after_a_failover_one_queue_has_all_one_is_empty_and_one_is_gone() {
     let mut client = Client::guest(cluster.brokers[successor].amqp());
     client.select_confirms();
     assert_eq!(MODES.map(|mode| passive(&mut client, mode)), [Ok(20), Ok(0), Err(404)]);
-    // The empty one is still bound, the other is as new.
+    // The emptied queue is still bound, but the redeclared one is not.
     declare(&mut client, "none");
     publish(&mut client, 20..23);
     assert_eq!(MODES.map(|mode| passive(&mut client, mode)), [Ok(23), Ok(3), Ok(0)]);
-    // The old primary, which had them all, has what the others have when it is the primary once more.
+    // The old primary had all the messages, but the result is the same even if it is elected again.
     cluster.brokers[primary].restart();
     cluster.await_all_in_sync();
     cluster.brokers[successor].terminate();
@@ -69,7 +69,7 @@ fn after_a_failover_one_queue_has_all_one_is_empty_and_one_is_gone() {
     let mut client = Client::guest(cluster.brokers[third].amqp());
     client.select_confirms();
     assert_eq!(MODES.map(|mode| passive(&mut client, mode)), [Ok(23), Ok(0), Err(404)]);
-    // Whoever follows still can apply what the primary writes.
+    // The backups can still apply the primary's records.
     cluster.brokers[successor].restart();
     cluster.await_all_in_sync();
     publish(&mut client, 23..24);
@@ -77,14 +77,14 @@ fn after_a_failover_one_queue_has_all_one_is_empty_and_one_is_gone() {
 }
 
 #[test]
-fn a_restart_of_the_only_replica_loses_nothing_of_them() {
+fn a_restart_of_the_only_replica_keeps_the_messages_of_every_mode() {
     let mut broker = Single::start_with(|settings| {
         settings.extra.extend(["--checkpoint-bytes=65536".to_owned(), "--segment-bytes=65536".to_owned()]);
     });
     let mut client = Client::guest(broker.amqp());
     set_up(&mut client);
     publish(&mut client, 0..20);
-    // Until a checkpoint has taken the beginning of the log along.
+    // Publish until a checkpoint covers the beginning of the log.
     client.declare("other").unwrap();
     await_true("two checkpoints", || {
         client.publish_confirmed("other", vec![0; 32 << 10]).unwrap();

@@ -1,6 +1,6 @@
-//! The log as a storage engine, under real processes: what it takes of the disk, backlogs that are not in memory, replicas
-//! that come back after checkpoints, and damage. Everything is small (segments, the log between checkpoints, the memory
-//! budget), so that a few megabytes are hundreds of segments and hardly anything is in memory.
+//! The log as a storage engine, with real processes: disk use, backlogs larger than memory, replicas that return after
+//! checkpoints, and damage. Segments, the checkpoint interval and the memory budget are all small, so that little data
+//! fills many segments and almost nothing stays in memory.
 
 mod backlog;
 mod damage;
@@ -30,18 +30,18 @@ fn small(settings: &mut Settings) {
     options.iter().for_each(|(option, value)| settings.extra.push(format!("{option}={value}")));
 }
 
-/// A busy machine's pauses are not to look like deaths.
+/// Raises the timeouts, so that pauses on a busy machine are not taken for failures.
 fn patient(settings: &mut Settings) {
     (settings.backup_timeout_ms, settings.lease_duration_ms) = (5_000, 5_000);
 }
 
-/// Bytes of all files; what goes meanwhile counts nothing.
+/// The total size of all files. Files that are deleted during the scan are ignored.
 pub(crate) fn disk_use(data: &Path) -> u64 {
     let files = std::fs::read_dir(data).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|meta| meta.len()).sum()
 }
 
-/// Names of files that begin so, sorted.
+/// The sorted names of the files that start with `begin`.
 fn files(data: &Path, begin: &str) -> Vec<String> {
     let files = std::fs::read_dir(data).into_iter().flatten().flatten();
     let names = files.filter_map(|file| file.file_name().into_string().ok());
@@ -50,21 +50,21 @@ fn files(data: &Path, begin: &str) -> Vec<String> {
     names
 }
 
-/// How this broker has come back, each time: the last word is on the last.
+/// The `resume=` values in the broker's log, oldest first: how it caught up each time.
 fn resumptions(broker: &Broker) -> Vec<String> {
     let log = broker.log();
     let lines = log.lines().filter_map(|line| line.split_once("resume=").map(|(_, how)| how));
     lines.map(|how| how.split(['(', ' ']).next().unwrap_or_default().to_owned()).collect()
 }
 
-/// `heir` takes over from whoever is primary; all three are in sync before and after.
+/// Makes `heir` the primary by a failover. All three replicas are in sync before and after.
 fn make_primary(cluster: &mut Cluster, heir: usize) {
     cluster.await_all_in_sync();
     let primary = cluster.primary();
     if primary == heir {
         return;
     }
-    // First the other backup, so that nobody else can be elected.
+    // Kill the other backup first, so that only `heir` can be elected.
     let other = 3 - heir - primary;
     cluster.brokers[other].kill();
     cluster.await_set(&[primary, heir]);
@@ -75,14 +75,14 @@ fn make_primary(cluster: &mut Cluster, heir: usize) {
     cluster.await_all_in_sync();
 }
 
-/// Publishes until `done`, a few messages at a time, and takes them out again: traffic that leaves nothing behind.
+/// Publishes and consumes small batches until `done` returns true. This advances the log but leaves no messages.
 #[track_caller]
 fn pass_traffic_until(client: &mut Client, what: &str, mut done: impl FnMut() -> bool) {
     const AT_A_TIME: u64 = 16;
     // Above the numbers of other queues' messages, which tests find on disk by their bodies.
     const FIRST_NUMBER: u64 = 1 << 24;
     client.declare("traffic").unwrap();
-    client.purge("traffic").unwrap(); // what was acknowledged last and came back, if a broker died soon after
+    client.purge("traffic").unwrap(); // a crash may have requeued the last acknowledged messages
     client.consume("traffic", 0).unwrap();
     let mut number = FIRST_NUMBER;
     await_true(what, || {

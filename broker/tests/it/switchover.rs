@@ -1,5 +1,5 @@
-//! The primary gives its role to another replica because somebody asks for it. Clients are closed once, with the successor's
-//! name; a hand-over that comes to nothing is not noticed by them.
+//! Requested switchovers. Clients are disconnected once and told the successor's name. A failed switchover does not
+//! affect them.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use understudy_protocol::{ClientConfig, ClientEnd};
 
 use crate::harness::{Client, Cluster, Load, Settings, await_some, await_true, drain_numbers};
 
-/// Who waited for a timeout anywhere in a switchover would wait so long.
+/// A switchover that ran into the backup timeout would pause confirms for this long.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(8);
 
 fn start() -> Cluster {
@@ -15,7 +15,7 @@ fn start() -> Cluster {
 }
 
 #[test]
-fn a_client_under_load_is_closed_once_and_told_by_whom_it_is_served_next() {
+fn a_switchover_under_load_closes_each_client_once_and_names_the_successor() {
     const ROUNDS: usize = 4;
     let cluster = start();
     let load = Load::start(cluster.addresses(), "work");
@@ -53,7 +53,7 @@ fn a_client_under_load_is_closed_once_and_told_by_whom_it_is_served_next() {
 
 /// A relayed client would be closed again with the broker that relays it. If that broker stays after all, it relays again.
 #[test]
-fn one_that_is_to_go_refuses_newcomers_once_it_has_handed_over() {
+fn a_primary_that_is_about_to_stop_refuses_new_clients_after_the_switchover() {
     let cluster = start();
     let (primary, epoch) = (cluster.primary(), cluster.lease().unwrap().epoch);
     let [backup, other] = cluster.backups();
@@ -67,7 +67,8 @@ fn one_that_is_to_go_refuses_newcomers_once_it_has_handed_over() {
     await_some("it relays again", || come(primary).ok());
 }
 
-/// It reads its log again before it follows: the successor's first confirms must not wait for that, unless nobody else is there.
+/// The old primary replays its log before it follows. The successor's first confirms must not wait for that, unless
+/// `minInSync` requires it.
 #[test]
 fn the_old_primary_stays_in_the_set_only_where_min_in_sync_needs_it() {
     let cluster = Cluster::start();
@@ -94,7 +95,7 @@ fn the_old_primary_stays_in_the_set_only_where_min_in_sync_needs_it() {
 }
 
 #[test]
-fn without_a_name_the_furthest_backup_takes_over() {
+fn a_switchover_without_a_target_chooses_a_backup() {
     let cluster = start();
     let (primary, epoch) = (cluster.primary(), cluster.lease().unwrap().epoch);
     let (successor, now) = cluster.brokers[primary].hand_over(epoch, "").unwrap();
@@ -104,7 +105,7 @@ fn without_a_name_the_furthest_backup_takes_over() {
 }
 
 #[test]
-fn what_cannot_be_handed_over_is_refused_with_the_reason_and_not_noticed_by_clients() {
+fn an_invalid_switchover_is_refused_with_a_reason_and_does_not_affect_clients() {
     let cluster = Cluster::start();
     let (primary, epoch) = (cluster.primary(), cluster.lease().unwrap().epoch);
     let [backup, other] = cluster.backups();
@@ -129,13 +130,13 @@ fn what_cannot_be_handed_over_is_refused_with_the_reason_and_not_noticed_by_clie
 }
 
 #[test]
-fn publishers_go_on_when_the_lease_cannot_be_changed_and_it_works_once_it_can() {
+fn a_switchover_that_cannot_update_the_lease_resumes_confirms_and_can_be_retried() {
     let cluster = start();
     let (primary, epoch) = (cluster.primary(), cluster.lease().unwrap().epoch);
     let [backup, _] = cluster.backups();
     let load = Load::start(cluster.addresses()[primary..=primary].to_vec(), "work");
     load.await_more(50);
-    // Whoever compares and swaps needs a lock on this file.
+    // Every Lease update needs a lock on this file.
     let lock = cluster.lease_file().with_file_name("lease.lock");
     std::fs::remove_file(&lock).unwrap();
     std::fs::create_dir(&lock).unwrap();
@@ -154,10 +155,10 @@ fn publishers_go_on_when_the_lease_cannot_be_changed_and_it_works_once_it_can() 
     cluster.await_all_in_sync();
 }
 
-/// A backup that leaves has told its primary, which dies before it has taken it out of the set: it is the only one who has
-/// everything.
+/// A stopping backup has asked to leave the in-sync set, but the primary dies before removing it. It is now the only
+/// live replica with every message.
 #[test]
-fn a_backup_that_is_elected_on_its_way_out_takes_the_role_and_hands_it_over() {
+fn a_stopping_backup_that_is_elected_becomes_the_primary_and_switches_over() {
     let mut cluster = Cluster::start();
     let primary = cluster.primary();
     let [leaving, other] = cluster.backups();

@@ -1,5 +1,4 @@
-//! Clients over TLS: the same broker as without, known by their certificates where they show one, and served with a new
-//! certificate of the broker's once its files have changed.
+//! Clients over TLS: normal operation, login by client certificate, and reloading of the broker's certificate.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -32,7 +31,7 @@ fn serve(change: impl FnOnce(&mut Settings)) -> Served {
 }
 
 fn users(settings: &Settings) -> std::path::PathBuf {
-    // One for each broker: another may be reading its own already.
+    // Each broker gets its own file, because another may already be reading while this one is written.
     let file = settings.data.with_file_name(format!("{}-users", settings.name));
     let line = |(name, password): (&str, &str)| format!("{name}:{}\n", cheap_hash(password));
     let lines = [("guest", "guest"), ("orders", "secret"), ("CN=orders", "x"), ("localhost", "x")].map(line);
@@ -46,7 +45,7 @@ impl Served {
         Client::over(stream, ClientConfig { external, heartbeat_seconds: 0, ..Default::default() })
     }
 
-    /// The broker's certificate ends then, as a new client sees it.
+    /// The certificate that the broker presents to a new client.
     fn serial(&self) -> Vec<u8> {
         let stream = connect_tls(self.amqps.address, &self.authority, None).expect("a handshake");
         stream.conn.peer_certificates().expect("the broker's certificate")[0].to_vec()
@@ -88,7 +87,7 @@ fn external_is_offered_with_a_certificate_and_its_name_is_the_user() {
     assert_eq!(served.mechanisms(connect(Some(&orders))), format!("{without} EXTERNAL"));
     let mut client = served.connect(Some(&orders), true).unwrap();
     client.declare("work").unwrap();
-    // A certificate does not keep anybody from coming with a password.
+    // A client with a certificate may still log in with a password.
     served.connect(Some(&orders), false).unwrap();
 
     let refused = |end: ClientEnd, text: &str| {
@@ -98,7 +97,7 @@ fn external_is_offered_with_a_certificate_and_its_name_is_the_user() {
     let nobody = served.authority.issue("nobody", 30);
     let login = "ACCESS_REFUSED - Login was refused using authentication mechanism EXTERNAL";
     refused(served.connect(Some(&nobody), true).err().unwrap(), login);
-    // Who has shown no certificate cannot log in by one, over TLS or not.
+    // EXTERNAL is refused without a client certificate, with or without TLS.
     let unknown = "ACCESS_REFUSED - unknown authentication mechanism \"EXTERNAL\"";
     refused(served.connect(None, true).err().unwrap(), unknown);
     let plain = Client::connect(served.broker.amqp(), ClientConfig { external: true, ..Default::default() });
@@ -106,11 +105,11 @@ fn external_is_offered_with_a_certificate_and_its_name_is_the_user() {
 }
 
 #[test]
-fn a_certificate_that_is_not_the_authoritys_or_has_ended_is_no_handshake() {
+fn an_expired_or_untrusted_client_certificate_fails_the_handshake() {
     let served = serve(|_| {});
     let wrong = [Authority::new().issue("orders", 30), served.authority.issue("orders", 0)];
     for pair in &wrong {
-        // With TLS 1.3 the client learns of it by its first read.
+        // With TLS 1.3, the client sees the refusal only at its first read.
         let refused = connect_tls(served.amqps.address, &served.authority, Some(pair)).and_then(|mut stream| {
             stream.write_all(b"AMQP\0\0\x09\x01")?;
             stream.read(&mut [0])
@@ -134,7 +133,7 @@ fn a_version_1_certificate_is_refused_with_the_cause() {
 }
 
 #[test]
-fn certificates_versions_and_mechanisms_can_be_insisted_on() {
+fn client_certificates_tls_versions_and_mechanisms_can_be_required() {
     let served = serve(|settings| {
         settings.tls_only = true;
         settings.extra.extend(
@@ -155,7 +154,7 @@ fn certificates_versions_and_mechanisms_can_be_insisted_on() {
 }
 
 #[test]
-fn mechanisms_may_be_kept_for_tls() {
+fn mechanisms_can_be_restricted_to_tls() {
     let served = serve(|settings| settings.extra.extend(["--sasl-tls-only".into(), "plain".into()]));
     assert_eq!(served.mechanisms(TcpStream::connect(served.broker.amqp()).unwrap()), "AMQPLAIN");
     let refused = Client::connect(served.broker.amqp(), ClientConfig::default()).err().unwrap();
@@ -163,15 +162,15 @@ fn mechanisms_may_be_kept_for_tls() {
     served.connect(None, false).unwrap();
 }
 
-/// As Kubernetes does it: the files are links into a directory that is a link itself, and that one is swapped.
+/// Also replaces the files through symbolic links, as Kubernetes does when it updates a mounted Secret.
 #[test]
-fn a_new_certificate_is_used_once_it_is_whole_and_connections_stay() {
+fn a_new_certificate_is_loaded_once_complete_and_connections_stay_open() {
     let served = serve(|_| {});
     let mut before = served.connect(None, false).unwrap();
     before.declare("work").unwrap();
     let first = served.serial();
 
-    // Half of it: the certificate is there, its key is not yet. Both kinds of half, and nonsense.
+    // Incomplete updates: a new certificate with the old key, a truncated certificate, and an empty key.
     let next = served.authority.issue("broker", 60);
     let key = std::fs::read_to_string(served.amqps.directory().join("tls.key")).unwrap();
     for (certificate, key, complaint) in [
@@ -209,7 +208,7 @@ fn a_new_certificate_is_used_once_it_is_whole_and_connections_stay() {
     served.broker.await_metric("amqps_certificate_not_after_seconds", last.not_after.unsigned_abs());
     before.declare("work").unwrap();
 
-    // So are the authorities of clients.
+    // The client CA is reloaded too.
     let others = Authority::new();
     std::fs::write(fresh.join("ca.crt"), &others.certificate).unwrap();
     let theirs = others.issue("orders", 30);
@@ -238,7 +237,7 @@ fn a_broker_without_a_usable_certificate_does_not_start() {
 }
 
 #[test]
-fn a_client_over_tls_at_a_backup_is_known_to_the_primary() {
+fn a_backup_passes_a_tls_clients_identity_to_the_primary() {
     let authority = Authority::new();
     let pair = authority.issue("broker", 30);
     let addresses = std::sync::Mutex::new(Vec::new());
@@ -263,7 +262,7 @@ fn a_client_over_tls_at_a_backup_is_known_to_the_primary() {
     client.close();
     connect(None, false).unwrap();
 
-    // The log's users log in by certificates too, and may do what they may.
+    // Stored users can log in by certificate too, and their permissions apply.
     let recorded = authority.issue("recorded", 30);
     assert!(connect(Some(&recorded), true).is_err(), "there is no such user yet");
     cluster.understudy_with(&["user", "add", "recorded"], "secret").unwrap();
@@ -274,7 +273,7 @@ fn a_client_over_tls_at_a_backup_is_known_to_the_primary() {
     client.declare("work").unwrap();
     assert_eq!(client.declare("other").unwrap_err().code(), 403);
 
-    // Without TLS the same backup vouches for nobody.
+    // Without TLS, the same backup passes on no identity.
     let config = ClientConfig { external: true, ..Default::default() };
     let refused = Client::connect(cluster.brokers[backup].amqp(), config).err().unwrap();
     assert!(refused.to_string().contains("unknown authentication mechanism"), "{refused}");
@@ -283,10 +282,11 @@ fn a_client_over_tls_at_a_backup_is_known_to_the_primary() {
 }
 
 #[test]
-fn garbage_and_silence_instead_of_a_handshake_hurt_nobody() {
+fn invalid_and_stalled_handshakes_do_not_affect_other_clients() {
     let served = serve(|_| {});
     let mut good = served.connect(None, false).unwrap().publishing_to("calm");
-    // More than there are turns: the good ones wait for theirs, and the silent ones have less time then.
+    // This exceeds the limit on concurrent handshakes. Valid clients wait for a slot, and silent ones get a shorter
+    // timeout.
     let silent: Vec<_> = (0..1100).map(|_| TcpStream::connect(served.amqps.address).unwrap()).collect();
     let hello = [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], &[7; 40]].concat();
     let begun: Vec<_> = (0..300)
@@ -301,7 +301,7 @@ fn garbage_and_silence_instead_of_a_handshake_hurt_nobody() {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         _ = stream.write_all(octets);
         let mut answer = Vec::new();
-        _ = stream.read_to_end(&mut answer); // a reset is an end too
+        _ = stream.read_to_end(&mut answer); // a reset also counts as a close
         answer
     };
     for octets in [&b"AMQP\0\0\x09\x01"[..], b"GET / HTTP/1.1\r\n\r\n", &[0xff; 5000], &[0x16; 5000]] {
@@ -313,7 +313,7 @@ fn garbage_and_silence_instead_of_a_handshake_hurt_nobody() {
         served.connect(None, false).unwrap().close();
     }
     good.publish_confirmed("calm", "x").unwrap();
-    // Each is let go: none of them sent anything more.
+    // The broker closes all of them, because they sent nothing more.
     for mut stream in silent.into_iter().chain(begun) {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut rest = Vec::new();
@@ -324,9 +324,9 @@ fn garbage_and_silence_instead_of_a_handshake_hurt_nobody() {
     assert!((1..=10).contains(&told), "{told} lines");
 }
 
-/// Half an AMQP session over TLS, cut off without a word: as without TLS.
+/// The client closes its socket without an AMQP or TLS close. The result is the same as without TLS.
 #[test]
-fn a_client_that_vanishes_leaves_nothing_behind() {
+fn an_abruptly_closed_tls_connection_is_cleaned_up() {
     let served = serve(|_| {});
     let mut raw = Raw::over(connect_tls(served.amqps.address, &served.authority, None).unwrap());
     raw.send(&Raw::login());

@@ -1,19 +1,19 @@
-//! What a broker counts of its clients' messages is what they did.
+//! The broker's message counters match its clients' traffic.
 
 use std::time::Instant;
 
 use crate::harness::{Client, PATIENCE, Single, await_true};
 
 #[test]
-fn each_message_is_counted_once_on_each_part_of_its_way() {
+fn each_publish_confirm_and_delivery_is_counted_once() {
     let broker = Single::start();
     let count = |what: &str| broker.metric(&format!("messages_{what}_total")).unwrap();
     let mut client = Client::guest(broker.amqp()).publishing_to("work");
-    // Nobody asks for the confirm of this one.
+    // This client is not in confirm mode.
     let mut unconfirmed = Client::guest(broker.amqp());
     unconfirmed.publish("work", "0");
     await_true("it has been read", || count("published") == 1);
-    // More than fits into one answer, and one that comes in parts.
+    // More messages than one confirm covers, and a large one that arrives in parts.
     (1..500).for_each(|number| client.publish("work", format!("{number}")));
     client.publish("work", vec![0; 3 << 20]);
     client.await_confirms().unwrap();

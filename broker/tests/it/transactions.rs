@@ -1,4 +1,4 @@
-//! Transactions of real clients, and the primary dies among them: each is there wholly or not at all.
+//! Transactions of real clients stay atomic when the primary is killed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use understudy_protocol::{ClientConfig, FieldTable, FieldValue, tx};
 
 use crate::harness::{Client, Cluster, LOOK_AGAIN, await_true};
 
-/// A client that gets no answer for so long tries the next broker.
+/// A client that gets no answer within this time tries the next broker.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 const MESSAGES: u32 = 1500;
@@ -22,8 +22,8 @@ fn connect(to: SocketAddr) -> Option<Client> {
     Some(client)
 }
 
-/// Moves one message out of `in`, to `a` once and to `b` twice, in one transaction. `Some(None)`: nothing is there;
-/// `None`: the connection ended.
+/// Moves one message from `in` to `a` once and to `b` twice, in one transaction. Returns `Some(None)` if `in` is empty,
+/// and `None` if the connection has ended.
 fn move_one(client: &mut Client) -> Option<Option<u32>> {
     let Some(got) = client.try_get("in", false).ok()? else { return Some(None) };
     let body = got.body.to_contiguous();
@@ -34,7 +34,7 @@ fn move_one(client: &mut Client) -> Option<Option<u32>> {
     Some(Some(number))
 }
 
-/// Until nothing is left; returns what was certainly moved.
+/// Moves messages until none is left. Returns those whose commit was answered.
 fn work(brokers: &[SocketAddr], moved: &AtomicUsize) -> Vec<u32> {
     let mut certain = Vec::new();
     for door in brokers.iter().cycle() {
@@ -63,8 +63,8 @@ fn drain(client: &mut Client, queue: &str) -> BTreeMap<u32, u32> {
     seen
 }
 
-/// Each message is moved once, whatever becomes of the connection that does it: a commit of which only a part took effect
-/// would lose a message, or move one again.
+/// Each message must be moved exactly once, even if its connection fails. A partial commit would lose a message or move
+/// it twice.
 #[test]
 fn kill_9_of_the_primary_amid_commits_leaves_whole_transactions() {
     let mut cluster = Cluster::start();
@@ -87,7 +87,7 @@ fn kill_9_of_the_primary_amid_commits_leaves_whole_transactions() {
         cluster.await_all_in_sync();
     }
     let mut certain: Vec<u32> = workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect();
-    // What another held when a worker found nothing.
+    // Move any messages that were still unacknowledged when the workers found the queue empty.
     certain.extend(work(&cluster.addresses(), &moved));
     let mut client = cluster.client();
     let (left, a, b) = (drain(&mut client, "in"), drain(&mut client, "a"), drain(&mut client, "b"));
@@ -100,7 +100,7 @@ fn kill_9_of_the_primary_amid_commits_leaves_whole_transactions() {
 }
 
 #[test]
-fn a_large_message_is_in_its_transaction_and_stays_there_across_a_failover() {
+fn a_large_message_is_transactional_and_survives_a_failover_once_committed() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     client.declare("work").unwrap();
@@ -121,7 +121,7 @@ fn a_large_message_is_in_its_transaction_and_stays_there_across_a_failover() {
 }
 
 #[test]
-fn how_often_a_message_came_back_survives_a_failover() {
+fn the_delivery_count_survives_a_failover() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     client.declare_with("work", FieldTable::new().with("x-queue-type", "quorum")).unwrap();
@@ -137,7 +137,7 @@ fn how_often_a_message_came_back_survives_a_failover() {
         assert_eq!((redelivered, &count), (expected.is_some(), &expected));
         client.requeue(tag);
     }
-    // What is confirmed after it has what was before it everywhere.
+    // This confirm shows that the earlier requeues are replicated too.
     client.publish_confirmed("work", "2").unwrap();
     assert_eq!(counts(&mut client).2, Some(FieldValue::I64(2)));
     let (_, successor) = cluster.fail_over();

@@ -1,5 +1,5 @@
-//! Two builds in one cluster: the present one, and one of a made-up next version, which writes a kind of record that the
-//! present one does not know.
+//! Two builds in one cluster: the current one, and a test build of the next cluster version, which writes a record kind
+//! that the current one does not support.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,11 @@ use understudy_record::version::ClusterVersion;
 
 use crate::harness::{Broker, Cluster, Load, await_true, drain_numbers};
 
-/// The newest version that the present build knows; the other one knows one more.
+/// The newest version that the current build supports. The test build supports one more.
 const KNOWN: u64 = ClusterVersion::NEWEST.0 as u64;
 const NEXT: u64 = KNOWN + 1;
 
-/// Messages; few enough that a replica with an empty disk is soon back.
+/// The publish rate, low enough for a replica with an empty disk to catch up quickly.
 const PER_SECOND: u32 = 500;
 
 fn present() -> PathBuf {
@@ -28,7 +28,7 @@ fn made_up() -> PathBuf {
 }
 
 impl Cluster {
-    /// Ends in good order and comes back as that build, on what it left behind.
+    /// Stops the broker gracefully and starts `program` on its data.
     fn replace(&mut self, at: usize, program: PathBuf) {
         self.stop(at);
         self.start_as(at, program);
@@ -56,12 +56,12 @@ impl Cluster {
         assert_eq!(self.version(), version);
     }
 
-    /// The made-up records in each log.
+    /// The next-version records in each replica's log.
     fn made_up_records(&self) -> [BTreeSet<MadeUp>; 3] {
         std::array::from_fn(|at| made_up_records(&self.brokers[at].settings.data))
     }
 
-    /// Every replica holds those of exactly these epochs, each at the same place, and has applied them.
+    /// Waits until every replica has committed the next-version records of exactly these epochs, at the same indexes.
     #[track_caller]
     fn await_made_up_records(&self, epochs: &[u64]) {
         await_true(&format!("every log holds the made-up records of epochs {epochs:?}"), || {
@@ -82,11 +82,12 @@ struct MadeUp {
     epoch: u64,
 }
 
-/// Looks for frames whose checksum is right and whose tag is the made-up kind's: the present build cannot read them.
+/// Scans for frames with a valid checksum and the next-version record's tag, because the current build cannot decode
+/// them.
 fn made_up_records(data: &Path) -> BTreeSet<MadeUp> {
     const META_BYTES: usize = 9;
     const TAG: u8 = 255;
-    // A record, of so much meta and no body.
+    // The header fields of a record frame with `META_BYTES` of metadata and no body.
     let shape = [1, 0, 0, 0, META_BYTES as u8, 0, 0, 0, 0, 0, 0, 0];
     let number = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().unwrap());
     let mut found = BTreeSet::new();
@@ -105,7 +106,7 @@ fn made_up_records(data: &Path) -> BTreeSet<MadeUp> {
     found
 }
 
-/// It lives, says why it cannot take part, and is no reason to restart it.
+/// Checks that the broker keeps running, logs why it cannot join, and passes its liveness and startup probes.
 #[track_caller]
 fn waits_for_an_upgrade(broker: &mut Broker) {
     broker.await_metric("needs_upgrade", 1);
@@ -125,7 +126,8 @@ fn a_cluster_is_upgraded_under_load_one_replica_at_a_time() {
     let load = Load::paced(cluster.addresses(), "work", PER_SECOND);
     load.await_more(50);
 
-    // One new build among two old ones, as backup and as primary: nobody is written to in words that it does not know.
+    // One new build runs with two old ones, first as a backup and then as the primary. It must use only formats that
+    // they support.
     let old_primary = cluster.primary();
     let [new, other] = cluster.backups();
     cluster.replace(new, made_up.clone());
@@ -141,7 +143,7 @@ fn a_cluster_is_upgraded_under_load_one_replica_at_a_time() {
     load.await_more(50);
     cluster.await_version(KNOWN);
 
-    // The second of three; then the last one, and the version goes up.
+    // Upgrade the second replica, and then the last, which raises the cluster version.
     cluster.replace(other, made_up.clone());
     cluster.await_all_in_sync();
     load.await_more(50);
@@ -154,14 +156,14 @@ fn a_cluster_is_upgraded_under_load_one_replica_at_a_time() {
     cluster.await_made_up_records(&[first]);
     load.await_more(50);
 
-    // The next primary writes it too, from its first moment.
+    // The next primary also writes the record, at the start of its epoch.
     cluster.replace(new, made_up.clone());
     cluster.await_other_primary(new);
     cluster.await_all_in_sync();
     cluster.await_made_up_records(&[first, first + 1]);
     load.await_more(50);
 
-    // An old build comes back, on the store that it left long ago to a newer one, and then on an empty disk.
+    // Start the old build again, first on a store that the new build has written and then on an empty disk.
     let [back, _] = cluster.backups();
     cluster.stop(back);
     for empty in [false, true] {

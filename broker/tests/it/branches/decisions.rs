@@ -78,7 +78,7 @@ fn a_parameter_cannot_decide_a_branch() {
 }
 
 #[test]
-fn an_old_branch_is_a_problem_for_those_who_may_see_it() {
+fn an_old_branch_is_reported_only_to_users_who_may_see_it() {
     let ((mut broker, guest), transfer) = (single(), Transfer::new("a"));
     let anna = guest.new_user("anna", "management", Some(".*"));
     let problems = |api: &Api| column(&api.get("/api/understudy/cluster")["problems"], "reason");

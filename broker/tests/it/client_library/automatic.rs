@@ -188,7 +188,7 @@ fn a_refused_step_is_reported_and_the_rest_is_recreated() {
 }
 
 #[test]
-fn the_listener_hears_that_recovery_has_failed() {
+fn the_listener_is_notified_when_recovery_fails() {
     let mut broker = Single::start();
     run(async {
         let brief = builder(&[broker.amqp()]).reconnect_timeout(std::time::Duration::from_millis(300));

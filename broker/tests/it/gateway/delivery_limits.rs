@@ -19,7 +19,7 @@ fn a_drain_keeps_messages_on_their_last_delivery() {
 }
 
 #[test]
-fn a_killed_gateway_keeps_them() {
+fn a_killed_gateway_keeps_messages_on_their_last_delivery() {
     let broker = Single::start();
     let gateway = Gateway::start(&[broker.amqp()], &["--session-timeout-ms=1000"]);
     let _holder = hold_last_deliveries(gateway.client());

@@ -122,7 +122,7 @@ fn clients_reach_their_virtual_hosts_while_other_sets_fail() {
         (0..3).for_each(|_| publish(address, "us", "routed").close());
         assert_eq!(take_all(address, "us"), ["routed"; 3]);
     }
-    // This gateway has heard of the first set only by its name.
+    // This gateway knows the first set only by its name.
     group.brokers("set-0").for_each(|broker| signal(broker, Signal::CONT));
     publish(late.address, "/", "first").close();
 }

@@ -1,4 +1,4 @@
-//! What must not end a session at a failover, and what must.
+//! The conditions under which a session survives a failover, and those that end it.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

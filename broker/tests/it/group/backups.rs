@@ -106,7 +106,7 @@ fn direct(group: &Group, first: SocketAddr) -> [String; 2] {
     [format!("--brokers={}", entries.join(",")), format!("--tls-dir={}", group.tls.path().display())]
 }
 
-/// Forwards connections until the test's process ends. What a client sends takes `latency`.
+/// Forwards connections until the test process exits. Data from the client is delayed by `latency`.
 fn forward(listener: TcpListener, to: SocketAddr, latency: Duration) {
     std::thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {

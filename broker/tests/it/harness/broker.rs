@@ -1,4 +1,4 @@
-//! One broker process: how it is started, what it says, how it is signalled and ended.
+//! One broker process: starting it, reading its log and metrics, signalling it and stopping it.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -16,13 +16,13 @@ use super::{Client, Places, await_some, await_true, free_ports, send_signal, wri
 /// An answer over HTTP takes microseconds, except from a process that is stopped.
 const HTTP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a failed test shows of a log.
+/// The number of log lines that a failed test prints.
 const LAST_LINES: usize = 40;
 
-/// Everything a broker is started with. Tests change what they are about.
+/// The startup settings of a broker. Each test overrides the ones it needs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// The build.
+    /// The broker executable.
     pub(crate) program: PathBuf,
     pub(crate) name: String,
     pub(crate) amqp: u16,
@@ -39,16 +39,16 @@ pub(crate) struct Settings {
     pub(crate) min_in_sync: usize,
     pub(crate) lease_duration_ms: u64,
     pub(crate) backup_timeout_ms: u64,
-    /// Low, so that whatever a test does its replicas are compared.
+    /// Short, so that the scrub compares the replicas in every test.
     pub(crate) scrub_interval_ms: u64,
-    /// The test is about states that differ: nowhere else may one be found.
+    /// Set by tests that expect divergence. It fails any other test.
     pub(crate) may_differ: bool,
     /// `None`: `--open-guest`.
     pub(crate) users_file: Option<PathBuf>,
-    /// No port without TLS.
+    /// Disables the plaintext AMQP listener.
     pub(crate) tls_only: bool,
     pub(crate) extra: Vec<String>,
-    /// Runs before the broker's own command line, and becomes it: a namespace to enter.
+    /// A wrapper command that executes the broker, for example to enter a namespace.
     pub(crate) through: Vec<String>,
 }
 
@@ -113,7 +113,7 @@ impl Settings {
         command
     }
 
-    /// The process, whatever becomes of it. Its log is appended to.
+    /// Spawns the process without waiting for it to be ready. Its output is appended to the log file.
     pub(crate) fn start(&self) -> Broker {
         let log = File::options().create(true).append(true).open(&self.log).unwrap();
         let mut command = self.command();
@@ -122,8 +122,7 @@ impl Settings {
         Broker { settings: self.clone(), child, ended: None }
     }
 
-    /// Starts a broker that cannot work, and returns the error that it ends with: the last line of its log, which must be
-    /// one line, and the exit code must say so too.
+    /// Starts a broker that must exit with a nonzero code. Returns the last line of its log, which must be an error.
     #[track_caller]
     pub(crate) fn fails(&self) -> String {
         let mut broker = self.start();
@@ -185,7 +184,7 @@ impl DerefMut for Single {
     }
 }
 
-/// A running process. Dropping it kills the process and looks whether it panicked.
+/// A running process. Dropping it kills the process and checks that it did not panic.
 #[derive(Debug)]
 pub(crate) struct Broker {
     pub(crate) settings: Settings,
@@ -232,7 +231,7 @@ impl Broker {
         await_true(&format!("{} is ready; its log:\n{}", self.settings.name, self.log()), || self.is_ready());
     }
 
-    /// One of its numbers for Prometheus.
+    /// Reads a Prometheus metric, named without the `understudy_` prefix.
     pub(crate) fn metric(&self, name: &str) -> Option<u64> {
         let text = self.http("/metrics")?;
         let line = text.lines().find_map(|line| line.strip_prefix(&format!("understudy_{name} ")))?;
@@ -246,11 +245,11 @@ impl Broker {
 
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a process id");
-        // It may have ended by itself; who expects otherwise sees it by what follows.
+        // The process may already have exited. If that is unexpected, the test's later checks fail.
         _ = send_signal(pid, signal);
     }
 
-    /// `kill -9`; it is gone on return.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::KILL);
         self.ended.get_or_insert(self.child.wait().unwrap());
@@ -288,7 +287,7 @@ impl Broker {
         })
     }
 
-    /// The same again, on what it left behind.
+    /// Kills the broker and starts it again on the same data.
     pub(crate) fn restart(&mut self) {
         self.kill();
         let child = self.settings.start();

@@ -1,5 +1,5 @@
-//! A small synchronous AMQP client over the protocol crate's client side. One call waits for one answer; what the broker
-//! sends meanwhile of its own accord (deliveries, confirms, returns, blocked) is kept until it is asked for.
+//! A small synchronous AMQP client built on the protocol crate. Each call waits for its reply. Asynchronous events
+//! (deliveries, confirms, returns, `connection.blocked`) are queued until the test asks for them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{ErrorKind, Read, Write};
@@ -21,7 +21,7 @@ const READ_BYTES: usize = 64 << 10;
 /// How long a read or a write blocks before the deadline and the heartbeat are checked again.
 const SOCKET_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// How the broker said no.
+/// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
     Channel {
@@ -29,7 +29,7 @@ pub(crate) enum Refused {
         text: String,
     },
     Connection(ClientEnd),
-    /// Neither yes nor no came in time.
+    /// No reply arrived before the timeout.
     NoAnswer,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Client {
     patience: Duration,
 }
 
-/// Tests use one channel, but for those about channels.
+/// The channel that tests use unless they need several.
 pub(crate) const CHANNEL: ChannelId = ChannelId(1);
 
 impl Client {
@@ -83,7 +83,7 @@ impl Client {
         Self::over_within(stream, config, patience)
     }
 
-    /// A new connection over TLS, or whatever it is.
+    /// Opens a connection over an existing stream, such as a TLS stream.
     pub(crate) fn over(stream: impl Stream + 'static, config: ClientConfig) -> Result<Self, ClientEnd> {
         Self::over_within(stream, config, PATIENCE)
     }
@@ -120,7 +120,7 @@ impl Client {
         }
     }
 
-    /// Without heartbeats: a test may look elsewhere for longer than a heartbeat lasts.
+    /// Disables heartbeats, because a test may leave the client unused for longer than the heartbeat timeout.
     #[track_caller]
     pub(crate) fn guest(to: SocketAddr) -> Self {
         let config = ClientConfig { heartbeat_seconds: 0, ..Default::default() };
@@ -220,7 +220,7 @@ impl Client {
         self
     }
 
-    /// A persistent message to a queue by its name; nothing is waited for.
+    /// Publishes a persistent message to a queue, without waiting for a confirm.
     pub(crate) fn publish(&mut self, queue: &str, body: impl Into<Bytes>) {
         self.publish_to("", queue, body);
     }
@@ -238,14 +238,14 @@ impl Client {
         self.await_channel_closed().code()
     }
 
-    /// In one write, and nothing is waited for.
+    /// Sends the publish and `connection.close` in one write, without waiting for a reply.
     pub(crate) fn publish_and_close(&mut self, queue: &str, body: impl Into<Bytes>) {
         self.put_publish("", queue, body);
         self.connection.close(self.started.elapsed(), "done");
         self.flush();
     }
 
-    /// To a queue that need not exist; nothing is waited for.
+    /// Publishes to a queue that need not exist, without waiting for a confirm.
     pub(crate) fn publish_mandatory(&mut self, queue: &str, body: impl Into<Bytes>) {
         self.put("", queue, true, body);
         self.flush();
@@ -258,13 +258,13 @@ impl Client {
         })
     }
 
-    /// To a queue; nothing is waited for.
+    /// Publishes to a queue with these properties, without waiting for a confirm.
     pub(crate) fn publish_as(&mut self, queue: &str, properties: BasicProperties, body: impl Into<Bytes>) {
         self.put_as("", queue, false, properties, body);
         self.flush();
     }
 
-    /// Anywhere; nothing is waited for.
+    /// Publishes to an exchange with these properties, without waiting for a confirm.
     pub(crate) fn publish_to_as(
         &mut self,
         exchange: &str,
@@ -328,7 +328,7 @@ impl Client {
         Ok(())
     }
 
-    /// Waits for one more confirm frame; `false` if none came until then, or the connection ended.
+    /// Waits for one more confirm frame. Returns `false` if the deadline passes or the connection ends first.
     pub(crate) fn await_confirm(&mut self, deadline: Instant) -> bool {
         let confirmed = self.take_until(deadline, |event| match event {
             ClientEvent::Method(_, Method::BasicAck(ack)) => Some(ack.clone()),
@@ -394,7 +394,7 @@ impl Client {
         self.flush();
     }
 
-    /// How many messages there were.
+    /// Returns the number of purged messages.
     pub(crate) fn purge(&mut self, queue: &str) -> Result<u32, Refused> {
         self.call(queue::Purge { queue: short(queue), ..Default::default() }).map(|answer| match answer {
             Method::QueuePurgeOk(ok) => ok.message_count,
@@ -402,7 +402,7 @@ impl Client {
         })
     }
 
-    /// How many messages there were.
+    /// Returns the number of deleted messages.
     pub(crate) fn delete(&mut self, queue: &str) -> Result<u32, Refused> {
         self.call(queue::Delete { queue: short(queue), ..Default::default() }).map(|answer| match answer {
             Method::QueueDeleteOk(ok) => ok.message_count,
@@ -410,7 +410,7 @@ impl Client {
         })
     }
 
-    /// The reason, once `connection.blocked` has come.
+    /// Waits for `connection.blocked` and returns its reason.
     #[track_caller]
     pub(crate) fn await_blocked(&mut self) -> String {
         let reason = self.take(|event| match event {
@@ -420,7 +420,7 @@ impl Client {
         reason.expect("connection.blocked")
     }
 
-    /// `connection.blocked` is among what has come.
+    /// Whether `connection.blocked` is among the queued events.
     pub(crate) fn has_been_blocked(&self) -> bool {
         self.kept.iter().any(|event| matches!(event, ClientEvent::Blocked { .. }))
     }
@@ -483,7 +483,7 @@ impl Client {
         }
     }
 
-    /// Writes what waits, reads what is there, keeps the events.
+    /// Writes pending output, reads available input and queues the resulting events.
     fn turn(&mut self) {
         self.flush();
         self.read();

@@ -13,13 +13,13 @@ pub(crate) struct Cluster {
     _places: Places,
 }
 
-/// What the Lease says, by names.
+/// The contents of the Lease, with replicas identified by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseSeen {
     pub(crate) holder: String,
     pub(crate) epoch: u64,
     pub(crate) in_sync: BTreeSet<String>,
-    /// The cluster's.
+    /// The cluster version.
     pub(crate) version: u64,
 }
 
@@ -123,7 +123,7 @@ impl Cluster {
         self.understudy(&["policy", "set", "far", "^far", r#"{"proxy-upstream":"up"}"#]).unwrap();
     }
 
-    /// Another broker than `old` is the primary.
+    /// Waits until a broker other than `old` is the primary.
     #[track_caller]
     pub(crate) fn await_other_primary(&self, old: usize) -> usize {
         await_some("another broker is the primary", || Some(self.primary()).filter(|primary| *primary != old))
@@ -137,7 +137,7 @@ impl Cluster {
         (old, self.await_other_primary(old))
     }
 
-    /// The Lease's set is exactly these.
+    /// Waits until the in-sync set in the Lease is exactly `members`.
     #[track_caller]
     pub(crate) fn await_set(&self, members: &[usize]) {
         let expected: BTreeSet<_> = members.iter().map(|at| self.name(*at)).collect();

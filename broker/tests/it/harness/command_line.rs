@@ -1,4 +1,5 @@
-//! `understudy`, the command line, on a cluster of a test: as if an `understudy dev` had left its directory there.
+//! Runs the `understudy` command line against a test cluster, by writing the `cluster.json` that `understudy dev`
+//! would.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -9,12 +10,12 @@ use serde_json::json;
 use super::{Cluster, loopback};
 
 impl Cluster {
-    /// What it prints, or how it says no.
+    /// Returns the command's output, followed by its error output if it fails.
     pub(crate) fn understudy(&self, arguments: &[&str]) -> Result<String, String> {
         self.understudy_with(arguments, "")
     }
 
-    /// The same with something on its standard input.
+    /// Also writes `input` to the command's standard input.
     pub(crate) fn understudy_with(&self, arguments: &[&str], input: &str) -> Result<String, String> {
         let dir = self.root.path();
         let brokers = self.brokers.iter().map(|broker| {
@@ -58,7 +59,7 @@ pub(crate) fn program(name: &str) -> PathBuf {
 
 pub(super) fn run(command: &mut Command, input: &str) -> Result<String, String> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // One that needs nothing may have ended by then.
+    // A command that reads no input may already have exited.
     _ = child.stdin.take().unwrap().write_all(input.as_bytes());
     let output = child.wait_with_output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -1,4 +1,4 @@
-//! What the operator and the command line ask of a broker: its `Control` service, one call at a time.
+//! Calls to a broker's `Control` service, as the operator and the command line make them.
 
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use understudy_proto as wire;
@@ -9,12 +9,13 @@ use understudy_proto::hibernation_client::HibernationClient;
 use super::{Broker, PATIENCE, await_true, loopback};
 
 impl Broker {
-    /// Asks it to give its role to `to`, or to whoever is furthest; the new primary and its epoch, or how it said no.
+    /// Requests a switchover to `to`, or to the most up-to-date backup if `to` is empty. Returns the new primary and
+    /// its epoch, or the error message.
     pub(crate) fn hand_over(&self, epoch: u64, to: &str) -> Result<(String, u64), String> {
         self.ask_to_hand_over(wire::HandOverRequest { epoch, to: to.to_owned(), goes_away: false })
     }
 
-    /// The same to one that is taken away next.
+    /// Requests a switchover from a primary that is about to be stopped.
     pub(crate) fn hand_over_and_go(&self, epoch: u64, to: &str) -> Result<(String, u64), String> {
         self.ask_to_hand_over(wire::HandOverRequest { epoch, to: to.to_owned(), goes_away: true })
     }
@@ -33,7 +34,7 @@ impl Broker {
         });
     }
 
-    /// Keeps it out, or lets it in again: its process ends.
+    /// Fences or unfences the broker. A change makes its process exit.
     pub(crate) fn fence(&self, fenced: bool) {
         self.control(async |mut control| control.fence(wire::FenceRequest { fenced }).await).unwrap();
     }
@@ -60,7 +61,7 @@ impl Broker {
         }
     }
 
-    /// What it says of itself now.
+    /// The broker's current status.
     pub(crate) fn status(&self) -> Result<wire::Status, tonic::Status> {
         self.control(async |mut control| {
             let mut stream = control.watch(wire::WatchRequest { interval_ms: 0 }).await?;

@@ -1,8 +1,7 @@
-//! The ledger: a publisher and a consumer that go on through failovers, and what each of them knows for certain.
+//! The ledger: a publisher and a consumer that continue through failovers and record the outcome of each message.
 //!
-//! Every number is published once and never again, whatever became of its confirm. So a number that comes out of the queue
-//! twice without having been handed to a consumer before was doubled by the brokers, and a confirmed one that does not come
-//! out was lost by them.
+//! Each number is published exactly once, whether or not it is confirmed. So a number that appears twice, other than as
+//! a redelivery, was duplicated by the brokers, and a confirmed number that never appears was lost by them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,42 +15,42 @@ use understudy_protocol::{ClientConfig, Delivery};
 
 use super::{Client, LOOK_AGAIN, PATIENCE, short};
 
-/// Publishes that wait for their confirms.
+/// The maximum number of unconfirmed publishes.
 const WINDOW: usize = 64;
 
 /// Bytes of a large message.
 const LARGE: usize = 12 << 10;
 
-/// A client that gets no answer for so long tries the next broker.
+/// A client that gets no answer within this time tries the next broker.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// A publisher at work on a thread of its own.
+/// A publisher that runs on its own thread.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     confirms: Arc<AtomicU64>,
     thread: JoinHandle<Published>,
 }
 
-/// What a publisher knows in the end.
+/// The results of a stopped publisher.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
     pub(crate) confirmed: BTreeSet<u64>,
     /// Sent, and the connection ended before the answer.
     pub(crate) uncertain: BTreeSet<u64>,
-    /// How each connection ended that the brokers closed.
+    /// The reason for each connection that the brokers closed.
     pub(crate) closed: Vec<String>,
     /// The longest time between two confirms.
     pub(crate) gap: Duration,
 }
 
 impl Load {
-    /// Publishes to `queue` (durable, declared here) until it is told to stop, with whichever broker answers; as fast as
-    /// confirms come.
+    /// Declares the durable `queue` and publishes to it until stopped, through any broker that answers and as fast as
+    /// confirms allow.
     pub(crate) fn start(brokers: Vec<SocketAddr>, queue: &str) -> Self {
         Self::begin(brokers, queue, Duration::ZERO)
     }
 
-    /// The same, but no faster than so many messages a second.
+    /// Like `start`, but limited to `per_second` messages a second.
     pub(crate) fn paced(brokers: Vec<SocketAddr>, queue: &str, per_second: u32) -> Self {
         Self::begin(brokers, queue, Duration::from_secs(1) / per_second)
     }
@@ -121,14 +120,14 @@ fn publish(
                 last_confirm = Instant::now();
                 confirms.fetch_add((before - client.unconfirmed().len()) as u64, Ordering::Relaxed);
             } else if full && client.ended().is_none() {
-                break; // frozen, perhaps: the next broker
+                break; // the broker may be frozen, so try the next one
             }
         }
-        while client.await_confirm(Instant::now()) {} // that came with the end
+        while client.await_confirm(Instant::now()) {} // confirms that arrived just before the close
         if let Some(end) = client.ended() {
             published.closed.push(end.to_string());
         }
-        // The first number of this connection was its publish 1.
+        // Publish sequence numbers start at 1 on each connection.
         let (confirmed, uncertain): (BTreeSet<_>, BTreeSet<_>) =
             (first..next).partition(|number| !client.unconfirmed().contains(&(number - first + 1)));
         published.confirmed.extend(confirmed);
@@ -137,7 +136,7 @@ fn publish(
     published
 }
 
-/// The number, and now and then a large message.
+/// The number as text. Every eighth body is padded to make a large message.
 fn body_of(number: u64) -> String {
     let padding = if number.is_multiple_of(8) { LARGE } else { 0 };
     format!("{number}{}", " ".repeat(padding))
@@ -150,7 +149,7 @@ fn connect(to: SocketAddr, queue: &str) -> Option<Client> {
 }
 
 impl Published {
-    /// Every confirmed number is among those `seen`, and nothing is that was never sent.
+    /// Checks that `seen` contains every confirmed number, and no number that was never sent.
     #[track_caller]
     pub(crate) fn check(&self, seen: &BTreeSet<u64>) {
         let lost: Vec<_> = self.confirmed.difference(seen).collect();
@@ -161,7 +160,7 @@ impl Published {
     }
 }
 
-/// Takes everything out of a queue that nobody else uses, acknowledged; each number may be there once.
+/// Consumes and acknowledges all messages of a queue that no other client uses. Fails on a duplicate number.
 #[track_caller]
 pub(crate) fn drain_numbers(client: &mut Client, queue: &str) -> BTreeSet<u64> {
     let passive = || Declare { queue: short(queue), passive: true, ..Default::default() };
@@ -184,20 +183,20 @@ pub(crate) fn drain_numbers(client: &mut Client, queue: &str) -> BTreeSet<u64> {
     seen
 }
 
-/// Behind a number there may be blanks, to make a message large.
+/// Ignores the spaces that pad large messages.
 pub(crate) fn number_of(delivery: &Delivery) -> u64 {
     let text = String::from_utf8(delivery.body.to_contiguous().to_vec()).expect("a number");
     text.trim_end().parse().expect("a number")
 }
 
-/// A consumer at work on a thread of its own.
+/// A consumer that runs on its own thread.
 pub(crate) struct Consumer {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<BTreeMap<u64, u32>>,
 }
 
 impl Consumer {
-    /// Takes and acknowledges until it is told to stop. A number that was handed out before must be marked as redelivered.
+    /// Consumes and acknowledges until stopped. A number that was delivered before must be marked as redelivered.
     pub(crate) fn start(brokers: Vec<SocketAddr>, queue: &str) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (stopped, queue) = (stop.clone(), queue.to_owned());
@@ -205,7 +204,7 @@ impl Consumer {
         Self { stop, thread }
     }
 
-    /// How often each number was handed out.
+    /// Returns how often each number was delivered.
     pub(crate) fn stop(self) -> BTreeMap<u64, u32> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the consumer ends well")

@@ -1,5 +1,5 @@
-//! What the tests stand on: real broker processes with their ports, certificates and directories, a small AMQP client, and
-//! waiting for conditions. Everything that is started ends with the test, however it ends.
+//! The test harness: real broker processes with their ports, certificates and directories, a small AMQP client, and
+//! polling helpers. Everything that a test starts is stopped when it ends, even if it fails.
 
 mod broker;
 mod bucket;
@@ -37,13 +37,13 @@ pub(crate) use small_disk::SmallDisk;
 pub(crate) use tls::Stream;
 pub(crate) use understudy_testkit::write_certificates;
 
-/// Every wait ends within this, well or badly. Far above what anything here takes, for machines that are busy.
+/// The timeout of every wait. It is far longer than any step normally takes, to allow for busy machines.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Between two looks at a condition.
+/// The polling interval.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// Looks until there is something to see.
+/// Polls `look` until it returns `Some`.
 #[track_caller]
 pub(crate) fn await_some<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;

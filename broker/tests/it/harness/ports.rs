@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 const RANGE: Range<u16> = 12_000..30_000;
 
-/// Handed out in this process already.
+/// The ports that this process has already allocated.
 static GIVEN: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
 
 pub(crate) fn free_ports<const N: usize>() -> [u16; N] {

@@ -13,7 +13,7 @@ pub(crate) const HEARTBEAT: u8 = 8;
 
 const END_OCTET: u8 = 0xce;
 
-/// How a broker let go of a client.
+/// How the broker closed a channel or connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Closed {
@@ -21,7 +21,7 @@ pub(crate) enum Answer {
         code: u16,
         text: String,
     },
-    /// The socket, without a word.
+    /// The socket was closed without a close method.
     Dropped,
 }
 
@@ -57,16 +57,16 @@ impl Raw {
     }
 
     pub(crate) fn send(&mut self, octets: &[u8]) {
-        // A broker that has closed the socket already is what some tests are about.
+        // Some tests expect that the broker has already closed the socket.
         _ = self.stream.write_all(octets);
     }
 
-    /// The same, where the broker must still listen.
+    /// Like `send`, but panics if the write fails.
     pub(crate) fn send_to_listener(&mut self, octets: &[u8]) {
         self.stream.write_all(octets).expect("the broker listens");
     }
 
-    /// Nothing more will be sent.
+    /// Shuts down the sending side of the socket.
     pub(crate) fn hang_up(&mut self) {
         self.stream.hang_up();
     }
@@ -81,7 +81,7 @@ impl Raw {
         }
     }
 
-    /// The broker's first word, right at the beginning.
+    /// Reads `connection.start`, which must be the broker's first method.
     pub(crate) fn start(&mut self) -> connection::Start {
         match self.next_method() {
             Some((0, Method::ConnectionStart(start))) => start,
@@ -92,11 +92,11 @@ impl Raw {
     /// All octets until the broker closes the socket.
     pub(crate) fn rest(&mut self) -> Vec<u8> {
         let mut octets = Vec::new();
-        _ = self.stream.read_to_end(&mut octets); // a reset is an end too
+        _ = self.stream.read_to_end(&mut octets); // a reset also counts as a close
         octets
     }
 
-    /// Reads on to the broker's close of a channel or of the connection.
+    /// Reads until the broker closes a channel or the connection.
     pub(crate) fn close(&mut self) -> Answer {
         loop {
             match self.next_method() {
@@ -112,7 +112,7 @@ impl Raw {
         }
     }
 
-    /// Reads on until so many methods of the kind have come; returns those.
+    /// Reads until `count` matching methods have arrived, and returns them.
     pub(crate) fn methods_until(&mut self, count: usize, is_wanted: impl Fn(&Method) -> bool) -> Vec<Method> {
         let mut found = Vec::new();
         while found.len() < count {

@@ -1,5 +1,5 @@
-//! A stand-in for a replica's address that takes connections and says nothing, as the system does for a process that hangs;
-//! until it is opened: then it passes on those that come. A slow one passes on all of them, each after a while.
+//! A TCP proxy in front of a replica. It accepts connections and never answers, as the kernel does for a hung process.
+//! Once opened, it forwards new connections. The slow variant forwards every connection after a delay.
 
 use std::io::copy;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -25,7 +25,7 @@ impl SilentDoor {
         Self::new(to, SILENT, Duration::ZERO)
     }
 
-    /// As a replica to whom thousands come at once: each has its turn `after` so long.
+    /// Simulates a replica with thousands of simultaneous connection attempts: each one is delayed by `after`.
     pub(crate) fn slow_before(to: SocketAddr, after: Duration) -> Self {
         Self::new(to, OPEN, after)
     }
@@ -56,14 +56,14 @@ impl SilentDoor {
     }
 }
 
-/// Both ways, until one side has ended.
+/// Forwards in both directions until either side closes.
 fn pass_on(near: TcpStream, to: SocketAddr) {
     let Ok(far) = TcpStream::connect(to) else { return };
     for (mut from, mut into) in
         [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far.try_clone().unwrap(), near.try_clone().unwrap())]
     {
         std::thread::spawn(move || {
-            _ = copy(&mut from, &mut into); // a reset is an end too
+            _ = copy(&mut from, &mut into); // a reset also counts as a close
             _ = from.shutdown(Shutdown::Both);
             _ = into.shutdown(Shutdown::Both);
         });
@@ -73,7 +73,7 @@ fn pass_on(near: TcpStream, to: SocketAddr) {
 impl Drop for SilentDoor {
     fn drop(&mut self) {
         self.state.store(GONE, Ordering::Release);
-        _ = TcpStream::connect(loopback(self.port)); // wakes it
+        _ = TcpStream::connect(loopback(self.port)); // wakes the accepting thread
         _ = self.thread.take().map(JoinHandle::join);
     }
 }

@@ -43,7 +43,7 @@ impl SmallDisk {
         Err(std::io::Error::other(output.trim()))
     }
 
-    /// What a command must be run through to see the disk.
+    /// The wrapper command that runs a program in the disk's namespace.
     pub(crate) fn enter(&self) -> Vec<String> {
         let target = format!("--target={}", self.holder.id());
         ["nsenter", &target, "--user", "--mount", "--preserve-credentials"].map(String::from).into()
@@ -55,7 +55,7 @@ impl SmallDisk {
         self.run(&["mount", "--options-mode=ignore", "-o", &options, &at.display().to_string()]);
     }
 
-    /// Somebody else's file, all zeros, of that size: none if it is 0.
+    /// Takes up space with a file of zeros. A size of 0 removes the file.
     pub(crate) fn put_file(&self, path: &Path, megabytes: u32) {
         let path = path.display().to_string();
         if megabytes == 0 {

@@ -1,4 +1,4 @@
-//! TLS as a client has it, and the certificates of both sides.
+//! The client side of TLS, and the certificates of both sides.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -15,11 +15,11 @@ pub(crate) use understudy_testkit::{Authority, Pair};
 
 use super::{Settings, free_ports, loopback};
 
-/// What a client reads from and writes to.
+/// A client's transport: plain TCP or TLS.
 pub(crate) trait Stream: Read + Write + Send {
     fn socket(&self) -> &TcpStream;
 
-    /// Nothing more will be sent.
+    /// Shuts down the sending side of the socket.
     fn hang_up(&mut self) {
         _ = self.socket().shutdown(Shutdown::Write);
     }
@@ -39,14 +39,14 @@ impl Stream for Encrypted {
     }
 }
 
-/// A broker's files for clients, and its port for TLS.
+/// The certificate directory and the address of a broker's AMQPS listener.
 pub(crate) struct Amqps {
     directory: PathBuf,
     pub(crate) address: SocketAddr,
 }
 
 impl Amqps {
-    /// Gives a broker what it needs; it asks clients for certificates of `authority`.
+    /// Configures a broker's AMQPS listener, with `authority` as the CA for client certificates.
     pub(crate) fn give(settings: &mut Settings, directory: PathBuf, authority: &Authority, pair: &Pair) -> Self {
         std::fs::create_dir_all(&directory).unwrap();
         let [port] = free_ports();
@@ -86,7 +86,7 @@ pub(crate) fn of_version_1(pair: Pair) -> Pair {
     Pair { certificate, ..pair }
 }
 
-/// Trusts `authority`, and shows `pair` if it is given; the handshake is done on return.
+/// Trusts `authority` and presents `pair`, if given, as the client certificate. Returns after the handshake.
 pub(crate) fn connect_tls(to: SocketAddr, authority: &Authority, pair: Option<&Pair>) -> std::io::Result<Encrypted> {
     connect_tls_by(to, authority, pair, rustls::DEFAULT_VERSIONS)
 }

@@ -1,5 +1,5 @@
-//! The parts of large messages in the log: how long they stay, and that they go; uploads that are cut off, or on their way while
-//! replicas come and go; damage.
+//! The parts of large messages in the log: retention and deletion, interrupted uploads, uploads during a resync, and
+//! damage.
 
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::storage::disk_use;
 /// Less than a part, so that each has a segment for itself, and checkpoints come often.
 const SEGMENT_BYTES: u64 = 256 << 10;
 
-/// What is left of a directory once nothing in it lives, at most: a few segments, and the checkpoint.
+/// The maximum size of a data directory without live messages: a few segments and the checkpoint.
 const LITTLE_BYTES: u64 = 4 << 20;
 
 fn small(settings: &mut Settings) {
@@ -25,7 +25,7 @@ fn small(settings: &mut Settings) {
     options.iter().for_each(|(option, value)| settings.extra.push(format!("{option}={value}")));
 }
 
-/// Small messages come and go until `done`.
+/// Publishes and consumes small messages until `done` returns true.
 #[track_caller]
 fn pass_traffic_until(cluster: &Cluster, what: &str, mut done: impl FnMut() -> bool) {
     let mut client = cluster.client().publishing_to("traffic");
@@ -43,7 +43,7 @@ fn await_little_disk(cluster: &Cluster) {
 }
 
 #[test]
-fn parts_stay_for_a_client_that_reads_slowly_and_go_when_it_has_them() {
+fn parts_are_kept_until_a_slow_client_has_read_them() {
     let cluster = Cluster::start_with(small);
     let primary = cluster.primary();
     let mut client = cluster.client().publishing_to("large");
@@ -67,7 +67,7 @@ fn parts_stay_for_a_client_that_reads_slowly_and_go_when_it_has_them() {
     await_little_disk(&cluster);
 }
 
-/// Part of a message of `size` octets: its beginning.
+/// Sends `body` as the beginning of a message of `size` octets.
 fn begin_upload(cluster: &Cluster, body: &[u8], size: usize) -> Raw {
     let mut raw = Raw::connect(cluster.brokers[cluster.primary()].amqp());
     let publish = method(1, basic::Publish { routing_key: short("large"), ..Default::default() });
@@ -80,7 +80,7 @@ fn go_on(raw: &mut Raw, body: &[u8]) {
     body.chunks(100_000).for_each(|piece| raw.send(&frame(BODY, 1, piece)));
 }
 
-/// The primary has written so many bytes.
+/// Waits until the primary's data directory holds at least `bytes`.
 #[track_caller]
 fn await_written(cluster: &Cluster, bytes: u64) {
     let data = &cluster.brokers[cluster.primary()].settings.data;
@@ -107,17 +107,17 @@ fn small_messages_are_confirmed_between_the_parts_of_large_ones() {
 }
 
 #[test]
-fn an_upload_that_is_cut_off_leaves_nothing() {
+fn an_interrupted_upload_leaves_no_parts_on_disk() {
     let mut cluster = Cluster::start_with(small);
     let body = large(10, 1);
-    // By its client.
+    // The client disconnects.
     let mut client = cluster.client();
     client.declare("large").unwrap();
     let raw = begin_upload(&cluster, &body[..9_000_000], body.len());
     await_written(&cluster, 8 << 20);
     drop(raw);
     await_little_disk(&cluster);
-    // By its primary's death.
+    // The primary is killed.
     let raw = begin_upload(&cluster, &body[..9_000_000], body.len());
     await_written(&cluster, 8 << 20);
     let (primary, _) = cluster.fail_over();
@@ -129,7 +129,7 @@ fn an_upload_that_is_cut_off_leaves_nothing() {
 }
 
 #[test]
-fn an_upload_goes_on_while_a_backup_starts_over_and_is_whole_there() {
+fn a_backup_that_resyncs_during_an_upload_gets_the_whole_message() {
     let mut cluster = Cluster::start_with(small);
     let body = large(20, 1);
     let mut client = cluster.client();
@@ -142,7 +142,7 @@ fn an_upload_goes_on_while_a_backup_starts_over_and_is_whole_there() {
     assert!(cluster.brokers[backup].log().contains("resume=Base"), "{}", cluster.brokers[backup].log());
     go_on(&mut raw, &body[11_000_000..]);
     await_true("it is in its queue", || client.declare("large").unwrap().message_count == 1);
-    // Some checkpoints move the parts, on the replica that got them with its base, too.
+    // Let a few checkpoints move the parts, including on the replica that received them with its snapshot.
     let checkpoints = |cluster: &Cluster| cluster.brokers[backup].metric("checkpoints_total").unwrap();
     let goal = checkpoints(&cluster) + 2;
     pass_traffic_until(&cluster, "checkpoints", || checkpoints(&cluster) >= goal);
@@ -173,7 +173,7 @@ fn damage(data: &Path, begin: &[u8]) {
 }
 
 #[test]
-fn a_primary_that_cannot_read_a_part_gives_up_its_role_and_another_serves_the_message_whole() {
+fn a_primary_with_a_damaged_part_exits_and_its_successor_delivers_the_message() {
     let mut cluster = Cluster::start_with(patient);
     let body = large(8, 1);
     let mut client = cluster.client().publishing_to("large");

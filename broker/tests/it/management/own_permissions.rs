@@ -1,4 +1,4 @@
-//! What a user is told about its own permissions.
+//! The report of a user's own permissions.
 
 use serde_json::{Value, json};
 

@@ -16,7 +16,7 @@ fn change(api: &Api, epoch: u64) -> Value {
 }
 
 #[test]
-fn a_failing_shovel_is_a_problem_for_those_who_see_its_virtual_host() {
+fn a_failing_shovel_is_reported_only_to_users_who_see_its_virtual_host() {
     let (broker, guest) = single();
     let (member, other) = (guest.new_user("anna", "management", Some(".*")), guest.new_user("ben", "management", None));
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,4 +1,4 @@
-//! What a user can no longer do, and who is named for a change.
+//! The effect of revoked permissions, and the user that is logged for a change.
 
 use serde_json::{Value, json};
 use understudy_protocol::ClientConfig;

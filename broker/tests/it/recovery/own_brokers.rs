@@ -34,7 +34,7 @@ fn a_standby_is_promoted_through_its_address() {
 }
 
 #[test]
-fn a_restored_broker_says_that_the_old_lease_is_in_its_way() {
+fn a_restored_broker_reports_that_the_old_lease_must_be_deleted() {
     let mut broker = Single::start();
     fill(broker.client(), 5);
     let (Settings { data, lease, .. }, file) = (broker.settings.clone(), broker.root.path().join("backup"));

@@ -1,5 +1,5 @@
-//! Backlogs of many times the memory budget: every message comes, whole and in order, while others are published, and while
-//! primaries die.
+//! Backlogs of many times the memory budget. Every message arrives intact and in order, also during further publishes
+//! and failovers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,17 +18,17 @@ use crate::harness::{Broker, Client, Cluster, LOOK_AGAIN, Load, PATIENCE, Single
 const QUEUES: u64 = 5;
 const BACKLOG_BYTES: u64 = 40 << 20;
 
-/// Publishes that wait for their confirms.
+/// The maximum number of unconfirmed publishes.
 const WINDOW: usize = 200;
 
-/// Above any number of messages in one queue: each message's number says its queue and its place there.
+/// More than any queue holds, so that a message's number encodes both its queue and its position.
 const PER_QUEUE: u64 = 1 << 32;
 
 fn name(queue: u64) -> String {
     format!("backlog-{queue}")
 }
 
-/// Where the numbers end that carry so many bytes, all queues together.
+/// The position at which the messages starting at `from` add up to `bytes` over all queues.
 fn end_of(from: u64, bytes: u64) -> u64 {
     let weight = |place: u64| (0..QUEUES).map(move |queue| size_of_body(queue * PER_QUEUE + place) as u64);
     let mut sum = 0;
@@ -40,7 +40,7 @@ fn end_of(from: u64, bytes: u64) -> u64 {
     (from..).find(|place| !lighter(place)).expect("every message weighs something")
 }
 
-/// To all queues in turn.
+/// Publishes to all queues in turn.
 fn publish(client: &mut Client, places: Range<u64>) {
     for place in places {
         for queue in 0..QUEUES {
@@ -53,7 +53,7 @@ fn publish(client: &mut Client, places: Range<u64>) {
     client.await_confirms().unwrap();
 }
 
-/// Returns where the numbers of each queue end.
+/// Returns the number of messages in each queue.
 fn fill(broker: &Broker) -> u64 {
     let mut client = Client::guest(broker.amqp());
     (0..QUEUES).for_each(|queue| _ = client.declare(&name(queue)).unwrap());
@@ -73,7 +73,7 @@ enum How {
     Get,
 }
 
-/// Takes all messages of a queue, up to number `end`, and holds each against what must come next.
+/// Consumes the first `end` messages of a queue and checks their order.
 fn take_in_order(to: SocketAddr, queue: u64, how: How, end: u64) {
     let mut client = Client::guest(to);
     match how {
@@ -109,7 +109,7 @@ fn take_in_order(to: SocketAddr, queue: u64, how: How, end: u64) {
 }
 
 #[test]
-fn a_backlog_of_many_times_the_budget_comes_whole_and_in_order_whoever_asks_while_others_publish() {
+fn a_backlog_above_the_budget_reaches_every_kind_of_consumer_intact_and_in_order() {
     let broker = Single::start_with(small);
     let end = fill(&broker);
     let last = end_of(end, BACKLOG_BYTES / 8);
@@ -129,18 +129,18 @@ fn a_backlog_of_many_times_the_budget_comes_whole_and_in_order_whoever_asks_whil
     broker.await_metric("message_resident_bytes", 0);
 }
 
-/// Takes and acknowledges a queue's messages through failovers, on a thread of its own.
+/// Consumes and acknowledges a queue's messages through failovers, on its own thread.
 struct Drainer {
     stop: Arc<AtomicBool>,
-    /// How often each place was handed out.
+    /// Returns how often each position was delivered.
     thread: JoinHandle<BTreeMap<u64, u32>>,
 }
 
-/// A client that gets no answer for so long tries the next broker.
+/// A client that gets no answer within this time tries the next broker.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 impl Drainer {
-    /// `prefetch` bounds what is handed out twice after a failover, and how far the queue is drained in one.
+    /// `prefetch` limits the redeliveries after a failover, and how far the queue drains during one.
     fn start(doors: Vec<SocketAddr>, queue: u64, prefetch: u16, taken: Arc<AtomicU64>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
@@ -161,7 +161,7 @@ impl Drainer {
     }
 }
 
-/// Until the connection ends, or is silent.
+/// Consumes until the connection ends or goes silent.
 fn drain(mut client: Client, queue: u64, stop: &AtomicBool, taken: &AtomicU64, seen: &mut BTreeMap<u64, u32>) {
     let mut before = None;
     let mut last = Instant::now();
@@ -169,7 +169,7 @@ fn drain(mut client: Client, queue: u64, stop: &AtomicBool, taken: &AtomicU64, s
         let Some(delivery) = client.next_delivery(Instant::now() + LOOK_AGAIN) else { continue };
         last = Instant::now();
         let place = number_of(&delivery.body) - queue * PER_QUEUE;
-        // One consumer that gives nothing back: whatever came on another connection, on this one it only ascends.
+        // The only consumer requeues nothing, so positions always ascend within one connection.
         assert!(before < Some(place), "{place} of queue {queue} came after {before:?}");
         before = Some(place);
         let times = seen.entry(place).or_insert(0);
@@ -184,7 +184,7 @@ fn drain(mut client: Client, queue: u64, stop: &AtomicBool, taken: &AtomicU64, s
 }
 
 #[test]
-fn primaries_that_die_while_a_backlog_is_drained_lose_nothing_of_it() {
+fn failovers_while_a_backlog_is_drained_lose_no_message() {
     const KILLS: u64 = 3;
     let mut cluster = Cluster::start_with(small);
     let end = fill(&cluster.brokers[cluster.primary()]);
@@ -214,7 +214,7 @@ fn primaries_that_die_while_a_backlog_is_drained_lose_nothing_of_it() {
         assert!(seen.keys().copied().eq(0..end), "{} of the {end} of queue {queue} came", seen.len());
         let twice = seen.values().filter(|times| **times > 1).count();
         eprintln!("queue {queue}: {twice} of {end} were handed out more than once");
-        // Nothing is handed out again that had been acknowledged when it was drained for good.
+        // No acknowledged message is requeued when the consumer stops.
         assert_eq!(client.declare(&name(queue)).unwrap().message_count, 0, "some of queue {queue} came back");
     }
     published.check(&drain_numbers(&mut client, "work"));

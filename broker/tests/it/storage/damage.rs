@@ -1,5 +1,5 @@
-//! A byte of an old segment that has changed on the disk: nothing wrong is ever handed out, the next replica has it whole, and
-//! the damaged one is repaired from it.
+//! A corrupt byte in an old segment. No corrupt message is delivered, another replica serves the intact copy, and the
+//! damaged replica is repaired from it.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, await_true};
 const MESSAGES: u64 = 200;
 const DAMAGED: u64 = 60;
 
-/// Changes one byte in the middle of this message's body, and says in which file.
+/// Changes one byte in the middle of this message's body, and returns the file's path.
 fn damage(data: &Path, number: u64) -> PathBuf {
     let body = body(number);
     let (begin, middle) = (&body[..32], body.len() as u64 / 2);
@@ -31,7 +31,7 @@ fn damage(data: &Path, number: u64) -> PathBuf {
 }
 
 #[test]
-fn a_replica_that_cannot_read_a_message_gives_up_its_role_and_another_serves_it_whole() {
+fn a_primary_with_a_damaged_message_exits_and_its_successor_delivers_it() {
     let mut cluster = Cluster::start_with(small);
     let mut client = cluster.client();
     client.select_confirms();
@@ -81,7 +81,7 @@ fn a_replica_that_cannot_read_a_message_gives_up_its_role_and_another_serves_it_
     assert!(seen.iter().copied().eq(seen[0]..MESSAGES), "{seen:?}");
     drop(client);
 
-    // The damaged one does not count on its log any more: it leaves the set, fetches everything, and comes back whole.
+    // The damaged replica no longer trusts its log: it leaves the in-sync set and rejoins after a full resync.
     cluster.brokers[damaged].restart();
     cluster.await_all_in_sync();
     let log = cluster.brokers[damaged].log();
@@ -89,15 +89,15 @@ fn a_replica_that_cannot_read_a_message_gives_up_its_role_and_another_serves_it_
     assert!(segment.metadata().is_err(), "the damaged segment is gone");
 }
 
-/// As [`small`], but the log stays as it is written, and by its length it is never dearer than a base.
+/// Like [`small`], but without checkpoints, and the length of the log never makes a snapshot preferable.
 fn without_checkpoints(settings: &mut Settings) {
     let options =
         [("--segment-bytes", SEGMENT_BYTES), ("--memory-budget", BUDGET_BYTES), ("--resume-records", 1_000_000)];
     options.iter().for_each(|(option, value)| settings.extra.push(format!("{option}={value}")));
 }
 
-/// Has them all in "work", and `away` was killed before they were published; `then` is given the next primary. Returns who
-/// that is, with nothing of them in memory, and who was primary before and is dead.
+/// Kills `away`, fills the queue `work`, calls `then` with the remaining backup, and kills the primary. Returns the new
+/// primary, which has none of the messages in memory, and the killed one.
 fn published_while_away(cluster: &mut Cluster, away: usize, then: impl FnOnce(&Broker, &mut Client)) -> (usize, usize) {
     let old = cluster.primary();
     let heir = 3 - old - away;
@@ -117,9 +117,9 @@ fn published_while_away(cluster: &mut Cluster, away: usize, then: impl FnOnce(&B
     (heir, old)
 }
 
-/// It needs none of the messages that are behind the bad sector, and would ask for them again and again.
+/// The damaged records hold only consumed messages. Without a snapshot, the backup would request them forever.
 #[test]
-fn a_follower_that_lacks_what_the_primary_cannot_read_back_gets_a_base_instead() {
+fn a_backup_gets_a_snapshot_if_the_records_it_lacks_are_unreadable() {
     let mut cluster = Cluster::start_with(without_checkpoints);
     let [away, _] = cluster.backups();
     let (primary, other) = published_while_away(&mut cluster, away, |_, client| {
@@ -148,10 +148,10 @@ fn a_follower_that_lacks_what_the_primary_cannot_read_back_gets_a_base_instead()
 }
 
 #[test]
-fn a_primary_that_cannot_read_back_what_a_catch_up_needs_says_so_and_gives_way_to_a_member_that_can() {
+fn a_primary_with_unreadable_catch_up_data_exits_once_a_backup_can_take_over() {
     let mut cluster = Cluster::start_with(small);
     let [away, _] = cluster.backups();
-    // It can start again later: what it reads then begins behind them.
+    // The checkpoints let this replica restart later, because its replay then begins after the damaged message.
     let (damaged, other) = published_while_away(&mut cluster, away, |heir, client| {
         let checkpoints = || heir.metric("checkpoints_total").unwrap();
         let goal = checkpoints() + 2;
@@ -160,7 +160,7 @@ fn a_primary_that_cannot_read_back_what_a_catch_up_needs_says_so_and_gives_way_t
     cluster.await_set(&[damaged]);
     damage(&cluster.brokers[damaged].settings.data, DAMAGED);
 
-    // Nobody else has them: who is left serves what it can.
+    // No other running replica has the messages, so the damaged primary keeps serving.
     std::fs::remove_dir_all(&cluster.brokers[away].settings.data).unwrap();
     cluster.brokers[away].restart();
     let reads = |cluster: &Cluster| cluster.brokers[damaged].metric("unreadable_reads_total");

@@ -1,4 +1,4 @@
-//! What the log takes of the disk follows what lives, however slow one consumer is.
+//! Disk use follows the amount of live data, however slow one consumer is.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ const OLD_BYTES: usize = 100_000;
 const TRAFFIC_BYTES: u64 = 120 * SEGMENT_BYTES;
 const AT_A_TIME: u64 = 64;
 
-/// What a run may take while it lasts: the log grows on while a checkpoint is written, however long a busy disk takes.
+/// The limit on disk use during the run. The log keeps growing while a checkpoint is written, which can be slow on a
+/// busy disk.
 const WHILE_RUNNING: u64 = TRAFFIC_BYTES / 4;
 
-/// Looks at directories all the time, and remembers the most that each took.
+/// Polls directories and records the peak size of each.
 struct Sampler {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Vec<u64>>,
@@ -45,7 +46,7 @@ impl Sampler {
 }
 
 #[test]
-fn one_old_unacknowledged_message_keeps_no_log_alive_and_survives() {
+fn an_old_unacknowledged_message_survives_without_pinning_the_log() {
     let mut cluster = Cluster::start_with(|settings| {
         small(settings);
         patient(settings);
@@ -76,7 +77,7 @@ fn one_old_unacknowledged_message_keeps_no_log_alive_and_survives() {
         number += AT_A_TIME;
     }
 
-    // Nothing more comes, and it is so by itself. Live: the message, and as much again for what is around it.
+    // Disk use must shrink without further traffic. The bound allows twice the live message's size, to cover overhead.
     let retained = SEGMENT_BYTES;
     let bound = 2 * OLD_BYTES as u64 + 4 * SEGMENT_BYTES + retained;
     for data in &directories {

@@ -1,9 +1,9 @@
-//! Bodies that follow from a number, so that one which was cut, mixed up or damaged on its way through segments is seen.
+//! Bodies derived from a number, so that truncation, mix-ups and corruption in the segments are detected.
 
 use bytes::Bytes;
 use understudy_record::Body;
 
-/// Most bodies are of about 8 KiB: so many pass through a segment of 256 KiB that it holds some dozens.
+/// Bodies average about 8 KiB, so a segment of 256 KiB holds a few dozen.
 const SPREAD: u64 = 15_000;
 const LEAST: u64 = 500;
 
@@ -14,7 +14,7 @@ fn mixed(number: u64) -> u64 {
     (mixed ^ (mixed >> 31)).wrapping_mul(0x94d0_49bb_1331_11eb) ^ (mixed >> 29)
 }
 
-/// From this number on one body in a hundred is large: of several parts, each of which takes segments for itself.
+/// From this number on, one body in a hundred is large. It has several parts, which fill segments of their own.
 pub(super) const SOME_LARGE: u64 = 1 << 32;
 const LARGE: u64 = 1 << 20;
 
@@ -23,12 +23,12 @@ pub(super) fn size_of_body(number: u64) -> usize {
     (LEAST + mixed(number) % SPREAD + if large { LARGE + mixed(number) % LARGE } else { 0 }) as usize
 }
 
-/// Its size follows from its number too.
+/// The size is also derived from the number.
 pub(super) fn body(number: u64) -> Bytes {
     body_of_size(number, size_of_body(number))
 }
 
-/// The number, and words that follow from it.
+/// The number, followed by pseudo-random words that are seeded with it.
 pub(super) fn body_of_size(number: u64, size: usize) -> Bytes {
     let mut bytes = number.to_be_bytes().to_vec();
     bytes.reserve(size + WORD);

@@ -1,6 +1,6 @@
-//! Random work by several clients while random brokers die: everything that a client knows for certain about its queues
-//! holds. The seed is printed; `STORAGE_SEED` replays its choices (not the machine's timing), `STORAGE_SECONDS` makes it
-//! longer.
+//! Several clients run random operations while random brokers are killed. The queues must match each client's ledger.
+//! The seed is printed; `STORAGE_SEED` replays its choices (not the machine's timing), and `STORAGE_SECONDS` sets the
+//! duration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,40 +18,40 @@ use crate::harness::{CHANNEL, Client, Cluster, LOOK_AGAIN, Refused, await_true, 
 
 const SECONDS: u64 = 20;
 
-/// Even smaller than the other tests': many times everything in a second.
+/// Even smaller than in the other tests, so that each limit is reached many times a second.
 const OPTIONS: [&str; 5] = [
     "--segment-bytes=65536",
     "--checkpoint-bytes=65536",
     "--memory-budget=131072",
     "--resume-records=200",
-    // A client's commands end with its primary, so that an answer that did not come in time cannot come true later.
+    // Without proxying, a client's commands end with its primary, so an unanswered command cannot take effect later.
     "--backup-connections=refuse",
 ];
 
 const WORKERS: u64 = 3;
 const QUEUES: usize = 3;
 
-/// Messages of one step, at most.
+/// The maximum number of messages in one step.
 const BURST: u64 = 24;
 
-/// A queue's length from which on its worker rather takes than publishes.
+/// Above this queue length, a worker consumes instead of publishing.
 const LONG: usize = 400;
 
-/// What its only client knows of a queue.
+/// The expected state of a queue, kept by its only client.
 #[derive(Default)]
 struct Ledger {
     name: String,
-    /// Confirmed, and nobody has taken it.
+    /// Confirmed and not yet acknowledged.
     there: BTreeSet<u64>,
-    /// There, or not: its confirm was not seen, or whether its acknowledgement came through.
+    /// Possibly in the queue: the outcome of the publish or of the removal is unknown.
     perhaps: BTreeSet<u64>,
-    /// In this connection's hands.
+    /// Delivered on the current connection and not yet settled.
     held: BTreeMap<u64, DeliveryTag>,
-    /// Was in the hands of a connection whose end the broker need not have noticed yet.
+    /// Delivered on an earlier connection, whose end the broker may not have noticed yet.
     lingering: BTreeSet<u64>,
     /// Acknowledged on this connection, and nothing confirmed since.
     acknowledged: BTreeSet<u64>,
-    /// Handed out at some time.
+    /// Delivered at least once.
     seen: BTreeSet<u64>,
     redelivered: u64,
     /// The last deletion has not been followed by an answered declaration.
@@ -77,18 +77,17 @@ impl Ledger {
         self.acknowledged.insert(number);
     }
 
-    /// The connection is over.
     fn disconnect(&mut self) {
         self.lingering.extend(std::mem::take(&mut self.held).into_keys());
         self.perhaps.append(&mut self.acknowledged);
     }
 
-    /// It was to be emptied, and nobody said whether it was.
+    /// Records a purge or a deletion with an unknown outcome.
     fn perhaps_emptied(&mut self) {
         self.perhaps.append(&mut self.there);
     }
 
-    /// Purged. What is in somebody's hands stays. `count`: what the broker says there was.
+    /// Records a purge, which spares unacknowledged messages. `count` is the number that the broker reported.
     #[track_caller]
     fn purged(&mut self, count: u32) {
         let Self { there, perhaps, held, lingering, name, .. } = self;
@@ -115,10 +114,10 @@ struct Worker {
     fan: String,
     ledgers: Vec<Ledger>,
     next: u64,
-    /// On the present connection.
+    /// The number of publishes on the current connection.
     published: u64,
     confirmed: u64,
-    /// How often each kind of step went well.
+    /// How often each kind of step succeeded.
     done: BTreeMap<&'static str, u64>,
 }
 
@@ -192,7 +191,7 @@ impl Worker {
         outcome.map(|()| client)
     }
 
-    /// To one queue, or to all.
+    /// Publishes to one queue, or to all if `to` is `None`.
     fn publish(&mut self, client: &mut Client, to: Option<usize>) -> Result<(), Refused> {
         let count = self.random.random_range(1..=BURST);
         let numbers = self.next..self.next + count;
@@ -215,7 +214,7 @@ impl Worker {
             ledger.perhaps.extend(doubtful.iter().map(|(number, _)| number));
         }
         if !confirmed.is_empty() {
-            // What was acknowledged before stands before it in the log.
+            // Earlier acknowledgements precede the confirmed message in the log, so they are committed too.
             self.ledgers.iter_mut().for_each(|ledger| ledger.acknowledged.clear());
         }
         outcome
@@ -282,7 +281,7 @@ enum Failure {
     LoseDiskOfBackup,
 }
 
-/// None ends but by this test's hand.
+/// Checks that no broker has exited on its own.
 #[track_caller]
 fn expect_all_alive(cluster: &mut Cluster) {
     for broker in &mut cluster.brokers {
@@ -301,7 +300,7 @@ fn fail(cluster: &mut Cluster, failure: Failure, random: &mut StdRng) {
         Failure::KillOne => vec![first],
         Failure::KillTwo => vec![first, (first + 1) % 3],
         Failure::KillAll => vec![0, 1, 2],
-        // Survived by design only from a whole cluster.
+        // By design, the cluster is only sure to survive this if all replicas are in sync.
         Failure::LoseDiskOfBackup => {
             cluster.await_all_in_sync();
             expect_all_alive(cluster);
@@ -328,7 +327,7 @@ fn expect_what_is_known(client: &mut Client, ledger: &mut Ledger) {
             return client.open_channel(CHANNEL);
         }
     }
-    // What a broker has not noticed to be in no hands any more comes a little later.
+    // The messages of a closed connection are requeued only once the broker notices the close.
     await_true(&format!("{} is empty", ledger.name), || {
         while let Some(got) = client.get(&ledger.name, false) {
             let number = number_of(&got.body);
@@ -340,7 +339,7 @@ fn expect_what_is_known(client: &mut Client, ledger: &mut Ledger) {
 }
 
 #[test]
-fn random_work_among_random_deaths_is_as_its_clients_know_it() {
+fn queues_match_their_ledgers_after_random_operations_and_kills() {
     let setting = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let seed: u64 = setting("STORAGE_SEED").unwrap_or_else(|| rand::random_range(0..1_000_000));
     let duration = Duration::from_secs(setting("STORAGE_SECONDS").unwrap_or(SECONDS));

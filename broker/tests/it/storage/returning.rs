@@ -1,5 +1,5 @@
-//! A backup that comes back after checkpoints have let go of the log it lacks, or without anything: it fills itself, by the
-//! log or by a base, and is worth as much as any other then.
+//! A backup returns with an empty disk, or after checkpoints have deleted the log that it lacks. It catches up from the
+//! log or from a snapshot, and can then serve as the primary.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ fn publish(client: &mut Client, queue: &str, numbers: std::ops::Range<u64>) {
     client.await_confirms().unwrap();
 }
 
-/// Takes exactly these out of the queue, in order.
+/// Empties the queue and checks that it held exactly `numbers`, in order.
 #[track_caller]
 fn expect_all(client: &mut Client, queue: &str, numbers: impl IntoIterator<Item = u64>) {
     for number in numbers {
@@ -45,14 +45,14 @@ fn a_backup_that_lost_its_disk_gets_a_stored_backlog_and_serves_it_all() {
         client.declare(queue).unwrap();
         publish(&mut client, queue, 0..MESSAGES);
     }
-    // Gaps in it: what a base and checkpoints carry is not one range.
+    // Leave gaps, so that the messages in snapshots and checkpoints are not one contiguous range.
     let gone = |number: &u64| number % 3 == 1;
     let tags: Vec<_> = (0..MESSAGES).map(|_| client.get("two", false).expect("a message").delivery_tag).collect();
     (0..).zip(&tags).filter(|(number, _)| gone(number)).for_each(|(_, tag)| client.ack(*tag, false));
-    // What is confirmed stands behind them in the log.
+    // This publish follows the acknowledgements in the log, so its confirm covers them.
     publish(&mut client, "three", MESSAGES..MESSAGES + 1);
     client.close();
-    // The next primary has nothing of it in memory.
+    // The next primary has none of the backlog in memory.
     let (old, primary) = cluster.fail_over();
     cluster.brokers[old].restart();
     cluster.await_all_in_sync();
@@ -94,14 +94,14 @@ fn a_backup_that_lost_its_disk_gets_a_stored_backlog_and_serves_it_all() {
 
 /// Checkpoints every few messages, so that several are made while the backup lacks less than a segment.
 #[test]
-fn a_backup_that_was_away_for_some_checkpoints_comes_back_by_the_log_or_by_a_base() {
+fn a_backup_that_missed_checkpoints_catches_up_from_the_log_or_a_snapshot() {
     let often = CHECKPOINT_BYTES / 16;
     let mut cluster = Cluster::start_with(|settings| {
         settings.extra = [
             format!("--segment-bytes={SEGMENT_BYTES}"),
             format!("--checkpoint-bytes={often}"),
             format!("--memory-budget={BUDGET_BYTES}"),
-            // By its length a log is never dearer than a base here; only by what is left of it.
+            // The number of missing records never causes a snapshot here; only their deletion does.
             "--resume-records=1000000".to_owned(),
         ]
         .into();
@@ -113,7 +113,7 @@ fn a_backup_that_was_away_for_some_checkpoints_comes_back_by_the_log_or_by_a_bas
     client.declare("kept").unwrap();
     publish(&mut client, "kept", 0..100);
 
-    // Few bytes: the log before the checkpoints is still there.
+    // The backup misses little data, so the log before the checkpoints still exists.
     cluster.brokers[backup].kill();
     let before = cluster.brokers[primary].metric("checkpoints_total").unwrap();
     let mut number = 100;
@@ -127,7 +127,7 @@ fn a_backup_that_was_away_for_some_checkpoints_comes_back_by_the_log_or_by_a_bas
     let ways = resumptions(&cluster.brokers[backup]);
     assert!(ways.len() > 1 && ways.iter().all(|way| way == "After"), "it came back by {ways:?}");
 
-    // Many, and the primary is another one, which has never heard of it and keeps nothing for it.
+    // The backup misses much data. It has never connected to the new primary, which therefore retains no log for it.
     cluster.brokers[backup].kill();
     cluster.await_set(&[primary, other]);
     cluster.brokers[primary].terminate();

@@ -1,4 +1,4 @@
-//! What becomes of messages otherwise than by an acknowledgement, over checkpoints and a restart.
+//! Purges, deletions, requeues and messages in several queues, across checkpoints and restarts.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -20,7 +20,7 @@ fn checkpoints_pass(broker: &Broker, count: u64) {
     client.close();
 }
 
-/// Everything in the queue, taken out of it in order, each with its flag.
+/// Empties the queue and returns each message's number and redelivered flag, in order.
 #[track_caller]
 fn take_all(client: &mut Client, queue: &str) -> Vec<(u64, bool)> {
     let mut all = Vec::new();
@@ -42,14 +42,14 @@ fn client_of(broker: &Broker) -> Client {
 }
 
 #[test]
-fn what_was_purged_or_deleted_stays_gone_and_the_rest_stays() {
+fn purges_and_deletions_survive_checkpoints_and_restarts() {
     let mut broker = Single::start_with(small);
     let mut client = client_of(&broker);
     ["purged", "deleted", "anew"].iter().for_each(|queue| _ = client.declare(queue).unwrap());
     for queue in ["purged", "deleted", "anew"] {
         publish(&mut client, "", queue, 0..200);
     }
-    // Some of the purged queue's messages are with a consumer: those stay.
+    // Unacknowledged messages survive the purge.
     let held: Vec<_> = (0..3).map(|_| client.get("purged", false).expect("a message")).collect();
     checkpoints_pass(&broker, 2);
     assert_eq!(client.purge("purged").unwrap(), 197);
@@ -79,14 +79,14 @@ fn what_was_purged_or_deleted_stays_gone_and_the_rest_stays() {
 }
 
 #[test]
-fn what_is_requeued_comes_back_in_its_place_and_marked_also_from_disk() {
+fn requeued_messages_keep_their_position_and_flag_when_read_from_disk() {
     const MESSAGES: u64 = 400;
     let mut broker = Single::start_with(small);
     let mut client = client_of(&broker);
     client.declare("work").unwrap();
     publish(&mut client, "", "work", 0..MESSAGES);
     let tags: Vec<_> = (0..50).map(|_| client.get("work", false).expect("a message").delivery_tag).collect();
-    // What is unacknowledged is the first to leave memory, and is on disk only when it comes back.
+    // Unacknowledged messages are evicted from memory first, so they are only on disk when they are requeued.
     checkpoints_pass(&broker, 2);
     let back: BTreeSet<u64> = [3, 4, 17, 49].into();
     for (number, tag) in (0..).zip(&tags) {
@@ -107,12 +107,12 @@ fn what_is_requeued_comes_back_in_its_place_and_marked_also_from_disk() {
     broker.restart();
     broker.await_ready();
     let mut client = client_of(&broker);
-    // The consumer had them all.
+    // All of them were delivered to the consumer, so all are flagged.
     assert_eq!(take_all(&mut client, "work"), left.iter().map(|number| (*number, true)).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_message_of_three_queues_lives_until_the_last_has_let_go() {
+fn a_message_in_three_queues_is_kept_until_it_has_left_all_of_them() {
     const MESSAGES: u64 = 300;
     let mut broker = Single::start_with(small);
     let mut client = client_of(&broker);
@@ -127,7 +127,7 @@ fn a_message_of_three_queues_lives_until_the_last_has_let_go() {
     let in_order = |range: std::ops::Range<u64>, flag| range.map(|number| (number, flag)).collect::<Vec<_>>();
     assert_eq!(take_all(&mut client, "a"), in_order(0..MESSAGES, false));
     checkpoints_pass(&broker, 2);
-    // Every other one is gone from `b` too, and the segments are rewritten around them.
+    // Remove every second message from `b` too, and let checkpoints compact the segments.
     let mut tags = Vec::new();
     while let Some(got) = client.get("b", false) {
         tags.push(got.delivery_tag);

@@ -1,4 +1,4 @@
-//! What consumers set free comes back to the disk though publishers wait, and so hardly anything is written.
+//! The disk space of consumed messages is reclaimed even while publishers are blocked and the log barely grows.
 
 use std::time::Instant;
 
@@ -8,10 +8,10 @@ use crate::harness::{Client, Cluster, PATIENCE, Places, Settings, SmallDisk, awa
 const DISK_MEGABYTES: u32 = 64;
 const WATERMARK: u64 = 32 << 20;
 const BODY_BYTES: usize = 256 << 10;
-/// Somewhat more than what is above the watermark, and less than the disk.
+/// Somewhat more than fits before the watermark is reached, but less than the disk holds.
 const MESSAGES: usize = (40 << 20) / BODY_BYTES;
 
-/// The log between two checkpoints is longer than the disk is large.
+/// The checkpoint interval is larger than the disk.
 #[test]
 fn a_disk_alarm_ends_once_its_messages_are_consumed() {
     let _places = Places::take(1);
@@ -27,7 +27,7 @@ fn a_disk_alarm_ends_once_its_messages_are_consumed() {
     let broker = settings.start();
     broker.await_ready();
     let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
-    // The alarm comes when it comes: what is not read by then waits in the sockets, and whoever writes it with it.
+    // The alarm can start at any point and block the socket, so the publisher needs its own thread.
     let publisher = std::thread::spawn(move || {
         for _ in 0..MESSAGES {
             publisher.publish("work", vec![7; BODY_BYTES]);
@@ -50,9 +50,9 @@ fn a_disk_alarm_ends_once_its_messages_are_consumed() {
     publisher.publish_confirmed("work", "more").unwrap();
 }
 
-/// A few large acknowledgements write next to nothing: what they set free comes back all the same, and soon.
+/// Acknowledging a few large messages adds almost nothing to the log, but their space must still be reclaimed soon.
 #[test]
-fn a_drained_backlog_gives_its_disk_back_without_further_traffic() {
+fn a_drained_backlog_frees_its_disk_space_without_further_traffic() {
     let _places = Places::take(1);
     let root = tempfile::tempdir().unwrap();
     write_certificates(&root.path().join("tls"));
