@@ -1,4 +1,4 @@
-//! Who has written what to the API server: its audit log, read from a moment on.
+//! Reads the API server's audit log from a given position, to count the writes of each user.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,11 +17,11 @@ pub struct Written {
     pub verb: String,
     /// With group and subresource, as `leases.coordination.k8s.io` or `pods/status`.
     pub resource: String,
-    /// Empty: no namespace.
+    /// Empty for cluster-scoped resources.
     pub namespace: String,
 }
 
-/// A moment in the log.
+/// A position in the audit log.
 pub struct AuditMark {
     log: PathBuf,
     offset: u64,
@@ -36,17 +36,17 @@ impl AuditMark {
         Ok(Self { log, offset })
     }
 
-    /// How often each kind of write has been answered since.
+    /// Counts the completed writes of each kind since the mark.
     ///
     /// # Errors
-    /// If the log cannot be read, or began anew meanwhile.
+    /// If the log cannot be read, or was rotated since the mark.
     pub fn writes_since(&self) -> Result<BTreeMap<Written, u64>> {
         let mut file = File::open(&self.log)?;
         ensure!(file.metadata()?.len() >= self.offset, "the audit log began anew");
         file.seek(SeekFrom::Start(self.offset))?;
         let mut table = BTreeMap::new();
         for line in BufReader::new(file).split(b'\n') {
-            // The last line may be on its way.
+            // The last line may still be incomplete.
             let Ok(event) = serde_json::from_slice::<Value>(&line?) else { continue };
             *table.entry(read(&event)).or_default() += 1;
         }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_says_who_wrote_what() {
+    fn an_event_is_parsed_into_user_verb_resource_and_namespace() {
         let event = json!({
             "stage": "ResponseComplete", "verb": "patch", "user": { "username": "system:node:node1" },
             "objectRef": { "resource": "pods", "namespace": "shop", "name": "orders-0", "subresource": "status" },

@@ -26,12 +26,12 @@ use crate::wait::eventually;
 /// builds something at the same time takes several times that.
 const READY_WITHIN: Duration = Duration::from_secs(120);
 
-/// The operator gives a failover that is under way half a minute.
+/// The operator waits up to half a minute for a failover in progress.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
 
 const IN_SYNC_ANNOTATION: &str = "understudy.dev/in-sync";
 
-/// Shorter than any goal for a failover, so that an attempt at an address that does not answer is not what is measured.
+/// Shorter than any failover goal, so that a connection attempt to a dead address does not dominate the measurement.
 const ATTEMPT_LIMIT: Duration = Duration::from_millis(1000);
 
 #[derive(Clone)]
@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     /// # Errors
-    /// If the object cannot be read, or nobody has written a status yet.
+    /// If the object cannot be read, or has no status yet.
     pub async fn status(&self) -> Result<BrokerClusterStatus> {
         self.read::<BrokerCluster>(&self.name).await?.status.context("there is no status yet")
     }
@@ -79,7 +79,7 @@ impl Cluster {
     /// Waits until the status of the newest spec says `Ready`.
     ///
     /// # Errors
-    /// After the deadline, with what the status said instead.
+    /// After the deadline, with the last reason why the cluster was not ready.
     pub async fn ready(&self) -> Result<BrokerClusterStatus> {
         eventually(format!("{} to be Ready", self.name), READY_WITHIN, async || {
             let cluster = self.read::<BrokerCluster>(&self.name).await?;
@@ -93,7 +93,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until the operator has seen the primary of a later epoch and everything is in order again.
+    /// Waits until the status shows a later epoch and the cluster is `Ready` again.
     ///
     /// # Errors
     /// After the deadline.
@@ -127,20 +127,20 @@ impl Cluster {
         .await
     }
 
-    /// Sets an annotation of the object, or takes it off.
+    /// Sets or removes an annotation of the object.
     ///
     /// # Errors
-    /// If the API server does not take it.
+    /// If the API server rejects the request.
     pub async fn annotate(&self, annotation: &str, value: Option<&str>) -> Result<()> {
         let patch = Patch::Merge(json!({ "metadata": { "annotations": { annotation: value } } }));
         self.api::<BrokerCluster>().patch(&self.name, &PatchParams::default(), &patch).await?;
         Ok(())
     }
 
-    /// The Lease's word, which is right with no operator, too.
+    /// Reads the primary from the Lease, which is correct even while no operator runs.
     ///
     /// # Errors
-    /// If the Lease cannot be read, or names nobody.
+    /// If the Lease cannot be read, or has no holder.
     pub async fn primary(&self) -> Result<Identity> {
         let holder = self.lease().await?.spec.and_then(|spec| spec.holder_identity).unwrap_or_default();
         holder.parse().map_err(|error| anyhow!("the Lease's holder {holder:?}: {error}"))
@@ -168,7 +168,7 @@ impl Cluster {
         (0..replicas).map(|number| format!("{}-{number}", self.name)).collect()
     }
 
-    /// The cluster's broker pods that nobody has deleted, by name, each with its UID.
+    /// The names and UIDs of the cluster's broker pods that are not being deleted.
     ///
     /// # Errors
     /// If they cannot be listed.
@@ -187,7 +187,7 @@ impl Cluster {
         pod.status.and_then(|status| status.pod_ip).context("the pod has no address")
     }
 
-    /// Where the failover Service leads.
+    /// The endpoint addresses of the failover Service.
     ///
     /// # Errors
     /// If its EndpointSlice cannot be read.
@@ -196,7 +196,7 @@ impl Cluster {
         Ok(slice.endpoints.into_iter().flat_map(|endpoint| endpoint.addresses).collect())
     }
 
-    /// Each pod with its UID and how often its containers were started again: what changes when Kubernetes touches one.
+    /// Each pod's UID and container restart count, which change when Kubernetes replaces or restarts it.
     ///
     /// # Errors
     /// If they cannot be listed.
@@ -210,7 +210,7 @@ impl Cluster {
         Ok(lives.collect())
     }
 
-    /// What events say of the `BrokerCluster`, each with its reason before it.
+    /// The events of the `BrokerCluster`, each as `reason: note`.
     ///
     /// # Errors
     /// If they cannot be listed.
@@ -224,7 +224,7 @@ impl Cluster {
     }
 
     /// # Errors
-    /// If there is none.
+    /// If no backup is in sync.
     pub async fn backup(&self) -> Result<String> {
         let primary = self.primary().await?;
         let members = self.in_sync().await?;
@@ -232,7 +232,7 @@ impl Cluster {
         Ok(backup.name.to_string())
     }
 
-    /// What an application is given: the Service and the Secret, nothing else.
+    /// The connection settings that an application gets, from the Service and the Secret alone.
     ///
     /// # Errors
     /// If the Secret cannot be read or lacks a key.
@@ -285,17 +285,17 @@ impl Cluster {
     }
 
     /// # Errors
-    /// If the API server does not take it.
+    /// If the API server rejects the request.
     pub async fn patch(&self, spec: serde_json::Value) -> Result<()> {
         let patch = Patch::Merge(json!({ "spec": spec }));
         self.api::<BrokerCluster>().patch(&self.name, &PatchParams::default(), &patch).await?;
         Ok(())
     }
 
-    /// Asks the operator for something by an annotation, and waits until it has taken that off; its answer.
+    /// Sends the operator a request as an annotation, waits until the operator removes it, and returns the result.
     ///
     /// # Errors
-    /// If the API server does not take it, or nobody answers.
+    /// If the API server rejects the request, or the operator does not answer.
     pub async fn ask(&self, annotation: &str, value: &str) -> Result<LastSwitchover> {
         let before = self.status().await?.last_switchover;
         let patch = Patch::Merge(json!({ "metadata": { "annotations": { annotation: value } } }));
@@ -311,16 +311,16 @@ impl Cluster {
     }
 
     /// # Errors
-    /// If the API server does not take it.
+    /// If the API server rejects the request.
     pub async fn delete_pod(&self, pod: &str) -> Result<()> {
         self.api::<Pod>().delete(pod, &DeleteParams::default()).await?;
         Ok(())
     }
 
-    /// Takes a pod's volume away: claim and pod, so that the pod comes back with an empty one.
+    /// Deletes a pod and its claim, so that the pod is recreated with an empty volume.
     ///
     /// # Errors
-    /// If the claim's object does not change within some time.
+    /// If the claim is not recreated before the deadline.
     pub async fn delete_volume_and_pod(&self, pod: &str) -> Result<()> {
         let claims: Api<PersistentVolumeClaim> = self.api();
         let claim = format!("data-{pod}");

@@ -1,4 +1,4 @@
-//! What there was when a test failed, written to files: objects, events, the logs of all containers that ever ran.
+//! Writes diagnostics to files when a test fails: objects, events, and the current and previous logs of all containers.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +28,7 @@ pub(crate) fn folder() -> PathBuf {
     std::env::var_os(FOLDER_VARIABLE).map_or_else(std::env::temp_dir, PathBuf::from)
 }
 
-/// Failures to dump are in the dump.
+/// If a command fails, its error is written to the dump instead.
 pub(crate) async fn write(test: &str, namespace: &str) {
     let folder = folder().join(test);
     if let Err(error) = std::fs::create_dir_all(&folder) {

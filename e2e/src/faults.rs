@@ -1,7 +1,6 @@
-//! What the machine can do to a cluster: kill a process, freeze a node, cut it off.
+//! Fault injection: killing a process, freezing a node, or disconnecting it.
 //!
-//! It does not know which cluster it has: a driver does the work, by commands that are the same for each
-//! (`e2e/cluster/driver.sh`).
+//! A driver does the work, with the same commands for every kind of Kubernetes cluster (`e2e/cluster/driver.sh`).
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -22,37 +21,37 @@ const NODES_READY_WITHIN: Duration = Duration::from_secs(90);
 /// Set by the driver's `exec`, under which the tests run.
 const DRIVER_VARIABLE: &str = "UNDERSTUDY_E2E_DRIVER";
 
-/// A part of the cluster that does not work. Mended when dropped, so that a failing test leaves no broken cluster.
+/// An injected outage. Dropping it ends the outage, so that a failing test does not leave the cluster broken.
 #[derive(Debug)]
 #[must_use]
 pub struct Outage {
     /// Nodes, or a daemon, as the driver names them.
     parts: Vec<String>,
-    /// The command that ends it, until it has been ended.
+    /// The driver command that ends the outage, or `None` once it has ended.
     undo: Option<&'static str>,
 }
 
 impl Outage {
-    /// Everything on the node stands still; its kernel goes on, and acknowledges what is sent to it.
+    /// Freezes all processes on the node. Its kernel keeps running and acknowledges incoming packets.
     ///
     /// # Errors
-    /// If that cannot be done.
+    /// If the driver command fails.
     pub fn freeze(node: &str) -> Result<Self> {
         Self::begin(&[node], "freeze", "thaw")
     }
 
-    /// Nothing reaches the node and it reaches nothing; inside it everything goes on.
+    /// Disconnects the node from the network. Its processes keep running.
     ///
     /// # Errors
-    /// If that cannot be done.
+    /// If the driver command fails.
     pub fn cut_off(node: &str) -> Result<Self> {
         Self::begin(&[node], "lose", "heal")
     }
 
-    /// Two nodes, and the pods on them, do not reach each other; everybody else reaches both.
+    /// Blocks traffic between two nodes, including their pods. All others still reach both.
     ///
     /// # Errors
-    /// If that cannot be done.
+    /// If the driver command fails.
     pub fn partition(node: &str, other: &str) -> Result<Self> {
         Self::begin(&[node, other], "part", "join")
     }
@@ -60,15 +59,15 @@ impl Outage {
     /// The API server refuses connections.
     ///
     /// # Errors
-    /// If that cannot be done.
+    /// If the driver command fails.
     pub fn stop_api_server() -> Result<Self> {
         Self::begin(&["apiserver"], "stop", "start")
     }
 
-    /// The API server takes connections, and answers nothing.
+    /// The API server accepts connections but never answers.
     ///
     /// # Errors
-    /// If that cannot be done.
+    /// If the driver command fails.
     pub fn freeze_api_server() -> Result<Self> {
         Self::begin(&["apiserver"], "halt", "resume")
     }
@@ -76,21 +75,21 @@ impl Outage {
     /// Cluster DNS receives queries and answers none.
     ///
     /// # Errors
-    /// If that cannot be done.
+    /// If the driver command fails.
     pub fn silence_dns() -> Result<Self> {
         Self::begin(&["dns"], "halt", "resume")
     }
 
-    /// Of the API server: returns once it is ready.
+    /// Ends the outage. For the API server, it returns once the server is ready.
     ///
     /// # Errors
-    /// If that cannot be done.
+    /// If the driver command fails.
     pub fn end(mut self) -> Result<()> {
         self.undo()
     }
 
     fn begin(parts: &[&str], command: &str, undo: &'static str) -> Result<Self> {
-        // Made first: what fails half-way is undone, too.
+        // Created first, so that a command that fails partway is undone too.
         let outage = Self { parts: parts.iter().map(|part| (*part).to_owned()).collect(), undo: Some(undo) };
         drive(command, parts)?;
         Ok(outage)
@@ -110,7 +109,7 @@ impl Drop for Outage {
     }
 }
 
-/// A node that takes no pods, as before it is drained.
+/// A node that is marked unschedulable, as before a drain.
 pub struct Cordon {
     client: Client,
     node: String,
@@ -118,16 +117,16 @@ pub struct Cordon {
 
 impl Cordon {
     /// # Errors
-    /// If the API server does not take it.
+    /// If the API server rejects the request.
     pub async fn begin(client: &Client, node: &str) -> Result<Self> {
         cordon(client, node, true).await?;
         Ok(Self { client: client.clone(), node: node.to_owned() })
     }
 
-    /// `nodes_ready` does it, too, before the next test.
+    /// Uncordons the node. `nodes_ready` also does this before the next test.
     ///
     /// # Errors
-    /// If the API server does not take it.
+    /// If the API server rejects the request.
     pub async fn end(self) -> Result<()> {
         cordon(&self.client, &self.node, false).await
     }
@@ -139,17 +138,17 @@ async fn cordon(client: &Client, node: &str, unschedulable: bool) -> Result<()> 
     Ok(())
 }
 
-/// Where the API server says who wrote what.
+/// The path of the API server's audit log.
 pub(crate) fn audit_log() -> Result<PathBuf> {
     drive("audit", &[]).map(PathBuf::from)
 }
 
-/// Its path, for `nsenter`.
+/// The path of the node's network namespace, for `nsenter`.
 pub(crate) fn network_namespace(node: &str) -> Result<String> {
     drive("netns", &[node])
 }
 
-/// All nodes go on and are connected, whatever a test before this one left.
+/// Thaws and reconnects all nodes, in case an earlier test left a fault behind.
 pub(crate) fn restore_nodes() {
     if let Err(error) = drive("restore", &[]) {
         eprintln!("nodes may stay broken: {error:#}");
@@ -197,10 +196,10 @@ pub fn kill_process(cluster: &Cluster, pods: &[String]) -> Result<Failure> {
     Failure::make(|| pids.into_iter().try_for_each(|pid| send(pid, Signal::KILL)))
 }
 
-/// The broker's process in a pod stands still (SIGSTOP); its pod, and its node, do not know. Goes on when dropped.
+/// A broker process that is stopped with SIGSTOP, unnoticed by its pod and node. Dropping this resumes it.
 #[derive(Debug)]
 pub struct StoppedProcess {
-    /// Until it goes on.
+    /// `None` once the process has been resumed.
     pid: Option<Pid>,
 }
 
@@ -226,7 +225,7 @@ impl StoppedProcess {
 
 impl Drop for StoppedProcess {
     fn drop(&mut self) {
-        _ = self.undo(); // a process that is gone needs no more
+        _ = self.undo(); // the process may already have exited
     }
 }
 
@@ -243,10 +242,10 @@ pub(crate) fn broker_pid(cluster: &Cluster, pod: &str) -> Result<Pid> {
     text.parse().ok().and_then(Pid::from_raw).with_context(|| format!("{text:?} is no process"))
 }
 
-/// Kubernetes has not noticed that a node is lost, though we have: the node is Ready as far as its API says.
+/// Checks that Kubernetes still reports the node as Ready, so it has not yet noticed the failure.
 ///
 /// # Errors
-/// If it has, or the node cannot be read.
+/// If the node is not Ready or cannot be read.
 pub async fn ensure_node_counts_as_ready(client: &Client, node: &str) -> Result<()> {
     let object = Api::<Node>::all(client.clone()).get(node).await?;
     let conditions = object.status.and_then(|status| status.conditions).unwrap_or_default();
@@ -259,7 +258,7 @@ fn send(pid: Pid, signal: Signal) -> Result<()> {
     rustix::process::kill_process(pid, signal).with_context(|| format!("{signal:?} to {}", pid.as_raw_nonzero()))
 }
 
-/// What the driver prints for a command, trimmed.
+/// Runs a driver command and returns its trimmed output.
 fn drive(command: &str, arguments: &[&str]) -> Result<String> {
     let driver = std::env::var(DRIVER_VARIABLE).context("no cluster to break: run `make e2e`, or `e2e/run`")?;
     let output = Command::new(&driver).arg(command).args(arguments).output();

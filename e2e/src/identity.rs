@@ -1,4 +1,4 @@
-//! Speaking to the API server as a ServiceAccount, with a token of it.
+//! Access to the API server with a ServiceAccount's token.
 
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
@@ -15,12 +15,12 @@ pub struct Account {
 }
 
 impl Account {
-    /// The operator's.
+    /// The operator's ServiceAccount.
     pub fn operator() -> Self {
         Self { namespace: crate::operator::NAMESPACE.into(), name: crate::operator::DEPLOYMENT.into() }
     }
 
-    /// A client with this account's rights and no other.
+    /// A client with only this account's permissions.
     ///
     /// # Errors
     /// If the API server gives no token.
@@ -32,7 +32,7 @@ impl Account {
     }
 }
 
-/// A token that holds for an hour.
+/// Requests a token that is valid for an hour.
 pub(crate) async fn token(administrator: &Client, account: &Account) -> Result<String> {
     let accounts: Api<ServiceAccount> = Api::namespaced(administrator.clone(), &account.namespace);
     let spec = TokenRequestSpec { expiration_seconds: Some(3600), ..TokenRequestSpec::default() };

@@ -1,7 +1,7 @@
 //! A client on a node of the cluster, which still reaches the broker there when the node is cut off from all others.
 //!
-//! It is the program `understudy-e2e-client`, run in the node's network namespace, and answers one
-//! line of JSON to each line it is told.
+//! It runs `understudy-e2e-client` in the node's network namespace. That program answers each command with one line of
+//! JSON.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use understudy_loadgen::Target;
 
 use crate::faults::network_namespace;
 
-/// An answer may take the client's own deadlines, which are shorter.
+/// Longer than the client's own deadlines, which an answer may have to wait for.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(90);
 
 pub struct InsideClient {
@@ -24,7 +24,7 @@ pub struct InsideClient {
     output: Lines<BufReader<ChildStdout>>,
 }
 
-/// What the client says of itself.
+/// The client's current state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InsideState {
     pub confirmed: u64,
@@ -34,7 +34,7 @@ pub struct InsideState {
     pub reconnects: u64,
 }
 
-/// Its closing account.
+/// The client's final message counts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InsideAccount {
     pub confirmed: u64,
@@ -63,7 +63,7 @@ impl InsideClient {
         Ok(Self { _child: child, input, output })
     }
 
-    /// Marks this moment as that of the failure.
+    /// Records the current time as the time of the failure.
     ///
     /// # Errors
     /// If the client does not answer.
@@ -77,7 +77,7 @@ impl InsideClient {
         self.ask("state").await
     }
 
-    /// Stops publishing, consumes all that is in the queue, and gives the account.
+    /// Stops publishing, drains the queue, and returns the final counts.
     ///
     /// # Errors
     /// If the client does not answer.

@@ -1,9 +1,8 @@
-//! What the cluster tests (`tests/cluster`) are written with: a namespace for each, a broker cluster in it, a load with a
-//! ledger through the failover Service, and the means to kill what it runs on.
+//! The harness of the cluster tests (`tests/cluster`): a namespace for each test, a broker cluster in it, a load with a
+//! ledger through the failover Service, and fault injection.
 //!
-//! It starts no Kubernetes (`e2e/up` does) and knows nothing of how a broker works inside: it sees what a user of the
-//! cluster sees, and what the machine under it can do to it. Nothing here waits without a deadline, and each deadline
-//! says what was waited for.
+//! It does not start Kubernetes (`e2e/up` does) and does not depend on broker internals: it observes the cluster as a
+//! user would, and injects faults from the host. Every wait has a deadline, and its error names the awaited condition.
 
 mod audit;
 mod cluster;

@@ -1,5 +1,5 @@
-//! The operator as a process of the test's own, which ends right after each write to the API server and is started anew at once:
-//! whatever it does it has to carry through by lives of one write.
+//! Runs the operator as a child process that exits after each write to the API server and is restarted at once. Every
+//! procedure must complete although each process, called a life here, makes only one write.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -26,13 +26,13 @@ use crate::operator::{DEPLOYMENT, NAMESPACE};
 
 /// The operator's executable; `e2e/run` sets it.
 const PROGRAM_VARIABLE: &str = "UNDERSTUDY_OPERATOR";
-/// What the operator says, and exits with, after its last write.
+/// The log message and the exit status of an operator that has reached its write limit.
 const LAST_WORD: &str = "reached the --stop-after-writes limit";
 const EXIT_STATUS: i32 = 86;
-/// To hand the operators' Lease back.
+/// The time allowed for releasing the leader election Lease.
 const LEAVES_WITHIN: Duration = Duration::from_secs(10);
 
-/// For one namespace, with the rights of the operator's ServiceAccount. The deployed operator has to be away.
+/// Runs the operator for one namespace, with its ServiceAccount's permissions. The deployed operator must be stopped.
 pub struct Lives {
     end: watch::Sender<bool>,
     task: JoinHandle<Result<()>>,
@@ -64,10 +64,10 @@ impl Lives {
         Ok(Self { end, task, writes })
     }
 
-    /// Carries a procedure through, and prints how many lives that took, and what they wrote.
+    /// Runs a procedure to completion, and prints how many processes it took and what they wrote.
     ///
     /// # Errors
-    /// Those of the procedure, or if the operator ends by itself.
+    /// If the procedure fails, or the operator exits unexpectedly.
     pub async fn through<T>(&mut self, what: &str, procedure: impl Future<Output = Result<T>>) -> Result<T> {
         let before = self.writes.lock().unwrap_or_else(PoisonError::into_inner).len();
         let done = tokio::select! {
@@ -85,10 +85,10 @@ impl Lives {
         done.with_context(|| format!("{what}, after {} lives", writes.len()))
     }
 
-    /// The last life ends in good order.
+    /// Stops the last process gracefully.
     ///
     /// # Errors
-    /// If an operator has ended by itself.
+    /// If an operator process has exited unexpectedly.
     pub async fn end(self) -> Result<()> {
         self.end.send_replace(true);
         self.task.await?
@@ -134,7 +134,7 @@ async fn leave(mut child: Child) -> Result<()> {
     Ok(())
 }
 
-/// As the Deployment has it.
+/// Reads the broker image from the operator's Deployment.
 async fn broker_image(client: &Client) -> Result<String> {
     let deployments: Api<Deployment> = Api::namespaced(client.clone(), NAMESPACE);
     let spec = deployments.get(DEPLOYMENT).await?.spec.and_then(|spec| spec.template.spec).context("no template")?;
@@ -143,7 +143,7 @@ async fn broker_image(client: &Client) -> Result<String> {
     image.and_then(|variable| variable.value).context("the Deployment names no image of brokers")
 }
 
-/// This process's way to the API server, with a token instead of its own rights.
+/// This process's kubeconfig, with its credentials replaced by `token`.
 fn kubeconfig(token: &str) -> Result<String> {
     let mut config = serde_json::to_value(Kubeconfig::read()?)?;
     for user in config["users"].as_array_mut().context("the kubeconfig has no users")? {
@@ -152,7 +152,7 @@ fn kubeconfig(token: &str) -> Result<String> {
     Ok(config.to_string())
 }
 
-/// A file that goes when this is dropped.
+/// A file that is deleted when this is dropped.
 struct Scratch(PathBuf);
 
 impl Scratch {

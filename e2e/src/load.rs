@@ -1,5 +1,5 @@
-//! An ordinary client of a cluster: one publisher with confirms, one consumer with acknowledgements, and the ledger of
-//! what became of each message.
+//! An ordinary client of a cluster: one publisher with confirms, one consumer with acknowledgements, and a ledger of
+//! each message's outcome.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use understudy_loadgen::{
 use crate::report::Failure;
 use crate::wait::eventually;
 
-/// Messages a second. Three brokers, a control plane and the client share the machine: a rate that leaves it time for them.
+/// Messages per second. The rate is low because three brokers, a control plane and the client share the machine.
 pub const RATE: u64 = 200;
 const MESSAGE_BYTES: usize = 512;
-/// In flight at most: some confirms' worth at this rate, so that a failure always meets unconfirmed messages.
+/// The maximum number of messages in flight. It is large enough that a failure always finds some unconfirmed.
 const WINDOW: usize = 200;
 /// An ordinary client notices a dead connection by heartbeats, after two of their periods.
 const SILENCE_LIMIT: Duration = Duration::from_millis(1500);
@@ -42,16 +42,16 @@ pub struct Published {
     report: PublisherReport,
 }
 
-/// What a client saw of a failure.
+/// The effect of a failure on a client.
 #[derive(Clone, Debug)]
 pub struct Aftermath {
     pub account: Account,
     /// Longest time that messages waited without any confirm.
     pub longest_silence: Duration,
-    /// How often the publisher, and the consumer, had to connect anew.
+    /// How often the publisher and the consumer had to reconnect.
     pub reconnects: u64,
     pub consumer_reconnects: u64,
-    /// What the publisher's connections ended with.
+    /// The errors that ended the publisher's connections.
     pub errors: Vec<String>,
 }
 
@@ -88,7 +88,7 @@ impl Load {
     /// Without a consumer: messages stay in the queue.
     ///
     /// # Errors
-    /// If nothing is confirmed for long.
+    /// If nothing is confirmed in time.
     pub async fn start_backlog(target: &Target, queue: &str) -> Result<Self> {
         Self::start_publisher(target, queue, SILENCE_LIMIT).await
     }
@@ -121,12 +121,12 @@ impl Load {
         self.publisher.reconnects()
     }
 
-    /// Whether the broker said that it takes no messages for now.
+    /// Whether the broker has blocked the publisher.
     pub fn blocked(&self) -> bool {
         self.publisher.blocked()
     }
 
-    /// Waits for so many more confirms.
+    /// Waits for `more` further confirms.
     ///
     /// # Errors
     /// After the deadline.
@@ -145,10 +145,10 @@ impl Load {
         self.ledger.note_failure(failure.at);
     }
 
-    /// To be called right after a failure: how long until a message sent after it is confirmed.
+    /// Returns the time from the failure until a message sent after it is confirmed. Call this right after the failure.
     ///
     /// # Errors
-    /// If none is for long.
+    /// If no such message is confirmed in time.
     pub async fn recovery(&self, failure: Failure) -> Result<Duration> {
         self.note_failure(&failure);
         let recovered = self.publisher.recovery(failure.at, RECOVERS_WITHIN).await;
@@ -159,15 +159,15 @@ impl Load {
                 RECOVERS_WITHIN.as_secs()
             )
         })?;
-        // It is no flicker: another second's worth goes through as well.
+        // Another second's worth of confirms shows that the recovery is stable.
         self.confirms(RATE, RECOVERS_WITHIN).await?;
         Ok(recovered + failure.lead)
     }
 
-    /// Stops publishing, with everything sent confirmed.
+    /// Stops publishing and waits for the outstanding confirms.
     ///
     /// # Errors
-    /// If something is not.
+    /// If a message stays unconfirmed.
     pub async fn stop_publishing(self) -> Result<Published> {
         let report = self.publisher.stop(DRAINS_WITHIN).await;
         ensure!(report.unconfirmed == 0, "{} messages were never confirmed: {:?}", report.unconfirmed, report.errors);
@@ -178,7 +178,7 @@ impl Load {
     /// Stops publishing, waits for every confirmed message's delivery, and checks the ledger.
     ///
     /// # Errors
-    /// If a confirmed message was lost, or one was delivered again whose acknowledgement had been taken.
+    /// If a confirmed message was lost, or a message was delivered again after its acknowledgement was processed.
     pub async fn finish(self) -> Result<Aftermath> {
         self.stop_publishing().await?.finish().await
     }

@@ -1,4 +1,4 @@
-//! The operator, taken away for the time of a test.
+//! Stops, replaces and restores the operator during a test.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,10 +23,10 @@ const SCALES_WITHIN: Duration = Duration::from_secs(90);
 pub struct OperatorPause(Client);
 
 impl OperatorPause {
-    /// Returns once no process of it is left.
+    /// Returns once no operator pod is left.
     ///
     /// # Errors
-    /// If it does not go.
+    /// If the pods do not terminate in time.
     pub async fn begin(client: &Client) -> Result<Self> {
         scale(client, 0).await?;
         let pods: Api<Pod> = Api::namespaced(client.clone(), NAMESPACE);
@@ -46,10 +46,10 @@ impl OperatorPause {
     }
 }
 
-/// Every process of the operator is replaced by another one, which knows nothing.
+/// Replaces every operator pod, which discards the operator's in-memory state.
 ///
 /// # Errors
-/// If they do not come up.
+/// If the new pods do not become available.
 pub async fn replace_operator(client: &Client) -> Result<()> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), NAMESPACE);
     let labels = ListParams::default().labels(SELECTOR);
@@ -67,10 +67,10 @@ pub async fn replace_operator(client: &Client) -> Result<()> {
     restore_operator(client).await
 }
 
-/// As manifests/base has it: one works, the other stands by.
+/// As in manifests/base: one leader and one standby.
 const REPLICAS: i32 = 2;
 
-/// The operator runs, whatever a test before this one left.
+/// Makes sure that the operator runs, even if an earlier test left it stopped.
 ///
 /// # Errors
 /// If it does not come up.
@@ -92,10 +92,10 @@ async fn scale(client: &Client, replicas: i32) -> Result<()> {
     Ok(())
 }
 
-/// The pod that works.
+/// The name of the active operator pod.
 ///
 /// # Errors
-/// If the operators' Lease names none.
+/// If the leader election Lease has no holder.
 pub(crate) async fn leader(client: &Client) -> Result<String> {
     let leases: Api<Lease> = Api::namespaced(client.clone(), NAMESPACE);
     let holder = leases.get(DEPLOYMENT).await?.spec.and_then(|spec| spec.holder_identity);

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 /// The file; `e2e/run` sets it.
 const FILE_VARIABLE: &str = "UNDERSTUDY_E2E_OUTCOMES";
 
-/// Of one test, as `with_temp_ns` has seen it, its namespace's beginning and end included.
+/// One test's result as recorded by `with_temp_ns`. The duration includes creating and deleting its namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     pub test: String,
@@ -19,7 +19,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// All of the file; `None` if there is none.
+    /// Reads all outcomes. Returns `None` if no file is configured.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn an_outcome_round_trips_through_its_line() {
         for passed in [true, false] {
             let outcome = Outcome { test: "volume_lost".into(), passed, took: Duration::from_millis(41_250) };
             assert_eq!(outcome.line().trim_end().parse::<Outcome>().unwrap(), outcome);

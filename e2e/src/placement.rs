@@ -1,4 +1,4 @@
-//! Choosing which broker is primary, so that a test loses what it means to lose.
+//! Chooses which broker is the primary, so that a test's fault hits the intended components.
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::faults::node_of;
 use crate::operator;
 
-/// The node that the operator which works runs on.
+/// The node of the active operator.
 ///
 /// # Errors
 /// If it does not run.
@@ -28,10 +28,10 @@ pub async fn active_operator_node(client: &kube::Client) -> Result<String> {
     pod.spec.and_then(|spec| spec.node_name).context("the operator is on no node")
 }
 
-/// Makes a broker primary that is wanted, judged by its pod and node, if the primary is not; returns both.
+/// Switches over, if necessary, to a broker whose pod and node satisfy `wanted`. Returns that pod and node.
 ///
 /// # Errors
-/// If there is none, or it is not handed the role.
+/// If no broker qualifies, or the switchover fails.
 pub async fn lead_from(cluster: &Cluster, wanted: impl Fn(&str, &str) -> bool) -> Result<(String, String)> {
     let primary = cluster.primary().await?.name.to_string();
     let mut candidates = vec![primary.clone()];

@@ -1,5 +1,5 @@
-//! The closing table: one row a scenario. Goals are shown there and not asserted, since a busy machine misses them
-//! without anything being wrong; what must never happen is asserted by the tests.
+//! The summary table, with one row per scenario. Time goals are reported but not asserted, because a busy machine can
+//! miss them without any defect. The tests themselves assert the safety properties.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -18,7 +18,7 @@ const FILE_VARIABLE: &str = "UNDERSTUDY_E2E_REPORT";
 pub enum Goal {
     KilledProcess,
     LostNode,
-    /// In good order.
+    /// A planned change of primary.
     Switchover,
     /// Without an operator, a backup waits for the Lease.
     None,
@@ -35,24 +35,24 @@ impl Goal {
     }
 }
 
-/// The moment of a failure, by both clocks: the status speaks of the wall's.
+/// The time of a failure, on the monotonic clock and on the wall clock, which the status uses.
 #[derive(Clone, Copy, Debug)]
 pub struct Failure {
-    /// When it was certainly there: what is sent from now on is sent to a cluster with this failure.
+    /// When the failure had certainly taken effect. Anything sent later is exposed to it.
     pub at: Instant,
-    /// How long before that it may have been there already.
+    /// How much earlier it may have taken effect.
     pub(crate) lead: Duration,
     wall: SystemTime,
 }
 
 impl Failure {
-    /// To be called right after the failure was made.
+    /// Call this right after injecting the failure.
     pub fn now() -> Self {
         Self { at: Instant::now(), lead: Duration::ZERO, wall: SystemTime::now() }
     }
 
-    /// Makes the failure, by something that takes no time itself but may be interrupted: a busy machine runs others between
-    /// any two statements.
+    /// Injects the failure and takes the time before and after. `fail` itself is instantaneous, but a busy machine can
+    /// preempt the test at any point.
     pub(crate) fn make(fail: impl FnOnce() -> Result<()>) -> Result<Self> {
         let (begun, wall) = (Instant::now(), SystemTime::now());
         fail()?;
@@ -60,12 +60,12 @@ impl Failure {
         Ok(Self { at, lead: at - begun, wall })
     }
 
-    /// Milliseconds from the failure to what the status says, or `-`.
+    /// Milliseconds from the failure to a timestamp of the status, or `-`.
     fn until(&self, moment: Option<&Timestamp>) -> String {
         let moment = moment.and_then(|moment| moment.0.parse::<jiff::Timestamp>().ok());
         let failed = self.wall.duration_since(UNIX_EPOCH).ok().and_then(|since| i64::try_from(since.as_millis()).ok());
         match (moment, failed) {
-            // Earlier ones are of another failover.
+            // An earlier timestamp belongs to another failover.
             (Some(moment), Some(failed)) if moment.as_millisecond() >= failed => {
                 (moment.as_millisecond() - failed).to_string()
             }
@@ -83,7 +83,7 @@ pub struct Row<'a> {
 }
 
 impl Row<'_> {
-    /// `status` after the failover.
+    /// Appends the row. `status` must be from after the failover.
     ///
     /// # Errors
     /// If the report's file cannot be written.
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_of_the_status_are_told_since_the_failure() {
+    fn status_timestamps_are_reported_relative_to_the_failure() {
         let failure = Failure { wall: UNIX_EPOCH + Duration::from_millis(1_000_500), ..Failure::now() };
         assert_eq!(failure.until(Some(&Timestamp::from_unix_ms(1_000_623))), "123");
         assert_eq!(failure.until(Some(&Timestamp::from_unix_ms(1_000_499))), "-");

@@ -1,4 +1,4 @@
-//! The same failure again and again: what each part of the failovers took, as medians and maxima in one row of a table.
+//! Summarises repeated failovers of one kind in a table row, with the median and maximum duration of each phase.
 
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
@@ -22,7 +22,7 @@ const PARTS: usize = 4;
 const GATEWAY_GOAL: Duration = Duration::from_millis(250);
 
 /// # Errors
-/// If the environment says something else than a number.
+/// If the environment variable is not a positive number.
 pub fn rounds_wanted() -> Result<u32> {
     let Some(text) = std::env::var_os(COUNT_VARIABLE) else { return Ok(COUNT) };
     let count = text.to_str().and_then(|text| text.parse().ok()).filter(|count| *count > 0);
@@ -34,7 +34,8 @@ pub struct Rounds {
     kind: &'static str,
     limit: Option<Duration>,
     gaps: Vec<i64>,
-    /// Detect, elect, promote, route: in milliseconds, of those rounds in which the operator saw them.
+    /// The milliseconds of the detect, elect, promote and route phases, for the rounds in which the operator recorded
+    /// them.
     parts: [Vec<i64>; PARTS],
     confirmed: u64,
     lost: u64,
@@ -50,10 +51,11 @@ impl Rounds {
         Self { limit: Some(GATEWAY_GOAL), ..Self::new(kind, Goal::None) }
     }
 
-    /// `gap`: what the client felt. `status`: after a failover from the primary of `epoch`.
+    /// Adds a round. `gap` is the pause that the client saw, and `status` is from after the failover that ended
+    /// `epoch`.
     ///
     /// # Errors
-    /// If the status does not speak of it.
+    /// If the status does not list that failover.
     pub fn add(&mut self, gap: Duration, epoch: i64, status: &BrokerClusterStatus, account: &Account) -> Result<()> {
         // A node that comes back may cause another change: the first one after the failure is what was measured.
         let later = status.failovers.iter().filter(|record| record.epoch > epoch);
@@ -118,7 +120,7 @@ fn parts(record: &FailoverRecord) -> [Option<i64>; PARTS] {
     [record.detect_ms, record.elect_ms, record.promote_ms, record.route_ms]
 }
 
-/// The median is one of the values: of an even number the higher of the two in the middle.
+/// For an even number of values, the median is the higher of the two middle ones.
 fn median_and_most(values: &[i64]) -> Option<(i64, i64)> {
     let mut sorted = values.to_vec();
     sorted.sort_unstable();
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_has_the_medians_and_maxima_of_what_was_seen() {
+    fn a_row_has_the_medians_and_maxima_of_the_recorded_phases() {
         let mut rounds = Rounds::new("process killed", Goal::KilledProcess);
         let mut account = Account { confirmed: 100, ..Account::default() };
         for (gap, detect) in [(120, Some(10)), (90, None), (1_400, Some(30))] {

@@ -1,5 +1,5 @@
-//! A namespace for each test: made anew, and gone at its end, with everything in it. If the test fails, what there was is
-//! written down first.
+//! Each test gets a new namespace, which is deleted with its contents afterwards. If the test fails, a dump is written
+//! first.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::outcomes::Outcome;
 use crate::{dump, faults, operator, wait::eventually};
 
-/// Kubernetes waits for the brokers' orderly end, then for the volumes' release.
+/// Kubernetes waits for the brokers to stop gracefully, and then for the volumes to be released.
 const NAMESPACE_ENDS_WITHIN: Duration = Duration::from_secs(120);
 
 /// If set, tests that succeed leave a dump, too.
@@ -28,14 +28,15 @@ pub struct Space {
     pub namespace: String,
 }
 
-/// Runs a test in a namespace of its own, named after it, on nodes that all work and with an operator that runs.
+/// Runs a test in its own namespace, named after it, once all nodes are ready and the operator is running.
 ///
 /// # Panics
-/// If the test fails, after its dump: that is how a test says so.
+/// If the test fails. The dump is written first.
 pub async fn with_temp_ns<F: Future<Output = Result<()>>>(name: &'static str, test: impl FnOnce(Space) -> F) {
     let begun = Instant::now();
     let space = Space::new(name).await.unwrap_or_else(|error| panic!("{name} cannot begin: {error:#}"));
-    // A panicking assertion is followed by the dump and the cleaning as an error is; nothing of the test is used again.
+    // A panic gets the same dump and cleanup as an error. This is unwind-safe because none of the test's state is
+    // reused.
     let outcome = AssertUnwindSafe(test(space.clone())).catch_unwind().await;
     let failure = match outcome {
         Ok(Ok(())) => None,
@@ -100,7 +101,7 @@ impl Space {
     /// Applies a `BrokerCluster` named `orders`; `spec` as a user would write it.
     ///
     /// # Errors
-    /// If the API server does not take it.
+    /// If the API server rejects the request.
     pub async fn create_cluster(&self, spec: serde_json::Value) -> Result<Cluster> {
         self.create_named_cluster("orders", spec).await
     }
@@ -129,7 +130,7 @@ impl Space {
             return Ok(());
         }
         namespaces.delete(&self.namespace, &DeleteParams::default()).await?;
-        // Nobody needs an orderly end any more, and a pod on a node that was lost would keep the namespace for long.
+        // A graceful stop is no longer needed, and a pod on a lost node would delay the namespace's deletion.
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), &self.namespace);
         pods.delete_collection(&DeleteParams::default().grace_period(1), &ListParams::default()).await?;
         eventually(format!("the end of namespace {}", self.namespace), NAMESPACE_ENDS_WITHIN, async || match namespaces

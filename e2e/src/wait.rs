@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// Looks until `look` succeeds. An error means "not yet"; the last one is in the error after the deadline.
+/// Polls until `look` succeeds. An error means "not yet", and the last one is included in the timeout error.
 ///
 /// # Errors
 /// If that takes longer than `within`.
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_looks_until_the_condition_holds() {
+    async fn it_polls_until_the_condition_holds() {
         let mut looks = 0;
         let found = eventually("three looks", Duration::from_secs(60), async || {
             looks += 1;
@@ -56,14 +56,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_error_says_what_was_waited_for_and_what_was_seen_last() {
+    async fn a_timeout_names_the_condition_and_the_last_error() {
         let never = eventually("the moon", Duration::from_millis(1), async || Err::<(), _>(anyhow!("only clouds")));
         let error = never.await.unwrap_err().to_string();
         assert!(error.contains("in vain for the moon") && error.contains("only clouds"), "{error}");
     }
 
     #[tokio::test]
-    async fn a_look_that_hangs_ends_with_the_deadline() {
+    async fn a_hung_check_is_cancelled_at_the_deadline() {
         let hanging = eventually("an answer", Duration::from_millis(1), async || pending::<Result<()>>().await);
         assert!(hanging.await.unwrap_err().to_string().contains("for an answer"));
     }

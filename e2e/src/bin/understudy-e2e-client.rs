@@ -1,5 +1,5 @@
-//! A client that a test runs on a node (see `understudy_e2e::InsideClient`): publishes to one broker, and answers one line
-//! of JSON to each of `state`, `mark` and `finish` on its input. It ends with its input.
+//! A client that a test runs on a node (see `understudy_e2e::InsideClient`). It publishes to one broker, and answers
+//! each `state`, `mark` or `finish` command on standard input with one line of JSON. It exits at the end of its input.
 
 use std::io::BufRead;
 use std::time::{Duration, Instant};
@@ -12,7 +12,8 @@ use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPla
 
 const RATE: u64 = 100;
 const MESSAGE_BYTES: usize = 256;
-/// More than is sent while a test waits for the broker to say that it gave up: the client must not fall silent first.
+/// More messages than are sent while a test waits for the broker to step down, so that the client keeps publishing
+/// until then.
 const WINDOW: usize = 5000;
 /// The broker ends the connection in these tests, never the client.
 const SILENCE_LIMIT: Duration = Duration::from_secs(600);

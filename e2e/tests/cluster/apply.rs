@@ -1,4 +1,4 @@
-//! Applying a cluster: what is made, what the status says, what is refused, and that nothing is written when idle.
+//! Applying a cluster: the created objects, the status, validation errors, and the absence of writes when idle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -98,14 +98,16 @@ async fn pods_are_spread_and_labelled(cluster: &Cluster, primary: &str) -> Resul
     Ok(())
 }
 
-/// How long an idle cluster is looked at, in seconds: several of the operator's and the brokers' periods unless told otherwise.
+/// How long an idle cluster is observed, in seconds. The default covers several of the operator's and the brokers'
+/// periods.
 const IDLE_VARIABLE: &str = "UNDERSTUDY_E2E_IDLE_SECONDS";
 const IDLE_SECONDS: u64 = 20;
-/// A Lease of the default duration, 10 s, is renewed twice in it; the operators' own, of 15 s, three times.
+/// In seconds. A cluster's Lease is renewed twice in its default duration of 10 s, and the operators' three times in 15
+/// s.
 const RENEWED_EVERY: u64 = 5;
 
-/// K2: nothing is written while nothing happens, not by the operator, not by Kubernetes' controllers on its behalf; but for the
-/// Lease, which its holder renews.
+/// K2: an idle cluster causes no writes except Lease renewals, either by the operator or by Kubernetes controllers on
+/// its behalf.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn an_idle_cluster_writes_nothing() {
@@ -114,7 +116,7 @@ async fn an_idle_cluster_writes_nothing() {
         let mut spec = small();
         spec["failover"]["leaseDuration"] = json!("10s");
         let cluster = space.ready_cluster(spec).await?;
-        // The last of what readiness leads to.
+        // Wait for the last writes that follow readiness.
         let before = eventually("five quiet seconds", PATIENCE, async || {
             let before = versions(&cluster).await?;
             tokio::time::sleep(Duration::from_secs(5)).await;
@@ -133,7 +135,7 @@ async fn an_idle_cluster_writes_nothing() {
     .await;
 }
 
-/// Also writes that change nothing are found so, and whose they are.
+/// Unlike resource versions, the audit log also shows writes that change nothing, and their authors.
 fn only_leases_are_renewed(cluster: &Cluster, writes: &BTreeMap<Written, u64>, seconds: u64) -> Result<()> {
     println!("writes to the API server in {seconds} s of an idle cluster:");
     let (brokers, operator) = (
@@ -145,7 +147,7 @@ fn only_leases_are_renewed(cluster: &Cluster, writes: &BTreeMap<Written, u64>, s
         let Written { who, verb, resource, namespace } = written;
         println!("{count:>6} {verb:<7} {resource:<32} {namespace:<18} {who}");
         let is_renewal = verb == "update" && resource == "leases.coordination.k8s.io";
-        // One more where the time begins right before a renewal.
+        // Allow one more, in case the observation began just before a renewal.
         let is_often = *count > seconds / RENEWED_EVERY + 1;
         match (who == &brokers, who == operator) {
             (true, _) => {
@@ -168,7 +170,7 @@ fn only_leases_are_renewed(cluster: &Cluster, writes: &BTreeMap<Written, u64>, s
     Ok(())
 }
 
-/// Resource versions of everything that belongs to the cluster, but the Lease, which is renewed.
+/// The resource versions of the cluster's objects, except the Lease, which is renewed.
 async fn versions(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
     let mut versions = BTreeMap::new();
     macro_rules! add {
@@ -203,7 +205,7 @@ fn unchanged(before: &BTreeMap<String, String>, now: &BTreeMap<String, String>) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn any_broker_is_a_door() {
+async fn clients_can_connect_to_any_broker() {
     with_temp_ns("any", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let mut doors = vec![format!("{}-any.{}.svc", cluster.name, cluster.namespace)];
@@ -250,7 +252,7 @@ async fn impossible_values_are_refused_with_a_reason() {
                 other => bail!("{spec} is not refused: {other:?}"),
             }
         }
-        // What may not change once it is there.
+        // Changes that are refused after creation.
         api.create(&PostParams::default(), &object("small", &json!({ "replicas": 1, "storage": { "size": "1Gi" } }))?)
             .await?;
         let dry = PatchParams { dry_run: true, ..PatchParams::default() };

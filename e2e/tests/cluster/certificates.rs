@@ -1,5 +1,5 @@
-//! K20: the certificates among brokers and operator are renewed, their authority with them. No pod is replaced by it and no process
-//! started again, nobody loses a connection, and the next connections are made with the new ones.
+//! K20: the internal certificates of brokers and operator are renewed together with their CA. No pod is replaced or
+//! restarted, no client is disconnected, and new connections use the new certificates.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ const NEXT_AFTER_ANNOTATION: &str = "understudy.dev/next-authority-after";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_new_authority_and_its_certificates_disturb_nobody() {
+async fn a_ca_rotation_restarts_no_pod_and_disconnects_no_client() {
     with_temp_ns("certificates", |space| async move {
         admit_tests_to_grpc(&space).await?;
         let cluster = space.ready_cluster(small()).await?;
@@ -33,7 +33,7 @@ async fn a_new_authority_and_its_certificates_disturb_nobody() {
             handshake(&cluster, &pod, &old.newest, &old).await.context("with what there is")?;
         }
 
-        // Its time has come: the next one is trusted, and issues nothing yet.
+        // When the renewal is due, the next CA is trusted but does not issue certificates yet.
         its_time_has_come(&cluster, RENEW_AFTER_ANNOTATION).await?;
         let announced = eventually("two authorities", PATIENCE, async || {
             let now = tls(&cluster).await?;
@@ -70,7 +70,7 @@ async fn a_new_authority_and_its_certificates_disturb_nobody() {
         ensure!(cluster.epoch().await? == epoch, "the primary changed");
         ensure!(load.reconnects() == 0, "the publisher was closed");
 
-        // Who comes back is let in by the others.
+        // The other replicas accept a restarted broker.
         let backup = cluster.backup().await?;
         kill_process(&cluster, std::slice::from_ref(&backup))?;
         eventually(format!("{backup} to be started again"), PATIENCE, async || {
@@ -87,7 +87,7 @@ async fn a_new_authority_and_its_certificates_disturb_nobody() {
     .await;
 }
 
-/// A kubelet looks at a pod's files when the pod changes: sooner than it would by itself.
+/// Changing a pod makes its kubelet refresh the mounted files before the next periodic sync.
 async fn kubelets_look(cluster: &Cluster, round: &str) -> Result<()> {
     for pod in cluster.pod_names(3) {
         let nudge = json!({ "metadata": { "annotations": { "example.com/look": round } } });
@@ -96,14 +96,14 @@ async fn kubelets_look(cluster: &Cluster, round: &str) -> Result<()> {
     Ok(())
 }
 
-/// What the operator has planned for later, of the authority, it does now.
+/// Backdates a scheduled step of the CA rotation, so that the operator performs it now.
 async fn its_time_has_come(cluster: &Cluster, annotation: &str) -> Result<()> {
     let patch = json!({ "metadata": { "annotations": { annotation: "2020-01-01T00:00:00Z" } } });
     cluster.api::<Secret>().patch("orders-ca", &PatchParams::default(), &Patch::Merge(patch)).await?;
     Ok(())
 }
 
-/// A kubelet renews directories, and never a file that is mounted by itself.
+/// A kubelet updates mounted directories, but never a file that is mounted with `subPath`.
 async fn no_single_files_are_mounted(cluster: &Cluster) -> Result<()> {
     for name in cluster.pod_names(3) {
         let pod: Pod = cluster.read(&name).await?;
@@ -117,9 +117,9 @@ async fn no_single_files_are_mounted(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// What the brokers' Secret holds.
+/// The contents of the brokers' TLS Secret.
 struct Tls {
-    /// The authority that issued the certificate.
+    /// The CA that issued the certificate.
     newest: CertificateDer<'static>,
     authorities: Vec<CertificateDer<'static>>,
     certificate: Vec<CertificateDer<'static>>,
@@ -141,7 +141,7 @@ async fn tls(cluster: &Cluster) -> Result<Tls> {
     })
 }
 
-/// Fails unless the broker shows a certificate of just this authority.
+/// Fails unless the broker presents a certificate that this CA issued.
 async fn handshake(cluster: &Cluster, pod: &str, authority: &CertificateDer<'static>, own: &Tls) -> Result<()> {
     let mut roots = RootCertStore::empty();
     roots.add(authority.clone())?;

@@ -1,5 +1,5 @@
-//! K5: pods whose clocks are an hour apart (`e2e/skewed`). Nobody takes over while renewals are seen, however old they say they
-//! are; somebody does when they stop, however far in the future the last one lies.
+//! K5: pods whose clocks are an hour apart (`e2e/skewed`). No backup takes over while renewals continue, however old
+//! their timestamps are. One does when they stop, even if the last timestamp is far in the future.
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::jiff::Timestamp;
@@ -11,7 +11,7 @@ use understudy_e2e::{
 use crate::{PATIENCE, recovered, small};
 
 const IMAGE: &str = "docker.io/understudy/skewed-broker:dev";
-/// Of the other two.
+/// Relative to the clocks of the other two pods.
 const BEHIND: &str = "orders-0";
 const AHEAD: &str = "orders-2";
 const HOUR_SECONDS: i64 = 3600;
@@ -20,7 +20,7 @@ const QUIET_SECONDS: u64 = 12;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn an_hour_between_pods_neither_hastens_nor_delays_a_failover() {
+async fn clock_skew_neither_causes_nor_delays_a_failover() {
     with_temp_ns("clock_skew", |space| async move {
         let mut spec = small();
         spec["image"] = json!(IMAGE);
@@ -32,7 +32,8 @@ async fn an_hour_between_pods_neither_hastens_nor_delays_a_failover() {
         load.confirms(QUIET_SECONDS * RATE, PATIENCE).await?;
         ensure!(cluster.epoch().await? == epoch, "renewals were seen, and yet {BEHIND} was replaced");
 
-        // And this one lasts an hour or two. Without an operator, and with no connection reset, its end is all that backups go by.
+        // By their clocks, this Lease is valid for another hour or two. Without an operator or a connection reset, only
+        // its expiry can start an election.
         let epoch = lead_with_skew(&cluster, AHEAD, 2 * HOUR_SECONDS).await?;
         let pause = OperatorPause::begin(&space.client).await?;
         load.confirms(RATE, PATIENCE).await?;
@@ -48,7 +49,7 @@ async fn an_hour_between_pods_neither_hastens_nor_delays_a_failover() {
     .await;
 }
 
-/// Gives the pod the role, and sees by its renewals that its clock is off as it should be. Returns its epoch.
+/// Makes the pod the primary and checks its clock skew in the Lease renewals. Returns its epoch.
 async fn lead_with_skew(cluster: &Cluster, pod: &str, skew_seconds: i64) -> Result<i64> {
     lead_from(cluster, |other, _| other == pod).await?;
     eventually(format!("a renewal that is off by {skew_seconds} s"), PATIENCE, async || {

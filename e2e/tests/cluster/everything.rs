@@ -1,4 +1,4 @@
-//! All replicas at once: what was confirmed is on their disks.
+//! All replicas stop at once. Confirmed messages survive on their disks.
 
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Pod;
@@ -35,14 +35,14 @@ async fn all_processes_are_killed() {
     .await;
 }
 
-/// One queue is consumed all the while; another one holds its messages over the end of everything.
+/// One queue is consumed throughout, and another keeps its backlog across the outage.
 async fn survives(cluster: &Cluster, scenario: &str, end: impl Future<Output = Result<Failure>>) -> Result<()> {
     let target = cluster.target().await?;
     let kept = Load::start_backlog(&target, "kept").await?;
     let load = Load::start(&target, "work").await?;
     let epoch = cluster.epoch().await?;
     let failure = end.await?;
-    // Pods that are deleted serve for another moment: the longest silence is what a client feels either way.
+    // Deleted pods keep serving briefly, so the reported gap is the longest pause in confirms.
     load.recovery(failure).await?;
     kept.recovery(failure).await?;
     let aftermath = load.finish().await?;

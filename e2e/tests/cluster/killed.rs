@@ -1,4 +1,4 @@
-//! The primary's process dies, or its pod goes.
+//! The primary's process is killed or hangs, or its pod is deleted.
 
 use anyhow::{Context, Result, ensure};
 use understudy_crds::{SWITCHOVER_ANNOTATION, SwitchoverOutcome};
@@ -51,7 +51,7 @@ async fn events_name_each_primary(cluster: &Cluster, primaries: usize) -> Result
     .await
 }
 
-/// K22: the pod comes back with another address, which the Service leads to once it is the primary again.
+/// K22: the pod is recreated with a new address, and the Service routes to it once it is the primary again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_pod_is_deleted() {
@@ -61,7 +61,7 @@ async fn the_primary_pod_is_deleted() {
         let (primary, epoch) = (cluster.primary().await?, cluster.epoch().await?);
         let address = cluster.pod_ip(primary.name.as_str()).await?;
         cluster.delete_pod(primary.name.as_str()).await?;
-        // It hands over first, so that there is no moment of failure to measure from, only the longest silence.
+        // The primary switches over first, so there is no moment of failure. The longest pause is measured instead.
         let failure = Failure::now();
         load.recovery(failure).await?;
         let status = cluster.ready_after(epoch).await?;
@@ -81,8 +81,7 @@ async fn the_primary_pod_is_deleted() {
     .await;
 }
 
-/// K16: a process that stands still is no primary any more, whatever its pod looks like, and a pod that does not end keeps nobody
-/// waiting.
+/// K16: a hung primary is replaced whatever its pod's status is, and a pod that is stuck in Terminating delays nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_hung_primary_delays_nothing() {
@@ -97,7 +96,7 @@ async fn a_hung_primary_delays_nothing() {
         ensure!(heir != primary, "a process that stands still is the primary");
         let routed = cluster.routed_to().await?;
         ensure!(routed == [cluster.pod_ip(&heir).await?], "the Service leads to {routed:?} and not to {heir}");
-        // It is Terminating for all of its grace period, and the role goes on from one to the other meanwhile.
+        // The pod stays Terminating for its whole grace period. Meanwhile, the other two switch over.
         cluster.delete_pod(&primary).await?;
         let other = cluster.pod_names(3).into_iter().find(|pod| *pod != primary && *pod != heir).context("no third")?;
         let answer = cluster.ask(SWITCHOVER_ANNOTATION, &other).await?;

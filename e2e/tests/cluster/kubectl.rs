@@ -1,4 +1,5 @@
-//! `kubectl understudy`: what it shows is so, what it orders happens, what it is told to collect is there and holds no secret.
+//! `kubectl understudy`: its output is accurate, its commands take effect, and its report is complete and has no
+//! secrets.
 
 use std::process::{Output, Stdio};
 
@@ -29,7 +30,7 @@ async fn kubectl_understudy() {
         let said = succeeds(&cluster, &["switchover", "--to", &heir]).await?;
         ensure!(said.contains(&format!("{heir} is the primary")), "{said}");
         load.confirms(100, PATIENCE).await?;
-        // The times of its parts come to the status one after another.
+        // The durations of the phases reach the status one at a time.
         eventually("the hand-over among the last failovers", PATIENCE, async || {
             let shown = succeeds(&cluster, &["status", "--failovers"]).await?;
             let is_it = |line: &str| line.contains(&before) && line.contains(&heir) && line.contains(" ms");
@@ -83,7 +84,7 @@ async fn orders(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The primary loses the role by it, and comes back into the set when it may.
+/// A fenced primary loses its role, and rejoins the in-sync set when it is unfenced.
 async fn fences(cluster: &Cluster) -> Result<()> {
     let primary = cluster.primary().await?.name.to_string();
     succeeds(cluster, &["fence", &primary]).await?;
@@ -137,7 +138,7 @@ async fn reports(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// What it says on standard output.
+/// Runs a command that must succeed, and returns its standard output.
 pub(crate) async fn succeeds(cluster: &Cluster, words: &[&str]) -> Result<String> {
     let output = understudy(cluster, words).await?;
     ensure!(output.status.success(), "understudy {}: {}", words.join(" "), text(&output.stderr));

@@ -1,4 +1,4 @@
-//! K6, K5: others write the Lease, too, again and again, and what they write of the time is nonsense. Who holds it goes on.
+//! K6, K5: another client keeps writing the Lease, with wrong timestamps. The primary keeps its role.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,21 +16,21 @@ use understudy_e2e::{Cluster, Failure, Goal, Load, RATE, Row, eventually, kill_p
 use crate::{PATIENCE, recovered, small};
 
 const SCRIBBLE_ANNOTATION: &str = "example.com/scribble";
-/// Several renewals.
+/// Long enough for several renewals.
 const SCRIBBLED_FOR: Duration = Duration::from_secs(12);
-/// Several a second, so that who reads before it writes is often too late.
+/// Several writes a second, so that the primary's updates often conflict.
 const ENOUGH_WRITES: u64 = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn others_write_the_lease_all_the_time() {
+async fn constant_foreign_writes_to_the_lease_cause_no_failover() {
     with_temp_ns("lease_contended", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
         let (primary, epoch) = (cluster.primary().await?, cluster.epoch().await?);
         let scribbler = Scribbler::start(&cluster);
         load.confirms(RATE * SCRIBBLED_FOR.as_secs(), PATIENCE).await?;
-        // A change of the set has to come through, in both directions.
+        // Both shrinking and growing the in-sync set must still succeed.
         let backup = cluster.backup().await?;
         let is_in = async || -> Result<bool> {
             Ok(cluster.in_sync().await?.iter().any(|member| member.name.as_str() == backup))
@@ -61,7 +61,7 @@ async fn others_write_the_lease_all_the_time() {
         let scenario = "Lease written by others (longest silence)";
         Row { scenario, failure, gap, goal: Goal::KilledProcess }.write(&aftermath.account, &cluster.ready().await?)?;
 
-        // Renewed, as it says, in an hour: nobody waits for that.
+        // A renewal time one hour in the future does not delay the failover.
         let load = Load::start(&cluster.target().await?, "later").await?;
         scribble(&cluster, u64::MAX, 1).await?;
         let failure = kill_process(&cluster, &[primary.name.to_string()])?;
@@ -93,7 +93,7 @@ impl Scribbler {
         Self { writes, task }
     }
 
-    /// How many writes there were.
+    /// Returns the number of writes.
     async fn stop(self) -> Result<u64> {
         ensure!(!self.task.is_finished(), "a write has failed: {:?}", self.task.await);
         self.task.abort();
@@ -101,7 +101,7 @@ impl Scribbler {
     }
 }
 
-/// As somebody would whose clock is off by so much.
+/// Writes the Lease like a client whose clock is off by `hours`.
 async fn scribble(cluster: &Cluster, number: u64, hours: i64) -> Result<()> {
     let time = Timestamp::now().checked_add(hours.hours()).context("there is no such time")?;
     let patch = json!({

@@ -1,5 +1,5 @@
-//! Somebody deletes the Lease. It resets nothing (rule 7): a primary writes it as it was, and where none is left the replicas
-//! say what they have.
+//! Deleting the Lease resets nothing (rule 7). A running primary recreates it unchanged. Without one, it is recovered
+//! from the state that the replicas report.
 
 use anyhow::{Result, ensure};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -10,7 +10,7 @@ use crate::{PATIENCE, recovered, small};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn the_lease_is_deleted_under_a_living_primary() {
+async fn a_running_primary_recreates_a_deleted_lease() {
     with_temp_ns("lease_deleted", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
@@ -41,7 +41,7 @@ async fn the_lease_is_deleted_under_a_living_primary() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn the_lease_is_deleted_when_nobody_is_left() {
+async fn a_lease_deleted_while_all_replicas_are_down_is_recovered() {
     with_temp_ns("lease_recovered", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let target = cluster.target().await?;

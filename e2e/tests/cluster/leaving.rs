@@ -1,4 +1,4 @@
-//! K23: a pod that is told to end takes a bounded time, whether there is somebody to hand over to or not.
+//! K23: a deleted pod terminates in bounded time, whether or not it has a successor.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_primary_without_a_successor_ends_all_the_same() {
+async fn a_primary_without_a_successor_still_terminates() {
     with_temp_ns("no_successor", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
@@ -43,10 +43,10 @@ async fn a_primary_without_a_successor_ends_all_the_same() {
     .await;
 }
 
-/// There is nobody to hand over to, and nobody is waited for.
+/// A single broker does not wait for a successor.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_single_broker_ends_at_once() {
+async fn a_single_broker_terminates_at_once() {
     with_temp_ns("single_ends", |space| async move {
         let mut spec = small();
         spec["replicas"] = json!(1);
@@ -62,7 +62,7 @@ async fn a_single_broker_ends_at_once() {
     .await;
 }
 
-/// Deletes a pod; how long until there is another one of its name.
+/// Deletes a pod and returns the time until it is recreated.
 async fn replaced(cluster: &Cluster, pod: &str) -> Result<Duration> {
     let before = cluster.lives().await?;
     let begun = Instant::now();

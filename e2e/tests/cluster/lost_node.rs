@@ -1,4 +1,4 @@
-//! The primary's node stands still, or is cut off from everything but its own clients.
+//! The primary's node freezes, or is cut off from everything except its local clients.
 
 use anyhow::ensure;
 use understudy_e2e::{
@@ -31,9 +31,9 @@ async fn freeze(name: &'static str, with_operator: bool) {
         let outage = Outage::freeze(&node)?;
         let failure = Failure::now();
         let gap = load.recovery(failure).await?;
-        // K19: streams and Lease have told it, long before a Node's condition would.
+        // K19: the streams and the Lease reveal the failure long before the Node's condition does.
         ensure_node_counts_as_ready(&space.client, &node).await?;
-        // The old primary wakes up and must find that it is none.
+        // The old primary resumes and must discover that it was replaced.
         outage.end()?;
         cluster.ready_after(epoch).await?;
         load.confirms(RATE, PATIENCE).await?;
@@ -59,7 +59,7 @@ async fn a_primary_that_is_cut_off_confirms_nothing() {
         let epoch = cluster.epoch().await?;
         let load = Load::start(&target, "outside").await?;
 
-        // A client beside the primary, which will go on reaching it.
+        // A client on the primary's node, which can still reach it after the cut.
         let address = host_port(&cluster.pod_ip(&primary).await?, 5672);
         let program = env!("CARGO_BIN_EXE_understudy-e2e-client");
         let mut inside = InsideClient::start(program, &node, &address, &target, "inside")?;
@@ -76,8 +76,8 @@ async fn a_primary_that_is_cut_off_confirms_nothing() {
         ensure!(at_cut.connected, "the inner client lost its broker by the cut itself: {at_cut:?}");
         let gap = load.recovery(cut).await?;
         ensure_node_counts_as_ready(&space.client, &node).await?; // K19
-        // The others go on. The old primary can neither commit nor change the set: it ends its clients' connections, with
-        // nothing confirmed that was sent after the cut.
+        // The other replicas continue. The old primary can neither commit nor change the in-sync set, so it closes its
+        // clients' connections and confirms nothing that was sent after the cut.
         let closed = eventually("the old primary to close its clients", PATIENCE, async || {
             let state = inside.state().await?;
             ensure!(!state.confirmed_since_mark, "confirmed after the cut: {state:?}");
@@ -94,7 +94,7 @@ async fn a_primary_that_is_cut_off_confirms_nothing() {
 
         outage.end()?;
         cluster.ready_after(epoch).await?;
-        // Its address leads to the new primary now.
+        // The old primary now proxies the client to the new one.
         eventually("the inner client to go on", PATIENCE, async || {
             let state = inside.state().await?;
             ensure!(state.confirmed_since_mark, "{state:?}");

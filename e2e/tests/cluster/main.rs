@@ -1,9 +1,9 @@
-//! Understudy on a real Kubernetes: each test applies a `BrokerCluster` in a namespace of its own, puts a client on the
-//! failover Service, takes something away, and checks the ledger: each confirmed message delivered, none twice unless its
-//! delivery was unacknowledged at the failure.
+//! Tests on a real Kubernetes cluster. Each applies a `BrokerCluster` in its own namespace, connects a client to the
+//! failover Service, injects a fault, and checks the ledger: every confirmed message is delivered, and none twice
+//! unless it was unacknowledged at the failure.
 //!
-//! `make e2e` runs them: those that take a node or the operator away from everybody alone, those that only give orders beside
-//! one another (`e2e/run`).
+//! `make e2e` runs them. Tests that disrupt a node or the operator run alone, and those that only send requests run in
+//! parallel (`e2e/run`).
 
 mod apply;
 mod backup;
@@ -56,7 +56,7 @@ use serde_json::{Value, json};
 use understudy_crds::BrokerClusterStatus;
 use understudy_e2e::{Aftermath, Cluster, Space, with_temp_ns};
 
-/// Three brokers that leave the machine's two cores to each other.
+/// Three brokers with requests small enough for a machine with two cores.
 fn small() -> Value {
     json!({
         "replicas": 3,
@@ -79,7 +79,7 @@ where
     .await;
 }
 
-/// Everything is as the spec says, the primary another one, and the client's account shows that it worked.
+/// Checks that the client got confirms, and that the cluster is ready in a later epoch with all replicas in sync.
 async fn recovered(cluster: &Cluster, epoch_before: i64, aftermath: &Aftermath) -> Result<BrokerClusterStatus> {
     ensure!(aftermath.account.confirmed > 0, "nothing was confirmed");
     let status = cluster.ready_after(epoch_before).await?;
@@ -87,5 +87,5 @@ async fn recovered(cluster: &Cluster, epoch_before: i64, aftermath: &Aftermath) 
     Ok(status)
 }
 
-/// Long enough for anything that is only a matter of a busy machine.
+/// A general timeout, long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! What is under `manifests/`, as a real API server sees it: nothing is unknown, nothing is refused.
+//! A real API server accepts the files under `manifests/`, with strict field validation.
 
 use anyhow::{Context, Result, ensure};
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams, ValidationDirective};
@@ -19,7 +19,7 @@ const EXAMPLES: [(&str, &str); 9] = [
 ];
 const INSTALL: &str = include_str!("../../../manifests/install.yaml");
 const FLOW_CONTROL: &str = include_str!("../../../manifests/flow-control/flow-schema.yaml");
-/// Their namespace is their own, or they have none.
+/// The cluster-scoped kinds.
 const OUTSIDE: [&str; 6] = [
     "Namespace",
     "CustomResourceDefinition",
@@ -31,7 +31,7 @@ const OUTSIDE: [&str; 6] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn every_manifest_is_what_the_api_server_takes() {
+async fn the_api_server_accepts_every_manifest() {
     with_temp_ns("manifests", |space| async move {
         for (name, text) in EXAMPLES {
             ensure!(dry_run(&space, text, true).await.with_context(|| name.to_owned())? > 0, "{name} is empty");

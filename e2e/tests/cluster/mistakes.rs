@@ -1,4 +1,5 @@
-//! What goes wrong in the surroundings is named, hits as little as it can, and is over when its cause is.
+//! A fault in the configuration or the environment is reported, has a limited effect, and clears when its cause is
+//! fixed.
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{Namespace, Pod, ResourceQuota, Secret};
@@ -9,10 +10,10 @@ use understudy_e2e::{Cluster, Load, RATE, eventually, with_temp_ns};
 
 use crate::{PATIENCE, small};
 
-/// K3: a backup alone is hit, the primary serves on; the corrected image needs nobody's hands.
+/// K3: only one backup is affected, and the primary keeps serving. Correcting the image needs no further manual step.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_bad_image_hits_one_backup() {
+async fn a_bad_image_affects_only_one_backup() {
     with_temp_ns("bad_image", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
@@ -35,10 +36,10 @@ async fn a_bad_image_hits_one_backup() {
     .await;
 }
 
-/// K12: a quota that refuses a pod is quoted, and the pod comes when the quota rises.
+/// K12: the status shows the quota error that blocks a pod, and the pod is created once the quota is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_quota_that_is_in_the_way_is_quoted() {
+async fn an_exceeded_quota_is_reported_in_the_status() {
     with_temp_ns("quota", |space| async move {
         let quotas: Api<ResourceQuota> = Api::namespaced(space.client.clone(), &space.namespace);
         let quota = json!({ "metadata": { "name": "few" }, "spec": { "hard": { "pods": "2" } } });
@@ -52,12 +53,13 @@ async fn a_quota_that_is_in_the_way_is_quoted() {
     .await;
 }
 
-/// A size that the volumes cannot get is told, changes nothing, and can be taken back: as far as what they have.
+/// A refused volume expansion is reported and changes nothing. The size can be lowered again, down to the volumes'
+/// current size.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_growth_that_is_refused_is_taken_back() {
+async fn a_refused_volume_expansion_can_be_reverted() {
     with_temp_ns("growth", |space| async move {
-        // No volume is made for such a claim, and none that has no volume can grow.
+        // A claim of an unknown StorageClass stays unbound, and an unbound claim cannot be expanded.
         let storage = |size: &str| json!({ "storage": { "size": size } });
         let mut spec = small();
         spec["storage"] = json!({ "size": "1Gi", "storageClassName": "there-is-none-such" });
@@ -83,10 +85,10 @@ async fn a_growth_that_is_refused_is_taken_back() {
     .await;
 }
 
-/// K13: new connections need the new password; who is connected stays, and no pod is touched.
+/// K13: new connections need the new password. Existing connections stay open, and no pod is replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_password_is_rotated_and_nothing_else_happens() {
+async fn a_password_rotation_replaces_no_pod_and_disconnects_no_client() {
     with_temp_ns("password", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let old = cluster.target().await?;
@@ -105,7 +107,7 @@ async fn a_password_is_rotated_and_nothing_else_happens() {
         .await?;
         load.confirms(RATE, PATIENCE).await?;
         let aftermath = load.finish().await?;
-        // On a busy machine a client may lose its patience; nobody may be sent away.
+        // On a busy machine the client may time out, but the broker must not disconnect it.
         let sent_away: Vec<&String> =
             aftermath.errors.iter().filter(|error| !error.contains("no confirm for")).collect();
         ensure!(sent_away.is_empty(), "who was connected was sent away: {sent_away:?}");
@@ -115,10 +117,10 @@ async fn a_password_is_rotated_and_nothing_else_happens() {
     .await;
 }
 
-/// K10: a namespace goes with the cluster in it, without anybody's help.
+/// K10: deleting a namespace that contains a cluster needs no manual cleanup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_namespace_goes_with_its_cluster() {
+async fn a_namespace_with_a_cluster_can_be_deleted() {
     with_temp_ns("namespace", |space| async move {
         space.ready_cluster(small()).await?;
         let namespaces: Api<Namespace> = Api::all(space.client.clone());

@@ -11,22 +11,23 @@ use understudy_e2e::{
 
 use crate::{PATIENCE, recovered, small};
 
-/// How long the API server is away, in seconds: several lease durations. More of it: `UNDERSTUDY_E2E_OUTAGE_SECONDS=120`.
+/// The duration of the API server's outage, which is several Lease durations. For a longer one, set
+/// `UNDERSTUDY_E2E_OUTAGE_SECONDS=120`.
 const OUTAGE_SECONDS: u64 = 20;
 const OUTAGE_VARIABLE: &str = "UNDERSTUDY_E2E_OUTAGE_SECONDS";
 
-/// A broker that does not answer its liveness probe for so long is started again. Much shorter than the outage.
+/// A broker that fails its liveness probe for this long is restarted. It is much shorter than the outage.
 const LIVENESS_SECONDS: u64 = 6;
 
 fn outage_seconds() -> u64 {
     std::env::var(OUTAGE_VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or(OUTAGE_SECONDS)
 }
 
-/// Rule 6: while the primary hears every member of the set, nobody else can have been elected. K17: no probe fails by it, however
-/// impatient.
+/// Rule 6: while the primary reaches every in-sync replica, no other can have been elected. K17: the outage fails no
+/// probe, however strict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn an_api_server_that_hangs_costs_no_client_anything() {
+async fn a_hung_api_server_does_not_affect_clients() {
     with_temp_ns("api_outage", |space| async move {
         let mut spec = small();
         spec["podTemplate"] = json!({ "spec": { "containers": [{
@@ -45,14 +46,14 @@ async fn an_api_server_that_hangs_costs_no_client_anything() {
         ensure!(aftermath.reconnects == 0 && aftermath.consumer_reconnects == 0, "clients noticed: {aftermath:?}");
         ensure!(aftermath.errors.is_empty(), "the publisher saw errors: {:?}", aftermath.errors);
         ensure!(cluster.primary().await? == primary && cluster.epoch().await? == epoch, "the primary changed");
-        // Kubelets have told what they did meanwhile once the cluster is Ready.
+        // Once the cluster is Ready, the kubelets have reported any restarts during the outage.
         let status = cluster.ready().await?;
         ensure!(cluster.lives().await? == lives, "pods were touched: {lives:?}, {:?}", cluster.lives().await?);
         let gap = aftermath.longest_silence;
         let scenario = "API server hangs (longest silence)";
         Row { scenario, failure, gap, goal: Goal::KilledProcess }.write(&aftermath.account, &status)?;
 
-        // The operator is all there again: it sees a changed spec, and a death.
+        // The operator has recovered: it handles a changed spec and a killed primary.
         cluster.patch(json!({ "minInSync": 1 })).await?;
         cluster.ready().await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
@@ -67,23 +68,23 @@ async fn an_api_server_that_hangs_costs_no_client_anything() {
     .await;
 }
 
-/// The primary's node is lost while the API server is away: nobody can be elected, so nothing is confirmed until it is back;
-/// then the failover is one like any other, and nothing is lost.
+/// The primary's node is lost while the API server is down. No election is possible, so nothing is confirmed until the
+/// server returns. A normal failover follows, and no message is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn the_primary_is_lost_while_the_api_server_is_away() {
+async fn the_primary_is_lost_while_the_api_server_is_down() {
     with_temp_ns("api_outage_primary_lost", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let operator = operator_node(&cluster).await?;
         let (primary, node) = lead_from(&cluster, |_, node| node != operator).await?;
         let (target, epoch) = (cluster.target().await?, cluster.epoch().await?);
         let load = Load::start(&target, "work").await?;
-        // Frozen rather than stopped: kube-proxies would wait up to a minute before they look for a stopped one again.
+        // Frozen rather than stopped, because kube-proxy waits up to a minute before it reconnects to a stopped server.
         let api = Outage::freeze_api_server()?;
         load.confirms(2 * RATE, PATIENCE).await?;
         let lost = Outage::freeze(&node)?;
         let failure = Failure::now();
-        // Longer than the Lease lasts, in which the backups would have elected one of them.
+        // Longer than the Lease duration, after which the backups would normally hold an election.
         tokio::time::sleep(LEASE_RUNS_OUT).await;
         let held_at = load.confirmed();
         tokio::time::sleep(HELD_FOR).await;
@@ -109,11 +110,12 @@ async fn the_primary_is_lost_while_the_api_server_is_away() {
     .await;
 }
 
-/// A backup's node is lost while the API server is away: the set cannot shrink, so confirms are held, and after a lease
-/// duration clients are closed, since another primary might exist (rule 6). With the API server back, the same primary goes on.
+/// A backup's node is lost while the API server is down. The in-sync set cannot shrink, so confirms are held. After one
+/// Lease duration, clients are disconnected because another primary might exist (rule 6). When the API server returns,
+/// the same primary resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_backup_is_lost_while_the_api_server_is_away() {
+async fn a_backup_is_lost_while_the_api_server_is_down() {
     with_temp_ns("api_outage_backup_lost", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let operator = operator_node(&cluster).await?;
@@ -160,15 +162,16 @@ async fn a_backup_is_lost_while_the_api_server_is_away() {
 
 /// Twice `failover.leaseDuration`.
 const LEASE_RUNS_OUT: Duration = Duration::from_secs(10);
-/// No confirm may come for so long.
+/// How long the tests check that no confirm arrives.
 const HELD_FOR: Duration = Duration::from_secs(5);
 
-/// A backup that the primary has lost leaves the set, and comes back; the primary stays. The operator is on that backup's
-/// node and has lost the primary, too: behind one broken link they are no two witnesses while another backup hears it. K18: when the
-/// primary dies, the one who was left behind does not take over.
+/// A backup that is partitioned from the primary leaves the in-sync set and later rejoins, without a failover. The
+/// operator is on that backup's node and cannot reach the primary either. They share one broken link, so they do not
+/// count as two witnesses while another backup reaches the primary. K18: when the primary dies, the stale backup is not
+/// elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_parted_backup_leaves_the_set_and_returns() {
+async fn a_partitioned_backup_leaves_the_in_sync_set_and_rejoins() {
     with_temp_ns("backup_parted", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let other = operator_node(&cluster).await?;
@@ -212,13 +215,13 @@ async fn a_parted_backup_leaves_the_set_and_returns() {
     .await;
 }
 
-/// Below `minInSync` nothing is confirmed, and publishers are told; with a backup back, everything goes on.
+/// Below `minInSync`, confirms stop and publishers are notified. Confirms resume when a backup returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_primary_without_backups_confirms_nothing() {
     with_temp_ns("backups_lost", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
-        // The operator stays, so that somebody can say what is wrong.
+        // The operator must stay reachable to report the condition.
         let operator = operator_node(&cluster).await?;
         let (primary, _) = lead_from(&cluster, |_, node| node == operator).await?;
         let epoch = cluster.epoch().await?;

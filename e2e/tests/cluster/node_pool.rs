@@ -58,7 +58,7 @@ async fn sidecars_keep_every_running_application_connected() {
     .await;
 }
 
-/// The control.
+/// The control case: the same drains without sidecars.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn shared_gateways_disconnect_their_clients_and_repeat_nothing() {

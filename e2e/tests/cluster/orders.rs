@@ -1,4 +1,5 @@
-//! What persons order by annotations and the spec: pause, hibernation, maintenance, supervised updates.
+//! An administrator's overrides, by annotation or in the spec: pausing, hibernation, maintenance and supervised
+//! updates.
 
 use std::time::Duration;
 
@@ -14,12 +15,12 @@ use understudy_e2e::{Cluster, Load, eventually, with_temp_ns};
 
 use crate::{PATIENCE, small};
 
-/// Several of the operator's periods: what has not happened by then does not happen.
+/// How long a test waits to show that something does not happen. It covers several of the operator's periods.
 const QUIET: Duration = Duration::from_secs(8);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_paused_cluster_is_left_as_it_is_and_fails_over() {
+async fn a_paused_cluster_is_not_updated_but_still_fails_over() {
     with_temp_ns("paused", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
@@ -57,13 +58,13 @@ fn memory(reason: &str) -> &'static str {
     if reason == "Paused" { "80Mi" } else { "96Mi" }
 }
 
-/// No pods, every message kept; and back.
+/// Hibernation removes all pods and keeps every message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_hibernated_cluster_wakes_with_all_its_messages() {
     with_temp_ns("hibernation", |space| async move {
         let mut spec = small();
-        // A scale-down would take the volumes away; hibernation is none.
+        // A scale-down would delete the volumes, but hibernation must not.
         spec["storage"]["retention"] = json!({ "whenScaled": "Delete" });
         let cluster = space.ready_cluster(spec).await?;
         let load = Load::start_backlog(&cluster.target().await?, "kept").await?;
@@ -91,10 +92,10 @@ async fn a_hibernated_cluster_wakes_with_all_its_messages() {
     .await;
 }
 
-/// All but the primary are replaced; the hand-over is a person's.
+/// All pods except the primary are replaced. An administrator must request the switchover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_supervised_update_waits_for_a_person() {
+async fn a_supervised_update_waits_for_a_manual_switchover() {
     with_temp_ns("supervised", |space| async move {
         let mut spec = small();
         spec["update"] = json!({ "strategy": "Supervised" });
@@ -120,10 +121,10 @@ async fn a_supervised_update_waits_for_a_person() {
     .await;
 }
 
-/// A person names who goes on.
+/// An administrator chooses the next primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn manual_promotion_waits_for_a_name() {
+async fn manual_promotion_waits_for_an_administrator() {
     with_temp_ns("manual", |space| async move {
         let mut spec = small();
         spec["failover"] = json!({ "promotion": "Manual" });
@@ -138,7 +139,7 @@ async fn manual_promotion_waits_for_a_name() {
             Ok(())
         })
         .await?;
-        // Longer than the Lease lasts: neither do brokers elect by themselves.
+        // Wait longer than the Lease duration, to show that the brokers hold no election either.
         tokio::time::sleep(QUIET).await;
         ensure!(cluster.epoch().await? == epoch, "somebody was elected");
         let heir = cluster.pod_names(3).into_iter().find(|pod| *pod != primary).context("no other")?;
@@ -161,7 +162,7 @@ async fn waits_because(cluster: &Cluster, reason: &str) -> Result<()> {
     .await
 }
 
-/// What a ConfigMap asks for is there, and again when it changes.
+/// The definitions are imported at the start, and again when the ConfigMap changes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn definitions_of_a_config_map_are_imported() {

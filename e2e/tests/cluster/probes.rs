@@ -1,4 +1,4 @@
-//! K25: what probes ask for follows from the role, and no client can make one fail.
+//! K25: probe results depend on the broker's role, and no client can make a probe fail.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use understudy_e2e::{Cluster, Load, RATE, host_port, with_temp_ns};
 
 use crate::{PATIENCE, small};
 
-/// Several times what readiness needs to fail (three times two seconds).
+/// Longer than a readiness probe takes to fail (three periods of two seconds).
 const WATCHED_FOR: Duration = Duration::from_secs(12);
 const STRANGERS: usize = 40;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_backup_that_serves_nobody_is_well_and_clients_spoil_nothing() {
+async fn pods_stay_ready_with_refusing_backups_and_misbehaving_clients() {
     with_temp_ns("probes", |space| async move {
         let mut spec = small();
         spec["clients"] = json!({ "backupConnections": "Refuse" });
@@ -30,7 +30,7 @@ async fn a_backup_that_serves_nobody_is_well_and_clients_spoil_nothing() {
 
         let target = cluster.target().await?;
         let load = Load::start(&target, "work").await?;
-        // Messages that nobody fetches, consumers that vanish amid their deliveries, clients that say nothing or nonsense.
+        // An unconsumed backlog, consumers that disconnect during deliveries, and clients that send nothing or garbage.
         let backlog = Load::start_backlog(&target, "kept").await?;
         let mut strangers = Vec::new();
         for number in 0..STRANGERS {
@@ -52,7 +52,7 @@ async fn a_backup_that_serves_nobody_is_well_and_clients_spoil_nothing() {
     .await;
 }
 
-/// Of each pod: since when it is ready, and how often it was started again.
+/// Each pod's name, the time when it became ready, and its restart count.
 async fn readiness(cluster: &Cluster) -> Result<Vec<(String, String, i32)>> {
     let mut all = Vec::new();
     for (name, (_, restarts)) in cluster.lives().await? {

@@ -1,5 +1,5 @@
-//! K11: a cluster is deleted and another one of its name is there at once, seen by operators that begin in between. Nothing of the
-//! new one is deleted with what was the old one's, volumes above all.
+//! K11: a cluster is deleted and immediately recreated under the same name, while the operator restarts. Cleaning up
+//! the old cluster must not delete any object of the new one, especially its volumes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const QUIET: Duration = Duration::from_secs(6);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn another_cluster_of_the_name_keeps_what_is_its_own() {
+async fn a_recreated_cluster_keeps_its_own_objects() {
     with_temp_ns("recreated", |space| async move {
         for (retention, claims_stay) in [("Retain", true), ("Delete", false)] {
             let mut spec = small();
@@ -55,7 +55,7 @@ async fn another_cluster_of_the_name_keeps_what_is_its_own() {
 
 const CLAIM: &str = "PersistentVolumeClaim ";
 
-/// Of what belongs to the cluster of this name, whichever it is.
+/// The UIDs of the cluster's objects, whether the old or the new cluster owns them.
 async fn uids(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
     let mut uids = BTreeMap::new();
     macro_rules! add {

@@ -1,7 +1,9 @@
-//! What the brokers' and the operator's ServiceAccounts may do, asked of the API server itself: for each resource that it knows
-//! and each verb, in the cluster's namespace and in another, by no name and by several. What is allowed is what is listed here.
+//! Checks the RBAC permissions of the brokers' and the operator's ServiceAccounts with access reviews: for every
+//! resource and verb, in the cluster's namespace and in another, with and without resource names. Exactly the
+//! permissions listed here must be granted.
 //!
-//! What everybody may do (`system:basic-user`, `system:discovery`) is found by asking for an account without any rights.
+//! The permissions of every user (`system:basic-user`, `system:discovery`) are found with an account that has no
+//! bindings.
 
 use std::collections::BTreeSet;
 
@@ -24,16 +26,17 @@ use understudy_e2e::{Account, Space, eventually, with_temp_ns};
 use crate::{PATIENCE, small};
 
 const VERBS: [&str; 8] = ["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"];
-/// Questions that are asked at a time.
+/// The number of concurrent access reviews.
 const AT_A_TIME: usize = 32;
 const ELSEWHERE: &str = "default";
-/// A name that nothing of the cluster has.
+/// A name that none of the cluster's objects has.
 const STRANGER: &str = "someone-else";
 
-/// Group, resource, verbs, and the names they are for: none is all.
+/// API group, resource, verbs and resource names. An empty list of names allows all.
 type Rights = &'static [(&'static str, &'static str, &'static str, &'static [&'static str])];
 
-/// Of the brokers of a cluster `orders` with one replica, in its namespace. RBAC limits no `create` to a name.
+/// The permissions of the brokers of a one-replica cluster `orders`, in its namespace. RBAC cannot restrict `create` by
+/// name.
 const BROKER: Rights = &[
     ("coordination.k8s.io", "leases", "get list watch update", &["orders"]),
     ("coordination.k8s.io", "leases", "create", &[]),
@@ -42,7 +45,7 @@ const BROKER: Rights = &[
     ("", "pods", "patch", &["orders-0"]),
 ];
 
-/// Of an operator that looks after all namespaces.
+/// The permissions of an operator that manages all namespaces.
 const OPERATOR: Rights = &[
     ("", "nodes", "list watch", &[]),
     ("understudy.dev", "brokerclusters", "get list watch create patch delete", &[]),
@@ -110,7 +113,7 @@ const OPERATOR: Rights = &[
     ("discovery.k8s.io", "endpointslices/restricted", "create", &[]),
 ];
 
-/// One question. `name` empty: by no name.
+/// One access review. An empty `name` means no particular object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Question {
     namespace: String,
@@ -122,7 +125,7 @@ struct Question {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn accounts_may_do_what_is_listed_and_nothing_else() {
+async fn service_accounts_have_exactly_the_listed_permissions() {
     with_temp_ns("rights", |space| async move {
         let (broker, nobody) = accounts(&space).await?;
         let (broker, nobody) = (broker.client(&space.client).await?, nobody.client(&space.client).await?);
@@ -143,7 +146,8 @@ async fn accounts_may_do_what_is_listed_and_nothing_else() {
         let answered = differences(&operator, &nobody, &asked, listed).await.context("the operator")?;
         println!("the operator: {answered} questions, {} allowed", asked.iter().filter(|q| listed(q)).count());
 
-        // Also what no discovery tells of: other verbs (`escalate`, `impersonate`), other paths, all at once (`*`).
+        // Rules reviews also cover what discovery omits: other verbs (`escalate`, `impersonate`), non-resource paths
+        // and wildcards.
         let rules = async |client: &Client, place: &str| rules(client, place).await;
         for (who, client, place, rights) in [
             ("brokers", &broker, places[0], BROKER),
@@ -204,7 +208,7 @@ fn is_for_users(role: &str, question: &Question) -> bool {
     }
 }
 
-/// The brokers' account of a cluster that has been made, and one without rights.
+/// Creates a cluster. Returns its brokers' account, and an account without permissions.
 async fn accounts(space: &Space) -> Result<(Account, Account)> {
     let mut spec = small();
     spec["replicas"] = json!(1);
@@ -270,7 +274,7 @@ fn allows(rights: Rights, question: &Question) -> bool {
     })
 }
 
-/// Asks all of them; returns how many that were.
+/// Checks every access review against `listed`, and returns the number of reviews.
 async fn differences(
     client: &Client,
     nobody: &Client,
@@ -315,7 +319,7 @@ async fn ask(client: &Client, question: &Question) -> Result<bool> {
     Ok(answer.status.context("no answer")?.allowed)
 }
 
-/// Each right in a namespace as the API server lists it, one line for each verb of each resource, or path.
+/// The permissions in a namespace as the API server lists them, with one line per verb and resource or path.
 async fn rules(client: &Client, namespace: &str) -> Result<BTreeSet<String>> {
     let spec = SelfSubjectRulesReviewSpec { namespace: Some(namespace.to_owned()) };
     let review = SelfSubjectRulesReview { spec, ..SelfSubjectRulesReview::default() };
@@ -352,7 +356,7 @@ fn written(rights: Rights) -> BTreeSet<String> {
     lines
 }
 
-/// The API server does as it says.
+/// Checks with real requests that the API server enforces these permissions.
 async fn calls_are_refused(space: &Space, broker: &Client) -> Result<()> {
     let here = space.namespace.as_str();
     let (secrets, pods): (Api<Secret>, Api<Pod>) =
@@ -385,7 +389,7 @@ async fn calls_are_refused(space: &Space, broker: &Client) -> Result<()> {
         let is_refused = matches!(&outcome, Err(kube::Error::Api(status)) if status.code == 403);
         ensure!(is_refused, "a broker may {what}: {outcome:?}");
     }
-    // And what it has to do it can.
+    // The requests that a broker needs are allowed.
     let lease = leases.get("orders").await?;
     let unchanged = PostParams { dry_run: true, ..PostParams::default() };
     leases.replace("orders", &unchanged, &lease).await?;

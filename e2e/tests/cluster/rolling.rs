@@ -1,4 +1,4 @@
-//! A changed spec reaches every pod, and no client notices more than a hand-over.
+//! A changed spec reaches every pod, and clients notice only one switchover.
 
 use anyhow::ensure;
 use k8s_openapi::api::core::v1::Pod;

@@ -1,4 +1,4 @@
-//! More replicas and fewer, and nodes that are drained: the role moves first, and nothing is lost.
+//! Scaling and node drains. The primary switches over first, and no message is lost.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use understudy_e2e::{Cluster, Cordon, Failure, Goal, Load, RATE, Row, eventually
 use crate::mistakes::condition;
 use crate::{PATIENCE, recovered, small};
 
-/// An eviction that may be is made in less.
+/// A permitted eviction takes less time than this.
 const REFUSED_WITHIN: Duration = Duration::from_secs(5);
 
-/// The primary is the pod that goes: it hands over first.
+/// The scale-down removes the primary's pod, so it switches over first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn scaled_down_and_up_with_the_primary_among_those_that_go() {
+async fn scaling_down_and_up_moves_the_primary_once_and_loses_nothing() {
     with_temp_ns("scaling", |space| async move {
         let mut spec = small();
         spec["storage"]["retention"] = json!({ "whenScaled": "Delete" });
@@ -55,7 +55,7 @@ async fn scaled_down_and_up_with_the_primary_among_those_that_go() {
             Ok(())
         })
         .await?;
-        // No broker is restarted to hear of it, and none for another minInSync.
+        // Neither scaling nor a change of minInSync restarts a broker.
         cluster.patch(json!({ "minInSync": 1, "clients": { "consumerTimeout": "10m" } })).await?;
         cluster.ready().await?;
         let (now, stay) = (cluster.pod_uids().await?, ["orders-0", "orders-1"]);
@@ -97,7 +97,7 @@ async fn a_single_broker_keeps_confirming_until_its_first_backup_is_in_sync() {
     .await;
 }
 
-/// K9: as `kubectl drain` does it, node by node.
+/// K9: cordons the node and evicts the pod, as `kubectl drain` does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primarys_node_is_drained() {
@@ -112,11 +112,11 @@ async fn the_primarys_node_is_drained() {
         cluster.epoch_after(epoch).await?;
         ensure!(cluster.primary().await?.name.as_str() != primary, "the primary stays on a cordoned node");
         evict(&cluster, &primary).await?;
-        // One is away: the budget keeps the others.
+        // While one pod is down, the disruption budget protects the others.
         let heir = cluster.primary().await?.name.to_string();
         let other = cluster.pod_names(3).into_iter().find(|pod| *pod != primary && *pod != heir);
         let other = other.context("there is no third pod")?;
-        // The client tries again for minutes what is refused so.
+        // The client would retry a refused eviction for minutes.
         let pods: Api<Pod> = cluster.api();
         let parameters = EvictParams::default();
         let evicted = tokio::time::timeout(REFUSED_WITHIN, pods.evict(&other, &parameters)).await;
@@ -136,7 +136,7 @@ async fn the_primarys_node_is_drained() {
     .await;
 }
 
-/// K9: nobody has to be asked whether a one-replica cluster may go from its node.
+/// K9: a one-replica cluster has no disruption budget, so it does not block a drain.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_single_broker_can_be_drained() {

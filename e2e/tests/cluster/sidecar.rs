@@ -70,7 +70,7 @@ async fn the_label_and_the_command_give_the_same_sidecar_for_a_group() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn a_foreign_secret_is_kept_and_the_own_one_goes_with_the_cluster() {
+async fn a_foreign_secret_is_kept_and_an_owned_one_is_deleted_with_the_cluster() {
     with_two_ns("sidecar_secret", "sidecar_secret_app", |space, apps| async move {
         let name = format!("orders.{}-sidecar", space.namespace);
         kubectl(&apps, &format!("create secret generic {name} --from-literal=mine=1")).await?;

@@ -1,8 +1,9 @@
-//! The operator is killed after each write to the API server: every procedure is carried through by lives of one write, and
-//! nothing that was confirmed is lost.
+//! The operator exits after each write to the API server. Every procedure must still complete, and no confirmed message
+//! may be lost.
 //!
-//! The deployed operator is away; the test runs the operator's executable itself, with the rights of its ServiceAccount, and
-//! starts it anew at once (`Lives`). A procedure whose every life would first write the same again comes to no end here.
+//! The deployed operator is stopped. The test runs the executable itself, with the permissions of its ServiceAccount,
+//! and restarts it at once (`Lives`). A procedure that repeated the same first write after every restart would never
+//! finish.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,10 +26,10 @@ use understudy_e2e::{
 
 use crate::{PATIENCE, small};
 
-/// Changes of primary: a switchover, two failovers (K15), a roll.
+/// Changes of primary: a switchover, two failovers (K15) and a rolling update.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn the_role_moves_by_lives_of_one_write() {
+async fn changes_of_primary_complete_with_an_operator_restart_after_each_write() {
     with_temp_ns("stopped_moves", |space| async move {
         let pause = OperatorPause::begin(&space.client).await?;
         admit_tests_to_grpc(&space).await?;
@@ -72,10 +73,10 @@ async fn the_role_moves_by_lives_of_one_write() {
     .await;
 }
 
-/// What changes how many pods there are, and how large: volumes grow (K24), two replicas, three, none, three; then none for good.
+/// Volume expansion (K24), scaling to two replicas and back to three, hibernation, waking and deletion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn the_size_changes_by_lives_of_one_write() {
+async fn resizing_completes_with_an_operator_restart_after_each_write() {
     with_temp_ns("stopped_sizes", |space| async move {
         let mut spec = small();
         spec["minInSync"] = json!(1);
@@ -119,7 +120,7 @@ async fn created(cluster: Cluster) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The EndpointSlice is of the Lease's epoch, and has the address of its holder.
+/// Waits until the EndpointSlice has the Lease's epoch and the address of its holder.
 async fn the_service_leads_to_the_primary(cluster: &Cluster) -> Result<()> {
     eventually("the Service to lead to the Lease's holder", PATIENCE, async || {
         let (epoch, primary) = (cluster.epoch().await?, cluster.primary().await?);
@@ -136,7 +137,7 @@ async fn the_service_leads_to_the_primary(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-/// The class that claims without one get lets them grow, as classes of most clouds do.
+/// Allows volume expansion in the default StorageClass, as most clouds do.
 pub(crate) async fn volumes_may_grow(classes: &Api<StorageClass>) -> Result<()> {
     const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
     let all = classes.list(&ListParams::default()).await?;
@@ -147,7 +148,7 @@ pub(crate) async fn volumes_may_grow(classes: &Api<StorageClass>) -> Result<()> 
     Ok(())
 }
 
-/// Waits until claims and claim template ask for this much; none of them may ever ask for less than before.
+/// Waits until the claims and the claim template request `size`. No request may ever decrease.
 async fn grown(cluster: &Cluster, size: &str) -> Result<()> {
     let wanted: Quantity = size.parse().context("no quantity")?;
     let mut seen: BTreeMap<String, Quantity> = BTreeMap::new();
@@ -172,7 +173,7 @@ async fn grown(cluster: &Cluster, size: &str) -> Result<()> {
     Ok(())
 }
 
-/// What each claim, and the StatefulSet's template while there is one, asks for.
+/// The requested size of each claim, and of the StatefulSet's template if it exists.
 async fn sizes(cluster: &Cluster) -> Result<BTreeMap<String, Quantity>> {
     let claims = cluster.api::<PersistentVolumeClaim>().list(&ListParams::default()).await?;
     let set = cluster.api::<StatefulSet>().get_opt(&cluster.name).await?;
@@ -226,7 +227,7 @@ async fn gone(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The Lease's epochs, looked at all the while.
+/// Polls the Lease in the background to check that its epoch never decreases.
 struct Epochs(JoinHandle<Result<()>>);
 
 impl Epochs {

@@ -1,4 +1,4 @@
-//! The role is handed over because a person asks for it: by annotation, and by the command line.
+//! Switchovers that an administrator requests, by annotation and on the command line.
 
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
@@ -26,7 +26,7 @@ async fn a_switchover_by_annotation() {
         let aftermath = load.finish().await?;
         check(&cluster, epoch, &target, &aftermath, failure, "switchover by annotation (longest silence)").await?;
 
-        // Asked again, it says that all is as asked; of something that is no pod, that it is none. Nothing moves.
+        // A repeated request succeeds, and one for an unknown pod is refused. Neither changes the primary.
         let again = cluster.ask(SWITCHOVER_ANNOTATION, &target).await?;
         ensure!(again.outcome == SwitchoverOutcome::Done && again.gap_ms.is_none(), "{again:?}");
         let nobody = cluster.ask(SWITCHOVER_ANNOTATION, "orders-7").await?;
@@ -81,7 +81,7 @@ async fn check(
         .write(&aftermath.account, &status)
 }
 
-/// What the command line says, if it succeeds.
+/// Runs the command line and returns its output if it succeeds.
 async fn understudy(cluster: &Cluster, words: &[&str]) -> Result<String> {
     let program = std::env::var_os(CLI_VARIABLE).with_context(|| format!("{CLI_VARIABLE} names no executable"))?;
     let output = Command::new(program).args(words).args(["--namespace", &cluster.namespace]).output().await?;

@@ -20,7 +20,7 @@ use crate::{PATIENCE, small};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn claims_go_with_the_cluster_and_never_with_its_stateful_set() {
+async fn claims_are_deleted_with_the_cluster_and_never_with_its_stateful_set() {
     with_temp_ns("stateful_set", |space| async move {
         let mut spec = small();
         let policy = json!({ "whenDeleted": "Delete", "whenScaled": "Delete" });

@@ -1,6 +1,6 @@
 //! Times twenty failovers of each kind under a constant load, for a client of the failover Service or of a gateway.
 //!
-//! No part of a usual run: `make failovers`, or `e2e/run twenty::`.
+//! A normal run skips these tests. Use `make failovers` or `e2e/run twenty::`.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ async fn nodes_are_cut_off() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster, and minutes: make failovers"]
-async fn roles_are_handed_over() {
+async fn switchovers_are_requested() {
     repeat("twenty_handed_over", Route::Direct, Rounds::new("switchover", Goal::Switchover), async |cluster, load| {
         let heir = cluster.backup().await?;
         let answer = cluster.ask(SWITCHOVER_ANNOTATION, &heir).await?;
@@ -113,7 +113,7 @@ async fn drain(cluster: &Cluster, load: &Load) -> Result<Option<Duration>> {
     Ok(None)
 }
 
-/// The node of a primary, which is not the operator's: one that was lost with it is another matter (`lost_node`).
+/// Fails the primary's node, which is not the operator's. `lost_node` tests the loss of both.
 async fn node_lost(cluster: &Cluster, load: &Load, lose: impl Fn(&str) -> Result<Outage>) -> Result<Option<Duration>> {
     let primary = cluster.primary().await?.name.to_string();
     let outage = lose(&node_of(cluster, &primary).await?)?;
@@ -122,9 +122,9 @@ async fn node_lost(cluster: &Cluster, load: &Load, lose: impl Fn(&str) -> Result
     Ok(Some(gap))
 }
 
-/// One failover after the other; each with a load of its own, whose ledger has to be clean, and from three replicas in sync.
-/// `fail` returns how long a message sent after the failure waited for its confirm, or nothing where the role is handed over: there
-/// is no moment of failure, and the longest silence counts.
+/// Runs failovers in sequence. Each starts with three in-sync replicas and has its own load, whose ledger must be
+/// clean. `fail` returns how long a message sent after the failure waited for its confirm. For a switchover it returns
+/// `None`: there is no moment of failure, so the longest pause is used.
 async fn repeat(
     name: &'static str,
     route: Route,
@@ -141,7 +141,7 @@ async fn repeat(
                 break;
             }
         }
-        // What was measured before something went wrong is told, too.
+        // Report the completed rounds even if a later one failed.
         rounds.write()?;
         done.and_then(|()| rounds.check_goal())
     })
@@ -170,7 +170,7 @@ async fn one(
     made_anew(cluster, &primary).await
 }
 
-/// A process that ends again and again is not started again for minutes: its pod is replaced before that, while it is a backup.
+/// Repeated crashes would make the kubelet back off for minutes, so a restarted pod is recreated while it is a backup.
 async fn made_anew(cluster: &Cluster, pod: &str) -> Result<()> {
     let restarts = |pod: &Pod| {
         let containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());

@@ -1,5 +1,5 @@
-//! K14: another CRD and other operators than those that a cluster was made with. Its spec stays byte for byte, its pods are not
-//! touched; and what cannot be changed in place is made anew around the same pods and volumes.
+//! K14: the CRD and the operator are replaced under a running cluster. Its spec stays identical, and its pods are not
+//! touched. An object with an immutable field is recreated and keeps the same pods and volumes.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::{PATIENCE, small};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
-async fn crd_and_operator_are_upgraded_under_a_living_cluster() {
+async fn crd_and_operator_are_upgraded_under_a_running_cluster() {
     with_temp_ns("upgraded", |space| async move {
         let cluster = space.ready_cluster(much_set()).await?;
         let load = Load::start(&cluster.target().await?, "work").await?;
@@ -61,7 +61,7 @@ async fn crd_and_operator_are_upgraded_under_a_living_cluster() {
     .await;
 }
 
-/// A value in each part of the spec that a cluster like this can have.
+/// A spec that sets a value in every section that applies to this cluster.
 fn much_set() -> Value {
     let mut spec = small();
     spec["minInSync"] = json!(2);
@@ -85,14 +85,14 @@ fn much_set() -> Value {
     spec
 }
 
-/// As the API server keeps it, not as a type of ours would read it.
+/// The spec as the API server stores it, without conversion to our types.
 async fn spec(cluster: &Cluster) -> Result<Value> {
     let resource = ApiResource::erase::<BrokerCluster>(&());
     let api: Api<DynamicObject> = Api::namespaced_with(cluster.client.clone(), &cluster.namespace, &resource);
     Ok(api.get(&cluster.name).await?.data["spec"].clone())
 }
 
-/// Each with its UID and the size that it asks for.
+/// Each claim's UID and requested size.
 async fn claims(cluster: &Cluster) -> Result<BTreeMap<String, (String, String)>> {
     let claims = cluster.api::<PersistentVolumeClaim>().list(&ListParams::default()).await?;
     let described = claims.items.into_iter().map(|claim| {
@@ -107,7 +107,7 @@ async fn claims(cluster: &Cluster) -> Result<BTreeMap<String, (String, String)>>
 enum Step {
     /// A later version of the CRD, with a field that ours does not have.
     FieldMore,
-    /// And the one before again.
+    /// Back to the original CRD.
     FieldLess,
 }
 

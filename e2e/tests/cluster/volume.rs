@@ -1,4 +1,4 @@
-//! A replica loses its disk: it comes back as a new store, and counts again only once it has everything.
+//! A replica loses its disk. It returns as a new store, and rejoins the in-sync set only after it has caught up.
 
 use anyhow::{Context, Result, ensure};
 use understudy_e2e::{Cluster, Failure, Goal, Load, Row, eventually, lead_from, with_temp_ns};
@@ -12,7 +12,8 @@ async fn a_backup_without_its_volume_catches_up() {
     with_temp_ns("volume_lost", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
         let target = cluster.target().await?;
-        // Messages that are there before, and stay until the end: they come to the new disk by catch-up alone.
+        // These messages exist before the loss and stay until the end, so only the catch-up can copy them to the new
+        // disk.
         let kept = Load::start_backlog(&target, "kept").await?;
         kept.confirms(500, PATIENCE).await?;
         let load = Load::start(&target, "work").await?;
@@ -29,7 +30,7 @@ async fn a_backup_without_its_volume_catches_up() {
         Row { scenario, failure, gap, goal: Goal::KilledProcess }
             .write(&aftermath.account, &cluster.status().await?)?;
 
-        // It leads next, with what it has.
+        // Make it the primary, to check its copy.
         let kept = kept.stop_publishing().await?;
         lead_from(&cluster, |pod, _| pod == backup).await?;
         kept.finish().await.map(drop)
@@ -37,7 +38,7 @@ async fn a_backup_without_its_volume_catches_up() {
     .await;
 }
 
-/// K21: another one leads, with all that was confirmed, and this one comes back as a new store.
+/// K21: another replica takes over with every confirmed message, and the old primary returns as a new store.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_loses_its_pod_and_its_volume() {
@@ -68,7 +69,7 @@ async fn the_primary_loses_its_pod_and_its_volume() {
     .await;
 }
 
-/// That of a member of the set.
+/// The store ID of an in-sync replica.
 async fn store(cluster: &Cluster, pod: &str) -> Result<StoreId> {
     let members = cluster.in_sync().await?;
     let member = members.iter().find(|member| member.name.as_str() == pod);

@@ -95,7 +95,7 @@ async fn a_consumer_recovers_only_with_a_message_created_after_the_failure() {
 }
 
 #[tokio::test]
-async fn a_broker_that_forgets_is_found_out() {
+async fn lost_messages_are_detected() {
     let (report, account) = publish_1000(Behaviour::Forgets, 1024, AckPolicy::Each).await;
     assert_eq!(account.lost, report.confirmed / 10, "{account}");
     assert_eq!(account.lost_examples[0].1.0, 9);
@@ -103,7 +103,7 @@ async fn a_broker_that_forgets_is_found_out() {
 }
 
 #[tokio::test]
-async fn a_broker_that_repeats_what_was_acknowledged_is_found_out() {
+async fn repeated_deliveries_of_acknowledged_messages_are_detected() {
     let (_, account) = publish_1000(Behaviour::Repeats, 1024, AckPolicy::PerRead).await;
     assert!(account.duplicated > 0 && account.redelivered == 0 && account.lost == 0, "{account}");
 }
@@ -120,7 +120,7 @@ async fn a_close_does_not_show_that_the_broker_processed_an_acknowledgement() {
 }
 
 #[tokio::test]
-async fn what_a_broker_refuses_is_sent_again() {
+async fn nacked_messages_are_sent_again() {
     let (report, account) = publish_1000(Behaviour::Refuses, 1024, AckPolicy::Each).await;
     assert!(account.nacked >= 100, "{account}");
     assert_eq!(account.confirmed, report.confirmed);
@@ -129,7 +129,7 @@ async fn what_a_broker_refuses_is_sent_again() {
 }
 
 #[tokio::test]
-async fn a_killed_broker_is_left_for_the_next_and_nothing_is_lost() {
+async fn clients_fail_over_from_a_killed_broker_and_lose_nothing() {
     let shared = Shared::default();
     let mut first = FakeBroker::start(&shared, Behaviour::Right).await;
     let mut second = FakeBroker::start(&shared, Behaviour::Right).await;
@@ -157,7 +157,7 @@ async fn a_killed_broker_is_left_for_the_next_and_nothing_is_lost() {
 }
 
 #[tokio::test]
-async fn a_broker_that_never_confirms_is_left_for_the_next() {
+async fn a_publisher_fails_over_from_a_broker_that_never_confirms() {
     let shared = Shared::default();
     let mute = FakeBroker::start(&shared, Behaviour::NeverConfirms).await;
     let right = FakeBroker::start(&shared, Behaviour::Right).await;
@@ -184,7 +184,7 @@ async fn without_an_answer_a_publisher_stops_at_its_limit() {
 }
 
 #[tokio::test]
-async fn a_rate_is_kept_and_a_load_reports() {
+async fn a_load_respects_its_rate_and_reports_latencies() {
     let broker = FakeBroker::start(&Shared::default(), Behaviour::Right).await;
     let mut plan = LoadPlan::new(QueuePlan::durable("q"), Duration::from_secs(1));
     plan.publishers = 2;
@@ -201,7 +201,7 @@ async fn a_rate_is_kept_and_a_load_reports() {
 }
 
 #[tokio::test]
-async fn a_limit_is_kept_also_when_messages_are_refused() {
+async fn the_message_limit_is_met_exactly_even_with_nacks() {
     for behaviour in [Behaviour::Right, Behaviour::Refuses] {
         let broker = FakeBroker::start(&Shared::default(), behaviour).await;
         let pair = start(&[&broker], PublisherPlan { limit: Some(777), ..PublisherPlan::default() }, AckPolicy::Each);
@@ -212,7 +212,7 @@ async fn a_limit_is_kept_also_when_messages_are_refused() {
 }
 
 #[tokio::test]
-async fn without_a_broker_a_load_says_so() {
+async fn a_load_fails_without_a_reachable_broker() {
     let broker = FakeBroker::start(&Shared::default(), Behaviour::Right).await;
     let address = broker.address.clone();
     broker.kill().await;
@@ -246,7 +246,7 @@ fn over_tls(brokers: &[&FakeBroker], authority: &str) -> Target {
 }
 
 #[tokio::test]
-async fn over_tls_everything_confirmed_arrives_once_and_a_killed_broker_is_left() {
+async fn clients_fail_over_with_tls_and_every_confirmed_message_arrives_once() {
     let (acceptor, authority) = certified();
     for message_bytes in [32, 1024, 300_000] {
         let shared = Shared::default();
@@ -264,7 +264,7 @@ async fn over_tls_everything_confirmed_arrives_once_and_a_killed_broker_is_left(
 }
 
 #[tokio::test]
-async fn whom_no_trusted_authority_has_certified_gets_no_load() {
+async fn an_untrusted_or_mismatched_broker_certificate_is_refused() {
     let ((acceptor, authority), (_, another)) = (certified(), certified());
     let broker = FakeBroker::start_with_tls(&Shared::default(), Behaviour::Right, acceptor).await;
     let plan = LoadPlan::new(QueuePlan::durable("q"), Duration::from_secs(1));

@@ -1,8 +1,8 @@
-//! Stands in for every broker of every `BrokerCluster`, in one process: answers the operator's streams under each pod's address and
-//! certificate, says what a healthy broker in its place would say, and renews the Leases of those that are primaries.
+//! Simulates every broker of every `BrokerCluster` in one process. It answers the operator's streams with each pod's
+//! address and certificate, reports a healthy status, and renews the primaries' Leases.
 //!
-//! For measuring an operator that looks after many clusters (`e2e/scale/run`), where all pods' addresses are this machine's. It
-//! stores nothing, serves no client, replicates nothing, elects nobody, and asks nobody for a certificate.
+//! It is used to measure an operator that manages many clusters (`e2e/scale/run`), where all pod addresses are local.
+//! It has no storage, AMQP, replication or elections, and does not request client certificates.
 
 mod catalog;
 
@@ -38,7 +38,7 @@ const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 const OURS: &str = "app.kubernetes.io/managed-by=understudy-operator";
 const BROKERS: &str = "app.kubernetes.io/name=understudy";
 const IN_SYNC_ANNOTATION: &str = "understudy.dev/in-sync";
-/// As brokers do: at a third of the Lease's duration.
+/// Like real brokers, the stand-ins renew after a third of the Lease duration.
 const RENEWALS_PER_DURATION: u32 = 3;
 const DEFAULT_DURATION_SECONDS: i32 = 15;
 /// Records in every log, once there is a primary.
@@ -55,7 +55,7 @@ struct Broker {
     process: String,
 }
 
-/// Of the Lease, what a status says. Nobody and epoch 0: it is blank.
+/// The Lease fields that a broker's status reports. A blank Lease has no holder and epoch 0.
 #[derive(Clone, Default, PartialEq)]
 struct Reign {
     uid: String,
@@ -76,7 +76,7 @@ struct Known {
 struct World {
     client: Client,
     known: Arc<Mutex<Known>>,
-    /// Another primary somewhere.
+    /// Signals any change to a Lease other than a renewal.
     changed: watch::Sender<()>,
 }
 
@@ -94,7 +94,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Hands each object on as it comes, and those that go.
+/// Watches the objects and calls `handle` for each change, with `false` for a deletion.
 async fn follow<K>(client: &Client, selector: &str, mut handle: impl FnMut(&K, bool))
 where
     K: kube::Resource<DynamicType = ()> + Clone + std::fmt::Debug + serde::de::DeserializeOwned + Send + 'static,
@@ -124,7 +124,7 @@ async fn serve(world: &World, listener: TcpListener) -> Result<()> {
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
             tokio::spawn(async move {
                 if let Ok(stream) = acceptor.accept(stream).await {
-                    let _ = sender.send(Ok::<_, std::io::Error>(stream)).await; // nobody serves any more
+                    let _ = sender.send(Ok::<_, std::io::Error>(stream)).await; // fails only if the server has stopped
                 }
             });
         }
@@ -154,7 +154,7 @@ impl World {
             self.known().brokers.remove(&address);
             return;
         }
-        // The pod's own number is as good as what a process draws; a store's goes with the name.
+        // The pod's UID replaces the random process ID. The store ID is derived from the pod's name.
         let process: String = pod.uid().unwrap_or_default().replace('-', "").chars().take(16).collect();
         let store = format!("{:032x}", u128::from(hash(&key_of(pod, pod.name_any()))));
         let broker = Broker { cluster: key_of(pod, cluster.clone()), pod: pod.name_any(), store, process };
@@ -195,7 +195,7 @@ impl World {
         }
     }
 
-    /// As the primary does, for as long as it is it.
+    /// Renews the Lease as the primary would, until the epoch changes or the Lease is deleted.
     async fn renew(self, key: Key, reign: Reign) {
         let api: Api<Lease> = Api::namespaced(self.client.clone(), &key.0);
         let every = Duration::from_secs(reign.duration_seconds.try_into().unwrap_or(1)) / RENEWALS_PER_DURATION;
@@ -221,7 +221,7 @@ impl World {
         Some((cluster.clone(), format!("{}/{}/{}", broker.pod, broker.store, broker.process)))
     }
 
-    /// What the broker at this address says; `None`: there is none.
+    /// The status of the broker at this address, or `None` if there is no such broker.
     fn status_of(&self, address: IpAddr) -> Option<wire::Status> {
         let known = self.known();
         let broker = known.brokers.get(&address)?;
@@ -276,7 +276,7 @@ fn follower(member: &str) -> Option<wire::Follower> {
     Some(wire::Follower { identity: Some(identity), durable: RECORDS, in_sync: true, ..wire::Follower::default() })
 }
 
-/// FNV-1a: a number that stays the same.
+/// FNV-1a, which is stable across runs.
 fn hash(key: &Key) -> u64 {
     let bytes = key.0.bytes().chain([b'/']).chain(key.1.bytes());
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
@@ -289,7 +289,7 @@ fn certified(secret: &Secret) -> Option<CertifiedKey> {
     CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).ok()
 }
 
-/// The certificate of the cluster whose broker is meant: `POD.CLUSTER-nodes.NAMESPACE.svc`.
+/// Selects the cluster's certificate by the TLS server name, `POD.CLUSTER-nodes.NAMESPACE.svc`.
 struct ByName(Arc<Mutex<Known>>);
 
 impl std::fmt::Debug for ByName {
@@ -329,7 +329,7 @@ impl wire::control_server::Control for Control {
                 if sender.send(Ok(status)).await.is_err() {
                     return;
                 }
-                // The interval, or news of this very broker.
+                // Wait for the interval, or until this broker's status changes.
                 let news = async { while changed.changed().await.is_ok() && world.status_of(address) == last {} };
                 let _ = tokio::time::timeout(interval, news).await; // both lead to the next status
             }
