@@ -65,7 +65,7 @@ fn volumes_grown(snapshot: &Snapshot<'_>) -> Option<Verdict> {
 }
 
 /// Whether the cluster is converging on its spec without an administrator.
-fn progressing(ready: &Verdict) -> Verdict {
+pub(super) fn progressing(ready: &Verdict) -> Verdict {
     let status = match ready.status {
         ConditionStatus::False if !needs_a_person(ready) => ConditionStatus::True,
         ConditionStatus::Unknown => ConditionStatus::Unknown,

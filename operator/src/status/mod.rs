@@ -189,12 +189,13 @@ pub(crate) fn assess_problem(
     at: &Timestamp,
 ) -> BrokerClusterStatus {
     let ready = Verdict::new("Ready", ConditionStatus::False, problem.reason, problem.message.clone());
+    let progressing = conditions::progressing(&ready);
     let standing = conditions::standing(&ready);
     let unseen = match &standing {
         Some(standing) if standing.kind == "Stalled" => conditions::unseen(),
         _ => Vec::new(),
     };
-    let verdicts: Vec<Verdict> = unseen.into_iter().chain([ready]).chain(standing).collect();
+    let verdicts: Vec<Verdict> = unseen.into_iter().chain([ready, progressing]).chain(standing).collect();
     let mut status = previous.cloned().unwrap_or_default();
     status.conditions.retain(|condition| {
         let is_told = verdicts.iter().any(|verdict| verdict.kind == condition.kind);

@@ -455,6 +455,7 @@ fn a_new_cluster_with_an_invalid_spec_gets_a_stable_status() {
         ControlPlaneReachable Unknown NotObserved: the operator does not monitor the brokers until the problem in the Ready condition is fixed
         ResourcesAvailable Unknown NotObserved: the operator does not monitor the brokers until the problem in the Ready condition is fixed
         Ready False InvalidSpec: spec.replicas is 0
+        Progressing False InvalidSpec: spec.replicas is 0
         Stalled True InvalidSpec: spec.replicas is 0
     "#]].assert_eq(&conditions(&first));
     assert_eq!(assess_problem(Some(4), Some(&first), &problem, &Timestamp::from_unix_ms(2)), first);
@@ -468,8 +469,10 @@ fn conditions_of_unmonitored_brokers_become_unknown() {
     let told = assess_problem(Some(5), Some(&before), &passing, &Timestamp::from_unix_ms(2));
     assert_eq!(condition(&told, "Available").status, ConditionStatus::True, "it will look within moments");
     assert_eq!(condition(&told, "Reconciling").reason, "ApplyPending");
+    assert_eq!(condition(&told, "Progressing").status, ConditionStatus::True);
     let problem = Problem { reason: "InvalidSpec", message: "spec.replicas is 0".into() };
-    let told = assess_problem(Some(5), Some(&before), &problem, &Timestamp::from_unix_ms(2));
+    let told = assess_problem(Some(5), Some(&told), &problem, &Timestamp::from_unix_ms(3));
+    assert_eq!(condition(&told, "Progressing").status, ConditionStatus::False);
     for kind in ["Available", "Durable", "ControlPlaneReachable", "ResourcesAvailable"] {
         assert_eq!(condition(&told, kind).status, ConditionStatus::Unknown, "{kind}");
     }
