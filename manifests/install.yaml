@@ -257,7 +257,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A hot-standby AMQP 0-9-1 broker cluster. In-sync backups hold
+        description: A hot-standby AMQP 0-9-1 and 1.0 broker cluster. In-sync backups hold
           every confirmed message and take over if the primary fails.
         properties:
           spec:

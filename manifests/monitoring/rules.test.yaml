@@ -571,7 +571,7 @@ tests:
           - exp_labels: { broker_namespace: a, broker_cluster: b, severity: warning }
             exp_annotations:
               summary: The XA branches of a/b use more than 80 % of a limit
-              description: At the limit, new branches of all users are rolled back. Run `understudy transaction list`.
+              description: At the limit, new branches are rolled back. Run `understudy transaction list`.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#branches-near-limit
       - { eval_time: 35m, alertname: UnderstudyBranchesNearLimit, exp_alerts: *near-limit }
       - { eval_time: 55m, alertname: UnderstudyBranchesNearLimit, exp_alerts: *near-limit }

@@ -286,7 +286,7 @@ spec:
           labels: { severity: warning }
           annotations:
             summary: "The XA branches of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} use more than 80 % of a limit"
-            description: At the limit, new branches of all users are rolled back. Run `understudy transaction list`.
+            description: At the limit, new branches are rolled back. Run `understudy transaction list`.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#branches-near-limit
     - name: understudy-certificates
       rules:

@@ -14,7 +14,7 @@ use super::standby::Standby;
 use super::tokens::TokenArguments;
 use understudy_net::logging::LogFormat;
 
-/// Run one replica of a hot-standby AMQP 0-9-1 broker cluster.
+/// Run one replica of a hot-standby AMQP 0-9-1 and 1.0 broker cluster.
 #[derive(Debug, Parser)]
 #[command(name = "understudy-broker", version)]
 #[command(after_help = "To check a data directory for damage, run: understudy-broker inspect DIR")]

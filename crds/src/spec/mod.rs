@@ -71,7 +71,7 @@ pub use tokens::{OidcTokens, ServiceAccountTokens, Tokens};
     namespaced,
     derive = "PartialEq",
     status = "BrokerClusterStatus",
-    doc = "A hot-standby AMQP 0-9-1 broker cluster. In-sync backups hold every confirmed message and take over if the primary fails.",
+    doc = "A hot-standby AMQP 0-9-1 and 1.0 broker cluster. In-sync backups hold every confirmed message and take over if the primary fails.",
     scale(
         spec_replicas_path = ".spec.replicas",
         status_replicas_path = ".status.replicas",
