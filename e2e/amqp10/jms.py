@@ -2,31 +2,30 @@
 
 import subprocess
 import sys
+import tempfile
 import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 
 import brokers
 from artemis import CACHE, Artemis
+from lib import junit
+from lib.junit import PASSED
 
 DIFFERENCES = Path(__file__).with_name("jms-differences.toml")
+CLASSPATH = ":".join(f"{CACHE}/transparent/{part}" for part in ("classes", "jms/*", "junit/*"))
 # The optimising compiler costs these short runs more than it saves.
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-classpath", f"{CACHE}/transparent/classes:{CACHE}/transparent/jms/*"]
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-classpath", CLASSPATH]
 SUBJECTS = ["Acknowledgement", "Browser", "Destination", "Message", "Scheduling", "Selector", "Subscription"]
-PASSED = "passed"
-
-
-def command(address: str, subjects: Sequence[str]) -> list[str]:
-    return [*JAVA, "JmsTests", f"amqp://{address}", *(f"{subject}Tests" for subject in subjects)]
 
 
 def run(address: str, subjects: Sequence[str]) -> tuple[dict[str, str], str]:
     """Returns the result of each test, and the stack traces."""
-    done = subprocess.run(command(address, subjects), capture_output=True, text=True, timeout=300)
-    results = dict(line.split("\t", 1) for line in done.stdout.splitlines())
-    if done.returncode or {test.split("Tests.")[0] for test in results} != set(subjects):
-        raise RuntimeError(f"the JMS tests did not all run:\n{done.stderr}")
-    return results, done.stderr
+    classes = [f"{subject}Tests" for subject in subjects]
+    with tempfile.TemporaryDirectory() as reports:
+        command = [*JAVA, *junit.arguments(address, classes, reports)]
+        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
+        return junit.results(classes, reports, done.stdout), done.stdout
 
 
 def surprises(broker: str, results: dict[str, str], subjects: Sequence[str] = ("",)) -> list[str]:

@@ -8,10 +8,12 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import javax.transaction.xa.Xid;
+import org.junit.jupiter.api.Test;
 
 /** Needs a broker of its own, with so little memory that prepared branches raise the alarm. */
 final class XaAlarmTests extends XaFixture {
-  public void decisionsPassABlockedBranchAndEndTheAlarm() throws Exception {
+  @Test
+  void decisionsPassABlockedBranchAndEndTheAlarm() throws Exception {
     work();
     prepare();
     FutureTask<Void> blocked = prepareUntilBlocked();

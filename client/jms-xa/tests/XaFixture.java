@@ -54,7 +54,7 @@ abstract class XaFixture extends JmsFixture {
   }
 
   @Override
-  public void close() throws JMSException {
+  void close() throws JMSException {
     if (xaConnection != null) {
       xaConnection.close();
     }

@@ -4,6 +4,7 @@ import jakarta.jms.JMSException;
 import jakarta.jms.MessageConsumer;
 import jakarta.jms.Session;
 import jakarta.transaction.TransactionManager;
+import org.junit.jupiter.api.Test;
 import org.messaginghub.pooled.jms.JmsPoolXAConnectionFactory;
 
 /** pooled-jms, which enlists its sessions with Narayana. */
@@ -17,7 +18,8 @@ final class XaPoolTests extends XaFixture {
     MANAGER = com.arjuna.ats.jta.TransactionManager.transactionManager();
   }
 
-  public void twoSessionsRollBackAndCommitTogether() throws Exception {
+  @Test
+  void twoSessionsRollBackAndCommitTogether() throws Exception {
     send(queue, "a");
     move("a");
     MANAGER.rollback();
@@ -27,14 +29,16 @@ final class XaPoolTests extends XaFixture {
     expectCommitted("b");
   }
 
-  public void aSessionWorksWithoutATransaction() throws Exception {
+  @Test
+  void aSessionWorksWithoutATransaction() throws Exception {
     try (JMSContext context = pool.createContext()) {
       context.createProducer().send(target, "b");
     }
     expectCommitted("b");
   }
 
-  public void theReaperReleasesTheMessages() throws Exception {
+  @Test
+  void theReaperReleasesTheMessages() throws Exception {
     send(queue, "a");
     MANAGER.setTransactionTimeout(4);
     move("a");
@@ -58,7 +62,7 @@ final class XaPoolTests extends XaFixture {
   }
 
   @Override
-  public void close() throws JMSException {
+  void close() throws JMSException {
     if (target != null) {
       pool.stop();
     }

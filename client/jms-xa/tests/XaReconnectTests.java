@@ -20,6 +20,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.qpid.jms.JmsConnection;
 import org.apache.qpid.jms.JmsConnectionListener;
+import org.junit.jupiter.api.Test;
 
 /** Qpid's failover transport, through a relay that cuts the connection. */
 final class XaReconnectTests extends XaFixture {
@@ -29,7 +30,8 @@ final class XaReconnectTests extends XaFixture {
   /** The connection for decisions, the working connection, and then their replacements. */
   private final List<Socket> clients = new CopyOnWriteArrayList<>();
 
-  public void aBranchDoesNotContinueOnANewConnection() throws Exception {
+  @Test
+  void aBranchDoesNotContinueOnANewConnection() throws Exception {
     work();
     clients.get(1).close();
     awaitReconnect();
@@ -38,7 +40,8 @@ final class XaReconnectTests extends XaFixture {
     expectRolledBack();
   }
 
-  public void aReconnectBetweenBranchesIsHarmless() throws Exception {
+  @Test
+  void aReconnectBetweenBranchesIsHarmless() throws Exception {
     input.close();
     clients.get(1).close();
     awaitReconnect();
@@ -50,7 +53,8 @@ final class XaReconnectTests extends XaFixture {
     expectCommitted("b");
   }
 
-  public void lostAnswersInTwoPhasesAreUnknownOutcomes() throws Exception {
+  @Test
+  void lostAnswersInTwoPhasesAreUnknownOutcomes() throws Exception {
     work();
     loseAnswer(this::prepare);
     equal(1, recover().size());
@@ -60,7 +64,8 @@ final class XaReconnectTests extends XaFixture {
     expectCommitted("b");
   }
 
-  public void aLostAnswerInOnePhaseIsNoRollback() throws Exception {
+  @Test
+  void aLostAnswerInOnePhaseIsNoRollback() throws Exception {
     work();
     resource.end(xid, TMSUCCESS);
     loseAnswer(() -> resource.commit(xid, true));
@@ -69,13 +74,15 @@ final class XaReconnectTests extends XaFixture {
     expectCommitted("c");
   }
 
-  public void withoutFailoverDecisionsOutliveTheWorkingConnection() throws Exception {
+  @Test
+  void withoutFailoverDecisionsOutliveTheWorkingConnection() throws Exception {
     prepareAndCutWithoutFailover(1);
     resource.commit(xid, false);
     expectCommitted("b");
   }
 
-  public void withoutFailoverLosingTheConnectionForDecisionsFailsBoth() throws Exception {
+  @Test
+  void withoutFailoverLosingTheConnectionForDecisionsFailsBoth() throws Exception {
     prepareAndCutWithoutFailover(0);
     fails(XAER_RMFAIL, "", () -> resource.commit(xid, false));
     refused(JMSException.class, xaConnection::createXASession);

@@ -29,10 +29,12 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import javax.transaction.xa.XAResource;
 import javax.transaction.xa.Xid;
+import org.junit.jupiter.api.Test;
 
 /** The contract of XAResource and XASession. */
 final class XaResourceTests extends XaFixture {
-  public void aPreparedBranchOutlivesItsConnection() throws Exception {
+  @Test
+  void aPreparedBranchOutlivesItsConnection() throws Exception {
     work();
     prepare();
     XAResource closed = resource;
@@ -46,7 +48,8 @@ final class XaResourceTests extends XaFixture {
     expectCommitted("b");
   }
 
-  public void aPreparedBranchIsRolledBack() throws Exception {
+  @Test
+  void aPreparedBranchIsRolledBack() throws Exception {
     work();
     prepare();
     fails(XAER_PROTO, "is prepared", () -> resource.forget(xid));
@@ -54,7 +57,8 @@ final class XaResourceTests extends XaFixture {
     expectRolledBack();
   }
 
-  public void aRollbackBeforeThePrepareKeepsTheOrder() throws Exception {
+  @Test
+  void aRollbackBeforeThePrepareKeepsTheOrder() throws Exception {
     work();
     send(queue, "later");
     resource.end(xid, TMFAIL);
@@ -63,7 +67,8 @@ final class XaResourceTests extends XaFixture {
     expect(output, "none");
   }
 
-  public void aSessionCanBeClosedBeforeTheCommit() throws Exception {
+  @Test
+  void aSessionCanBeClosedBeforeTheCommit() throws Exception {
     work();
     input.close();
     xa.close();
@@ -73,7 +78,8 @@ final class XaResourceTests extends XaFixture {
     expectCommitted("b");
   }
 
-  public void aBranchIsSuspendedResumedAndJoined() throws Exception {
+  @Test
+  void aBranchIsSuspendedResumedAndJoined() throws Exception {
     work();
     resource.end(xid, TMSUSPEND);
     refused(IllegalStateException.class, () -> send(xa, target, "stray"));
@@ -91,7 +97,8 @@ final class XaResourceTests extends XaFixture {
     expectCommitted("c");
   }
 
-  public void wrongCallsChangeNothing() throws Exception {
+  @Test
+  void wrongCallsChangeNothing() throws Exception {
     work();
     refused(TransactionInProgressException.class, xa::commit);
     refused(TransactionInProgressException.class, xa.getSession()::rollback);
@@ -107,7 +114,8 @@ final class XaResourceTests extends XaFixture {
     expectCommitted("b");
   }
 
-  public void browsingIsReadOnly() throws Exception {
+  @Test
+  void browsingIsReadOnly() throws Exception {
     input.close();
     send(queue, "a");
     resource.start(xid, TMNOFLAGS);
@@ -116,7 +124,8 @@ final class XaResourceTests extends XaFixture {
     equal(XA_RDONLY, resource.prepare(xid));
   }
 
-  public void aFullQueueRefusesTheBranch() throws Exception {
+  @Test
+  void aFullQueueRefusesTheBranch() throws Exception {
     Queue full = session.createQueue("one-" + id);
     send(full, "first");
     work();
@@ -125,7 +134,8 @@ final class XaResourceTests extends XaFixture {
     expectRolledBack();
   }
 
-  public void anOversizedBranchIsRefused() throws Exception {
+  @Test
+  void anOversizedBranchIsRefused() throws Exception {
     work();
     send(xa, target, Collections.nCopies(300, "x".repeat(60_000)).toArray(String[]::new));
     fails(XA_RBROLLBACK, "transaction", this::prepare);
@@ -134,7 +144,8 @@ final class XaResourceTests extends XaFixture {
     expectRolledBack();
   }
 
-  public void topicsDelaysAndTemporaryQueuesTakePart() throws Exception {
+  @Test
+  void topicsDelaysAndTemporaryQueuesTakePart() throws Exception {
     Queue temporary = session.createTemporaryQueue();
     List<MessageConsumer> consumers = List.of(output, session.createConsumer(topic), session.createConsumer(temporary));
     resource.start(xid, TMNOFLAGS);
@@ -152,7 +163,8 @@ final class XaResourceTests extends XaFixture {
     }
   }
 
-  public void aTimeoutReleasesTheMessages() throws Exception {
+  @Test
+  void aTimeoutReleasesTheMessages() throws Exception {
     resource.setTransactionTimeout(3);
     work();
     input.close();
@@ -162,7 +174,8 @@ final class XaResourceTests extends XaFixture {
     expect(output, "none");
   }
 
-  public void aBlockedSessionDoesNotDelayAnothersTimeout() throws Exception {
+  @Test
+  void aBlockedSessionDoesNotDelayAnothersTimeout() throws Exception {
     XAResource blocked = xaConnection.createXASession().getXAResource();
     blocked.setTransactionTimeout(1);
     // A blocked send or prepare holds this lock.
@@ -172,13 +185,15 @@ final class XaResourceTests extends XaFixture {
     }
   }
 
-  public void anInterruptedThreadRollsBackBeforeThePrepare() throws Exception {
+  @Test
+  void anInterruptedThreadRollsBackBeforeThePrepare() throws Exception {
     work();
     resource.end(xid, TMFAIL);
     rollBackInterrupted();
   }
 
-  public void anInterruptedThreadRollsBackAfterThePrepare() throws Exception {
+  @Test
+  void anInterruptedThreadRollsBackAfterThePrepare() throws Exception {
     work();
     prepare();
     rollBackInterrupted();
@@ -191,7 +206,8 @@ final class XaResourceTests extends XaFixture {
     expectRolledBack();
   }
 
-  public void workIsRefusedAfterAnotherThreadsRollback() throws Exception {
+  @Test
+  void workIsRefusedAfterAnotherThreadsRollback() throws Exception {
     CompletableFuture<JMSException> reported = new CompletableFuture<>();
     xaConnection.setExceptionListener(reported::complete);
     work();
@@ -206,14 +222,16 @@ final class XaResourceTests extends XaFixture {
     equal(null, reported.getNow(null));
   }
 
-  public void workOutsideATransactionIsCommittedAtOnce() throws Exception {
+  @Test
+  void workOutsideATransactionIsCommittedAtOnce() throws Exception {
     send(xa, queue, "a");
     expect(input, "a");
     send(xa, target, "b");
     expectCommitted("b");
   }
 
-  public void aListenerIsRefusedAndLosesNothing() throws Exception {
+  @Test
+  void aListenerIsRefusedAndLosesNothing() throws Exception {
     CompletableFuture<Object> first = new CompletableFuture<>();
     xaConnection.setExceptionListener(first::complete);
     input.setMessageListener(first::complete);
@@ -222,7 +240,8 @@ final class XaResourceTests extends XaFixture {
     equal("a", receive(session.createConsumer(queue)).getBody(String.class));
   }
 
-  public void qpidsOptionsDoNotWeakenABranch() throws Exception {
+  @Test
+  void qpidsOptionsDoNotWeakenABranch() throws Exception {
     connectXa(factory.getRemoteURI()
         + "?jms.forceAsyncSend=true&jms.presettlePolicy.presettleAll=true&jms.queuePrefix=/queues/&jms.clientID=xa" + id);
     equal("xa" + id, xaConnection.getClientID());
@@ -233,7 +252,8 @@ final class XaResourceTests extends XaFixture {
     expectRolledBack();
   }
 
-  public void aScanReturnsMoreThanOnePage() throws Exception {
+  @Test
+  void aScanReturnsMoreThanOnePage() throws Exception {
     MessageProducer producer = xa.createProducer(target);
     for (int number = 0; number < 260; number++) {
       resource.start(xid(number), TMNOFLAGS);
@@ -249,7 +269,8 @@ final class XaResourceTests extends XaFixture {
     equal(260, drain(output).size());
   }
 
-  public void aWrongPasswordIsReportedAsSuch() throws Exception {
+  @Test
+  void aWrongPasswordIsReportedAsSuch() throws Exception {
     refused(JMSSecurityException.class, () -> xaFactory(factory.getRemoteURI()).createXAConnection("nobody", "wrong").close());
   }
 }

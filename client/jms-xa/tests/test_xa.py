@@ -1,10 +1,12 @@
 """Runs the Java tests directly and through the gateway, and the example."""
 
 import subprocess
+import tempfile
 import unittest
 from pathlib import Path
 
 import brokers
+from lib import junit
 
 SUBJECTS = {"XaResourceTests", "XaReconnectTests", "XaPoolTests"}
 cluster = brokers.Understudy(lambda _, replicas: replicas[0], gateway=True)
@@ -21,13 +23,13 @@ class Xa(unittest.TestCase):
         # Narayana writes its log to the working directory.
         command = ["java", "-XX:TieredStopAtLevel=1", *arguments]
         done = subprocess.run(command, cwd=cluster.directory.name, capture_output=True, text=True, timeout=120)
-        self.assertEqual((done.returncode, cluster.complaints()), (0, []), done.stderr)
+        self.assertEqual((done.returncode, cluster.complaints()), (0, []), done.stdout + done.stderr)
         return done.stdout.splitlines(), done.stderr
 
     def check(self, address, subjects=SUBJECTS):
-        results, traces = self.java("JmsTests", f"amqp://{address}", *subjects)
-        self.assertEqual({line.split(".")[0] for line in results}, subjects)
-        self.assertFalse([line for line in results if not line.endswith("\tpassed")], traces)
+        reports = self.enterContext(tempfile.TemporaryDirectory())
+        _, errors = self.java(*junit.arguments(address, subjects, reports))
+        self.assertEqual(set(junit.results(subjects, reports, errors).values()), {junit.PASSED})
 
     def test_during_an_alarm(self):
         # The executable counts as used memory, and its size depends on the build.

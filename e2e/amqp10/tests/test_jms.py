@@ -10,6 +10,7 @@ from pathlib import Path
 import brokers
 import jms
 from artemis import CACHE
+from lib import junit
 
 ROOT = Path(__file__).resolve().parents[3]
 cluster = brokers.Understudy(lambda _, all_brokers: all_brokers[0], gateway=True)
@@ -41,12 +42,14 @@ class Jms(unittest.TestCase):
         self.check(cluster.gateway_address, jms.SUBJECTS)
 
     def test_through_the_gateway_while_the_primary_is_killed(self):
-        command, epoch = jms.command(cluster.gateway_address, ["Failover"]), cluster.epoch
+        classes, reports = ["FailoverTests"], self.enterContext(tempfile.TemporaryDirectory())
+        command, epoch = [*jms.JAVA, *junit.arguments(cluster.gateway_address, classes, reports)], cluster.epoch
         client = self.enterContext(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         self.addCleanup(client.kill)
         self.assertEqual(client.stdout.readline(), "ready\n")
         cluster.kill_primary()
-        self.assertRegex(client.communicate(timeout=120)[0], r"^\S+\tpassed\n$")
+        output, _ = client.communicate(timeout=120)
+        self.assertEqual(list(junit.results(classes, reports, output).values()), [junit.PASSED], output)
         cluster.await_epoch_after(epoch)
 
 

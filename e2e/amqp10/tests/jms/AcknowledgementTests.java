@@ -6,6 +6,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import org.junit.jupiter.api.Test;
 
 /** Acknowledgement modes and local transactions. */
 final class AcknowledgementTests extends JmsFixture {
@@ -13,7 +14,8 @@ final class AcknowledgementTests extends JmsFixture {
   private static final int NO_ACKNOWLEDGE = 100;
   private static final int INDIVIDUAL_ACKNOWLEDGE = 101;
 
-  public void prefetchedMessagesAreNotRedelivered() throws JMSException {
+  @Test
+  void prefetchedMessagesAreNotRedelivered() throws JMSException {
     send(queue, "a", "b", "c");
     for (String expected : List.of("a", "b", "c", "none")) {
       try (Session own = connection.createSession(); MessageConsumer consumer = own.createConsumer(queue)) {
@@ -22,7 +24,8 @@ final class AcknowledgementTests extends JmsFixture {
     }
   }
 
-  public void automaticModesRemoveMessages() throws JMSException {
+  @Test
+  void automaticModesRemoveMessages() throws JMSException {
     for (int mode : List.of(Session.AUTO_ACKNOWLEDGE, Session.DUPS_OK_ACKNOWLEDGE, NO_ACKNOWLEDGE)) {
       send(queue, "a", "b");
       expect(connection.createSession(mode).createConsumer(queue), "a", "b", "none");
@@ -31,7 +34,8 @@ final class AcknowledgementTests extends JmsFixture {
     expect(session.createConsumer(queue), "none");
   }
 
-  public void aClientAcknowledgementCoversAllConsumedMessages() throws JMSException {
+  @Test
+  void aClientAcknowledgementCoversAllConsumedMessages() throws JMSException {
     send(queue, "a", "b", "c");
     try (Session own = connection.createSession(Session.CLIENT_ACKNOWLEDGE)) {
       MessageConsumer consumer = own.createConsumer(queue);
@@ -43,7 +47,8 @@ final class AcknowledgementTests extends JmsFixture {
     expectReturned(session.createConsumer(queue), "c");
   }
 
-  public void anIndividualAcknowledgementCoversOneMessage() throws JMSException {
+  @Test
+  void anIndividualAcknowledgementCoversOneMessage() throws JMSException {
     send(queue, "a", "b", "c");
     Session own = connection.createSession(INDIVIDUAL_ACKNOWLEDGE);
     MessageConsumer consumer = own.createConsumer(queue);
@@ -54,7 +59,8 @@ final class AcknowledgementTests extends JmsFixture {
     expect(session.createConsumer(queue), "a#2", "c#2", "none");
   }
 
-  public void recoverRepeatsUnacknowledgedMessages() throws JMSException {
+  @Test
+  void recoverRepeatsUnacknowledgedMessages() throws JMSException {
     send(queue, "a", "b");
     Session own = connection.createSession(Session.CLIENT_ACKNOWLEDGE);
     MessageConsumer consumer = own.createConsumer(queue);
@@ -66,7 +72,8 @@ final class AcknowledgementTests extends JmsFixture {
     expect(session.createConsumer(queue), "none");
   }
 
-  public void aListenerThatThrowsGetsTheMessageAgain() throws Exception {
+  @Test
+  void aListenerThatThrowsGetsTheMessageAgain() throws Exception {
     send(queue, "a");
     AtomicBoolean first = new AtomicBoolean(true);
     CompletableFuture<Message> second = new CompletableFuture<>();
@@ -79,7 +86,8 @@ final class AcknowledgementTests extends JmsFixture {
     equal("a", second.get(TIMEOUT_MS, TimeUnit.MILLISECONDS).getBody(String.class));
   }
 
-  public void transactionsCommitAndRollBack() throws JMSException {
+  @Test
+  void transactionsCommitAndRollBack() throws JMSException {
     send(queue, "a");
     MessageConsumer output = session.createConsumer(topic);
     try (Session own = connection.createSession(Session.SESSION_TRANSACTED)) {
@@ -97,7 +105,8 @@ final class AcknowledgementTests extends JmsFixture {
     expect(session.createConsumer(queue), "none");
   }
 
-  public void aRollbackKeepsTheOrder() throws JMSException {
+  @Test
+  void aRollbackKeepsTheOrder() throws JMSException {
     send(queue, "a", "b", "c");
     Session own = connection.createSession(Session.SESSION_TRANSACTED);
     MessageConsumer consumer = own.createConsumer(queue);
@@ -106,7 +115,8 @@ final class AcknowledgementTests extends JmsFixture {
     expect(consumer, "a#2", "b#2", "c", "none");
   }
 
-  public void eachRollbackRaisesTheDeliveryCount() throws JMSException {
+  @Test
+  void eachRollbackRaisesTheDeliveryCount() throws JMSException {
     Session own = connection.createSession(Session.SESSION_TRANSACTED);
     List<MessageConsumer> consumers = List.of(own.createConsumer(queue), own.createDurableConsumer(topic, "s"), own.createConsumer(topic));
     send(queue, "a");
@@ -119,7 +129,8 @@ final class AcknowledgementTests extends JmsFixture {
     }
   }
 
-  public void closingTheConnectionRollsBack() throws JMSException {
+  @Test
+  void closingTheConnectionRollsBack() throws JMSException {
     send(queue, "a");
     Session own = connection.createSession(Session.SESSION_TRANSACTED);
     expect(own.createConsumer(queue), "a");
@@ -128,7 +139,8 @@ final class AcknowledgementTests extends JmsFixture {
     expectReturned(session.createConsumer(queue), "a");
   }
 
-  public void sessionsHaveSeparateTransactions() throws JMSException {
+  @Test
+  void sessionsHaveSeparateTransactions() throws JMSException {
     Session first = connection.createSession(Session.SESSION_TRANSACTED);
     Session second = connection.createSession(Session.SESSION_TRANSACTED);
     send(first, queue, "dropped");

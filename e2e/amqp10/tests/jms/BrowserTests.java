@@ -3,10 +3,12 @@ import jakarta.jms.Message;
 import jakarta.jms.Session;
 import java.util.List;
 import org.apache.qpid.jms.policy.JmsDefaultPrefetchPolicy;
+import org.junit.jupiter.api.Test;
 
 /** Queue browsers. */
 final class BrowserTests extends JmsFixture {
-  public void browsingLeavesTheQueueUnchanged() throws JMSException {
+  @Test
+  void browsingLeavesTheQueueUnchanged() throws JMSException {
     equal(List.of(), browse(null));
     send(queue, "a1", "b", "a2");
     equal(List.of("a1", "b", "a2"), browse(null));
@@ -15,18 +17,21 @@ final class BrowserTests extends JmsFixture {
     equal(List.of(), browse(null));
   }
 
-  public void aBrowserContinuesBeyondItsPrefetch() throws JMSException {
+  @Test
+  void aBrowserContinuesBeyondItsPrefetch() throws JMSException {
     ((JmsDefaultPrefetchPolicy) factory.getPrefetchPolicy()).setAll(10);
     reconnect();
     equal(fill("a", 100), browse(null));
   }
 
-  public void aBrowserSeesTheOrderOfDelivery() throws JMSException {
+  @Test
+  void aBrowserSeesTheOrderOfDelivery() throws JMSException {
     sendWithPriorities(queue, "a1", "a9", "a4", "b9");
     equal(List.of("a9", "b9", "a4", "a1"), browse(null));
   }
 
-  public void anOpenBrowserHoldsNoMessages() throws JMSException {
+  @Test
+  void anOpenBrowserHoldsNoMessages() throws JMSException {
     send(queue, "a", "b");
     Session own = connection.createSession(Session.SESSION_TRANSACTED);
     equal("a", describe((Message) own.createBrowser(queue).getEnumeration().nextElement()));
@@ -34,7 +39,8 @@ final class BrowserTests extends JmsFixture {
     expect(session.createConsumer(queue), "a", "b", "none");
   }
 
-  public void delayedAndUncommittedMessagesAreHidden() throws JMSException {
+  @Test
+  void delayedAndUncommittedMessagesAreHidden() throws JMSException {
     sendDelayed(session, queue, "delayed", 3_600_000);
     send(connection.createSession(Session.SESSION_TRANSACTED), queue, "uncommitted");
     send(queue, "a");

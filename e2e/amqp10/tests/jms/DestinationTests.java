@@ -11,16 +11,19 @@ import jakarta.jms.TemporaryQueue;
 import jakarta.jms.TemporaryTopic;
 import jakarta.jms.Topic;
 import java.util.List;
+import org.junit.jupiter.api.Test;
 
 /** Queues, topics, no-local and temporary destinations. */
 final class DestinationTests extends JmsFixture {
-  public void queuesKeepMessagesInOrder() throws JMSException {
+  @Test
+  void queuesKeepMessagesInOrder() throws JMSException {
     send(queue, "a", "b", "c");
     reconnect();
     equal(List.of("a", "b", "c"), drain(session.createConsumer(queue)));
   }
 
-  public void consumersOfAQueueCompete() throws JMSException {
+  @Test
+  void consumersOfAQueueCompete() throws JMSException {
     disablePrefetch();
     MessageConsumer first = otherSession().createConsumer(queue);
     MessageConsumer second = otherSession().createConsumer(queue);
@@ -31,7 +34,8 @@ final class DestinationTests extends JmsFixture {
     expect(second, "none");
   }
 
-  public void anAnonymousProducerReachesNewDestinations() throws JMSException {
+  @Test
+  void anAnonymousProducerReachesNewDestinations() throws JMSException {
     MessageProducer producer = session.createProducer(null);
     producer.send(queue, text("a"));
     producer.send(topic, text("b"));
@@ -39,7 +43,8 @@ final class DestinationTests extends JmsFixture {
     expect(session.createConsumer(topic), "none");
   }
 
-  public void topicsReachCurrentSubscribers() throws JMSException {
+  @Test
+  void topicsReachCurrentSubscribers() throws JMSException {
     send(topic, "early");
     List<MessageConsumer> subscribers = List.of(session.createConsumer(topic), otherSession().createConsumer(topic));
     session.createProducer(null).send(topic, text("a"));
@@ -48,7 +53,8 @@ final class DestinationTests extends JmsFixture {
     }
   }
 
-  public void noLocalAppliesToTheWholeConnection() throws JMSException {
+  @Test
+  void noLocalAppliesToTheWholeConnection() throws JMSException {
     MessageConsumer remote = session.createConsumer(topic, null, true);
     MessageConsumer selected = session.createConsumer(topic, "kind = 'a'", true);
     MessageConsumer all = session.createConsumer(topic);
@@ -59,7 +65,8 @@ final class DestinationTests extends JmsFixture {
     expect(all, "a-local", "a", "b", "none");
   }
 
-  public void noLocalAppliesToTransactionsAndAnonymousProducers() throws JMSException {
+  @Test
+  void noLocalAppliesToTransactionsAndAnonymousProducers() throws JMSException {
     MessageConsumer remote = session.createConsumer(topic, null, true);
     Session own = connection.createSession(Session.SESSION_TRANSACTED);
     send(own, topic, "transacted");
@@ -69,14 +76,16 @@ final class DestinationTests extends JmsFixture {
     expect(remote, "a", "none");
   }
 
-  public void noLocalAppliesToEachAlternativeOfASelector() throws JMSException {
+  @Test
+  void noLocalAppliesToEachAlternativeOfASelector() throws JMSException {
     MessageConsumer remote = session.createConsumer(topic, "kind = 'a' OR kind = 'b'", true);
     send(topic, "a-local", "b-local");
     send(otherSession(), topic, "a");
     expect(remote, "a", "none");
   }
 
-  public void aForwardedMessageIsNotLocal() throws JMSException {
+  @Test
+  void aForwardedMessageIsNotLocal() throws JMSException {
     Session other = otherSession();
     MessageConsumer remote = session.createConsumer(topic, null, true);
     MessageConsumer forwarder = other.createConsumer(topic, null, true);
@@ -86,7 +95,8 @@ final class DestinationTests extends JmsFixture {
     expect(forwarder, "none");
   }
 
-  public void temporaryDestinationsCarryReplies() throws JMSException {
+  @Test
+  void temporaryDestinationsCarryReplies() throws JMSException {
     Session server = otherSession();
     MessageConsumer requests = server.createConsumer(queue);
     for (Destination replies : List.of(session.createTemporaryQueue(), session.createTemporaryTopic())) {
@@ -102,7 +112,8 @@ final class DestinationTests extends JmsFixture {
     }
   }
 
-  public void aTemporaryQueueOutlivesItsSessionAndConsumers() throws JMSException {
+  @Test
+  void aTemporaryQueueOutlivesItsSessionAndConsumers() throws JMSException {
     Session own = connection.createSession();
     Queue temporary = own.createTemporaryQueue();
     own.createConsumer(temporary).close();
@@ -112,7 +123,8 @@ final class DestinationTests extends JmsFixture {
     expect(session.createConsumer(temporary), "a", "none");
   }
 
-  public void aTemporaryTopicCopiesToCurrentSubscribers() throws JMSException {
+  @Test
+  void aTemporaryTopicCopiesToCurrentSubscribers() throws JMSException {
     Topic temporary = session.createTemporaryTopic();
     send(temporary, "early");
     MessageConsumer all = session.createConsumer(temporary);
@@ -124,22 +136,26 @@ final class DestinationTests extends JmsFixture {
     expect(unrelated, "none");
   }
 
-  public void aDeletedTemporaryQueueIsInvalid() throws JMSException {
+  @Test
+  void aDeletedTemporaryQueueIsInvalid() throws JMSException {
     TemporaryQueue temporary = session.createTemporaryQueue();
     expectDeletion(temporary, temporary::delete);
   }
 
-  public void aDeletedTemporaryTopicIsInvalid() throws JMSException {
+  @Test
+  void aDeletedTemporaryTopicIsInvalid() throws JMSException {
     TemporaryTopic temporary = session.createTemporaryTopic();
     expectDeletion(temporary, temporary::delete);
   }
 
-  public void aTemporaryQueueEndsWithItsConnection() throws JMSException {
+  @Test
+  void aTemporaryQueueEndsWithItsConnection() throws JMSException {
     Connection owner = connect(null);
     expectDeletion(owner.createSession().createTemporaryQueue(), owner::close);
   }
 
-  public void aTemporaryTopicEndsWithItsConnection() throws JMSException {
+  @Test
+  void aTemporaryTopicEndsWithItsConnection() throws JMSException {
     Connection owner = connect(null);
     expectDeletion(owner.createSession().createTemporaryTopic(), owner::close);
   }

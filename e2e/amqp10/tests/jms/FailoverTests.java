@@ -6,12 +6,14 @@ import java.util.Enumeration;
 import java.util.List;
 import java.util.stream.Stream;
 import org.apache.qpid.jms.policy.JmsDefaultPrefetchPolicy;
+import org.junit.jupiter.api.Test;
 
 /** Needs the gateway. Prints "ready", and continues when its input ends, by which time the primary must have been killed. */
 final class FailoverTests extends JmsFixture {
   private static final long DELAY_MS = 2000;
 
-  public void consumersBrowsersSubscriptionsAndDelaysContinue() throws Exception {
+  @Test
+  void consumersBrowsersSubscriptionsAndDelaysContinue() throws Exception {
     // With a small prefetch, the new primary must deliver most of the messages.
     ((JmsDefaultPrefetchPolicy) factory.getPrefetchPolicy()).setAll(2);
     reconnect();

@@ -18,9 +18,11 @@ import java.util.stream.IntStream;
 import org.apache.qpid.jms.JmsConnectionFactory;
 import org.apache.qpid.jms.JmsOperationTimedOutException;
 import org.apache.qpid.jms.policy.JmsDefaultPrefetchPolicy;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
 
 /** One test's connection, destinations and assertions. */
-abstract class JmsFixture implements AutoCloseable {
+abstract class JmsFixture {
   static final long TIMEOUT_MS = 15_000;
 
   /** The client ID of {@link #connection}, and part of the destinations' names. */
@@ -36,6 +38,16 @@ abstract class JmsFixture implements AutoCloseable {
     void run() throws JMSException;
   }
 
+  @BeforeEach
+  final void setUp() throws JMSException {
+    open(System.getProperty("broker.url"));
+  }
+
+  @AfterEach
+  final void tearDown() throws JMSException {
+    close();
+  }
+
   void open(String url) throws JMSException {
     factory = new JmsConnectionFactory("guest", "guest", url);
     // Otherwise the client would hide an expired message that the broker delivers, and never send an invalid selector.
@@ -48,8 +60,7 @@ abstract class JmsFixture implements AutoCloseable {
     topic = session.createTopic("topic-" + id);
   }
 
-  @Override
-  public void close() throws JMSException {
+  void close() throws JMSException {
     for (Connection each : connections) {
       each.close();
     }

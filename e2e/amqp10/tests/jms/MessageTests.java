@@ -14,19 +14,22 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
+import org.junit.jupiter.api.Test;
 
 /** Message types, header fields and properties. */
 final class MessageTests extends JmsFixture {
   private static final List<Object> VALUES = List.of(true, (byte) -1, (short) 2, 3, Long.MIN_VALUE, 1.5f, 2.5, "\u00e9");
 
-  public void textAndEmptyMessages() throws JMSException {
+  @Test
+  void textAndEmptyMessages() throws JMSException {
     for (String body : new String[] {null, "", "\u00e9\ud83d\ude00"}) {
       equal(body, ((TextMessage) roundTrip(session.createTextMessage(body))).getText());
     }
     equal(null, roundTrip(session.createMessage()).getBody(Object.class));
   }
 
-  public void bytesLargerThanAFrame() throws JMSException {
+  @Test
+  void bytesLargerThanAFrame() throws JMSException {
     byte[] body = new byte[300_000];
     new Random(1).nextBytes(body);
     BytesMessage sent = session.createBytesMessage();
@@ -34,7 +37,8 @@ final class MessageTests extends JmsFixture {
     equal(body, roundTrip(sent).getBody(byte[].class));
   }
 
-  public void mapsStreamsAndPropertiesKeepTheirTypes() throws JMSException {
+  @Test
+  void mapsStreamsAndPropertiesKeepTheirTypes() throws JMSException {
     MapMessage map = session.createMapMessage();
     StreamMessage stream = session.createStreamMessage();
     for (Object value : VALUES) {
@@ -51,11 +55,13 @@ final class MessageTests extends JmsFixture {
     }
   }
 
-  public void objects() throws JMSException {
+  @Test
+  void objects() throws JMSException {
     equal(VALUES, ((ObjectMessage) roundTrip(session.createObjectMessage(new ArrayList<>(VALUES)))).getObject());
   }
 
-  public void headerFieldsArriveAsSent() throws JMSException {
+  @Test
+  void headerFieldsArriveAsSent() throws JMSException {
     for (Destination destination : List.of(queue, topic)) {
       MessageConsumer consumer = session.createConsumer(destination);
       for (int mode : List.of(DeliveryMode.PERSISTENT, DeliveryMode.NON_PERSISTENT)) {
@@ -69,7 +75,8 @@ final class MessageTests extends JmsFixture {
     }
   }
 
-  public void theSimplifiedApi() {
+  @Test
+  void theSimplifiedApi() {
     try (JMSContext context = factory.createContext()) {
       context.createProducer().send(queue, Map.of("n", 1));
       equal(Map.of("n", 1), context.createConsumer(queue).receiveBody(Map.class, TIMEOUT_MS));

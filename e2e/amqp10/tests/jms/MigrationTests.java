@@ -6,14 +6,17 @@ import jakarta.jms.MessageConsumer;
 import jakarta.jms.MessageProducer;
 import jakarta.jms.Session;
 import java.util.List;
+import org.junit.jupiter.api.Test;
 
 /** Behaviour that JMS leaves to the broker, or that Understudy lacks. Only the comparison runs these; they expect what Artemis does. */
 final class MigrationTests extends JmsFixture {
-  public void clientIdsAreUnique() throws JMSException {
+  @Test
+  void clientIdsAreUnique() throws JMSException {
     refused(InvalidClientIDException.class, () -> connect(id));
   }
 
-  public void aMessageGroupStaysWithOneConsumer() throws JMSException {
+  @Test
+  void aMessageGroupStaysWithOneConsumer() throws JMSException {
     disablePrefetch();
     for (String body : List.of("a", "b")) {
       Message message = text(body);
@@ -24,7 +27,8 @@ final class MigrationTests extends JmsFixture {
     expect(otherSession().createConsumer(queue), "none");
   }
 
-  public void deliveryEndsAfterTenAttempts() throws JMSException {
+  @Test
+  void deliveryEndsAfterTenAttempts() throws JMSException {
     send(queue, "a");
     Session own = connection.createSession(Session.SESSION_TRANSACTED);
     MessageConsumer consumer = own.createConsumer(queue);
@@ -35,7 +39,8 @@ final class MigrationTests extends JmsFixture {
     expect(consumer, "none");
   }
 
-  public void aDelayedMessageSkipsLaterSubscribers() throws JMSException {
+  @Test
+  void aDelayedMessageSkipsLaterSubscribers() throws JMSException {
     MessageConsumer early = session.createConsumer(topic);
     sendDelayed(session, topic, "a", 3000);
     MessageConsumer late = session.createConsumer(topic);
@@ -43,7 +48,8 @@ final class MigrationTests extends JmsFixture {
     expect(late, "none");
   }
 
-  public void theTimeToLiveIncludesTheDelay() throws JMSException {
+  @Test
+  void theTimeToLiveIncludesTheDelay() throws JMSException {
     MessageConsumer consumer = session.createConsumer(queue);
     MessageProducer producer = session.createProducer(queue);
     producer.setDeliveryDelay(3000);
@@ -52,7 +58,8 @@ final class MigrationTests extends JmsFixture {
     expect(consumer, "lasting", "none");
   }
 
-  public void topicsHaveWildcards() throws JMSException {
+  @Test
+  void topicsHaveWildcards() throws JMSException {
     MessageConsumer one = session.createConsumer(session.createTopic(id + ".*"));
     MessageConsumer any = session.createConsumer(session.createTopic(id + ".#"));
     send(session.createTopic(id + ".x.y"), "a");
@@ -61,12 +68,14 @@ final class MigrationTests extends JmsFixture {
     expect(any, "a", "b", "none");
   }
 
-  public void aQualifiedNameRefersToItsQueue() throws JMSException {
+  @Test
+  void aQualifiedNameRefersToItsQueue() throws JMSException {
     send(queue, "a");
     equal(List.of("a"), drain(session.createConsumer(session.createQueue(queue.getQueueName() + "::" + queue.getQueueName()))));
   }
 
-  public void aDuplicateIdSuppressesAMessage() throws JMSException {
+  @Test
+  void aDuplicateIdSuppressesAMessage() throws JMSException {
     for (String body : List.of("a", "b")) {
       Message message = text(body);
       message.setStringProperty("_AMQ_DUPL_ID", id);

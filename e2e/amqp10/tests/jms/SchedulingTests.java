@@ -5,24 +5,28 @@ import jakarta.jms.MessageConsumer;
 import jakarta.jms.MessageProducer;
 import jakarta.jms.Session;
 import java.util.List;
+import org.junit.jupiter.api.Test;
 
 /** Priorities, expiry and delivery delay. */
 final class SchedulingTests extends JmsFixture {
   private static final long DELAY_MS = 400;
 
-  public void higherPrioritiesComeFirst() throws JMSException {
+  @Test
+  void higherPrioritiesComeFirst() throws JMSException {
     sendWithPriorities(queue, "a0", "b3", "a4", "b4", "a9", "b5", "c4");
     expect(session.createConsumer(queue, "kind = 'a'"), "a9", "a4", "a0", "none");
     expect(session.createConsumer(queue), "b5", "b4", "c4", "b3", "none");
   }
 
-  public void subscriptionsHavePriorities() throws JMSException {
+  @Test
+  void subscriptionsHavePriorities() throws JMSException {
     session.createDurableConsumer(topic, "s").close();
     sendWithPriorities(topic, "a3", "a4", "a9");
     expect(session.createDurableConsumer(topic, "s"), "a9", "a4", "a3", "none");
   }
 
-  public void expiredMessagesAreNotDelivered() throws Exception {
+  @Test
+  void expiredMessagesAreNotDelivered() throws Exception {
     session.createDurableConsumer(topic, "s").close();
     sendAndExpire(queue);
     sendAndExpire(topic);
@@ -30,12 +34,14 @@ final class SchedulingTests extends JmsFixture {
     expect(session.createDurableConsumer(topic, "s"), "lasting", "new", "none");
   }
 
-  public void expiredMessagesAreNotSelected() throws Exception {
+  @Test
+  void expiredMessagesAreNotSelected() throws Exception {
     sendAndExpire(queue);
     expect(session.createConsumer(queue, "kind <> 'l'"), "new", "none");
   }
 
-  public void aDelayedMessageDoesNotBlockOthers() throws JMSException {
+  @Test
+  void aDelayedMessageDoesNotBlockOthers() throws JMSException {
     for (Destination destination : List.of(queue, topic, session.createTemporaryQueue(), session.createTemporaryTopic())) {
       MessageConsumer consumer = session.createConsumer(destination);
       sendDelayed(session, destination, "later", 3_600_000);
@@ -47,7 +53,8 @@ final class SchedulingTests extends JmsFixture {
     }
   }
 
-  public void aDelayedMessageOutlivesItsAnonymousProducer() throws JMSException {
+  @Test
+  void aDelayedMessageOutlivesItsAnonymousProducer() throws JMSException {
     MessageProducer producer = session.createProducer(null);
     producer.setDeliveryDelay(DELAY_MS);
     producer.send(queue, text("a"));
@@ -55,7 +62,8 @@ final class SchedulingTests extends JmsFixture {
     expectDelayed(session.createConsumer(queue), "a");
   }
 
-  public void delayedMessagesAreFiltered() throws JMSException {
+  @Test
+  void delayedMessagesAreFiltered() throws JMSException {
     MessageConsumer consumer = session.createConsumer(topic, "kind = 'a'", true);
     Session other = otherSession();
     sendDelayed(session, topic, "a-local", DELAY_MS);
@@ -65,7 +73,8 @@ final class SchedulingTests extends JmsFixture {
     expect(consumer, "none");
   }
 
-  public void delayedMessagesAreTransacted() throws JMSException {
+  @Test
+  void delayedMessagesAreTransacted() throws JMSException {
     MessageConsumer consumer = session.createConsumer(queue);
     Session own = connection.createSession(Session.SESSION_TRANSACTED);
     sendDelayed(own, queue, "dropped", DELAY_MS);

@@ -6,8 +6,12 @@ import jakarta.jms.MessageProducer;
 import jakarta.jms.Session;
 import java.util.List;
 import java.util.Map;
-import java.util.TreeMap;
 import java.util.stream.Stream;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestFactory;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
 
 /** Selectors on queues and topics. The tables refer to the message of {@link #sample}. */
 final class SelectorTests extends JmsFixture {
@@ -35,43 +39,37 @@ final class SelectorTests extends JmsFixture {
       "i =", "i == 7", "(i = 7", "word = 'lose", "i BETWEEN 1", "word IN ()", "word LIKE 1", "and = 1", "i = 7 7",
       "word LIKE 'a' ESCAPE 'ab'");
 
-  public Map<String, Object> table() throws JMSException {
-    Map<String, Object> results = new TreeMap<>();
+  /** The rows share one session, which is not thread-safe. */
+  @TestFactory
+  @Execution(ExecutionMode.SAME_THREAD)
+  Stream<DynamicTest> table() throws JMSException {
     MessageProducer producer = session.createProducer(null);
     producer.setPriority(6);
     producer.send(queue, sample());
-    for (String selector : Stream.concat(TRUE.stream(), FALSE_OR_UNKNOWN.stream()).toList()) {
+    return DynamicTest.stream(Stream.concat(TRUE.stream(), FALSE_OR_UNKNOWN.stream()), String::valueOf, selector -> {
       try (MessageConsumer subscriber = session.createConsumer(topic, selector)) {
         producer.send(topic, sample());
         int expected = TRUE.contains(selector) ? 1 : 0;
         int browsed = browse(selector).size();
         int delivered = drain(subscriber).size();
         check(browsed == expected && delivered == expected, "selected " + browsed + " from the queue, " + delivered + " from the topic");
-        results.put(selector, "passed");
-      } catch (JMSException | AssertionError failure) {
-        results.put(selector, failure);
       }
-    }
-    return results;
+    });
   }
 
-  public Map<String, Object> invalid() {
-    Map<String, Object> results = new TreeMap<>();
-    for (String selector : INVALID) {
-      try {
-        // Qpid JMS throws InvalidSelectorException only from its own check, which the fixture disables.
-        refused(JMSException.class, () -> session.createConsumer(queue, selector));
-        refused(JMSException.class, () -> session.createConsumer(topic, selector));
-        session.createConsumer(queue, "i = 7").close();
-        results.put(selector, "passed");
-      } catch (JMSException | AssertionError failure) {
-        results.put(selector, failure);
-      }
-    }
-    return results;
+  @TestFactory
+  @Execution(ExecutionMode.SAME_THREAD)
+  Stream<DynamicTest> invalid() {
+    return DynamicTest.stream(INVALID.stream(), String::valueOf, selector -> {
+      // Qpid JMS throws InvalidSelectorException only from its own check, which the fixture disables.
+      refused(JMSException.class, () -> session.createConsumer(queue, selector));
+      refused(JMSException.class, () -> session.createConsumer(topic, selector));
+      session.createConsumer(queue, "i = 7").close();
+    });
   }
 
-  public void skippedMessagesStayInOrder() throws JMSException {
+  @Test
+  void skippedMessagesStayInOrder() throws JMSException {
     send(queue, "b1", "a1", "b2");
     MessageConsumer selected = session.createConsumer(queue, "kind = 'a'");
     expect(selected, "a1", "none");
@@ -80,13 +78,15 @@ final class SelectorTests extends JmsFixture {
     expect(session.createConsumer(queue), "b1", "b2", "b3", "none");
   }
 
-  public void aMatchIsFoundBehindABacklog() throws JMSException {
+  @Test
+  void aMatchIsFoundBehindABacklog() throws JMSException {
     fill("b", 1500);
     send(queue, "a");
     expect(session.createConsumer(queue, "kind = 'a'"), "a", "none");
   }
 
-  public void aReturnedMessageIsSelected() throws JMSException {
+  @Test
+  void aReturnedMessageIsSelected() throws JMSException {
     send(queue, "a1", "b", "a2");
     disablePrefetch();
     Session holder = connect(null).createSession(Session.SESSION_TRANSACTED);
@@ -97,7 +97,8 @@ final class SelectorTests extends JmsFixture {
     expect(selected, "a1#2", "none");
   }
 
-  public void aReplyIsSelectedByTheIdOfItsRequest() throws JMSException {
+  @Test
+  void aReplyIsSelectedByTheIdOfItsRequest() throws JMSException {
     MessageProducer producer = session.createProducer(queue);
     Message request = text("request");
     producer.send(request);
@@ -109,7 +110,8 @@ final class SelectorTests extends JmsFixture {
   }
 
   /** Qpid JMS omits the header section of such a message. */
-  public void headerFieldsHaveDefaults() throws JMSException {
+  @Test
+  void headerFieldsHaveDefaults() throws JMSException {
     session.createProducer(queue).send(text("a"), DeliveryMode.NON_PERSISTENT, 4, 0);
     expect(session.createConsumer(queue, "JMSPriority = 4 AND JMSDeliveryMode = 'NON_PERSISTENT' AND JMSType IS NULL"), "a");
   }

@@ -3,6 +3,7 @@ import jakarta.jms.Message;
 import jakarta.jms.MessageConsumer;
 import java.util.List;
 import java.util.Map;
+import org.junit.jupiter.api.Test;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.jms.annotation.EnableJms;
@@ -38,7 +39,8 @@ final class SpringTests extends JmsFixture {
     }
   }
 
-  public void listenersSelectRollBackReplyAndSubscribe() throws JMSException {
+  @Test
+  void listenersSelectRollBackReplyAndSubscribe() throws JMSException {
     otherSession().createSharedDurableConsumer(topic, id).close();
     send(topic, "backlog");
     send(queue, "b");

@@ -4,6 +4,7 @@ import jakarta.jms.MessageConsumer;
 import jakarta.jms.Session;
 import jakarta.jms.Topic;
 import java.util.List;
+import org.junit.jupiter.api.Test;
 
 /** Durable, shared and shared durable subscriptions. */
 final class SubscriptionTests extends JmsFixture {
@@ -11,14 +12,16 @@ final class SubscriptionTests extends JmsFixture {
     MessageConsumer on(Session session) throws JMSException;
   }
 
-  public void aDurableSubscriptionCollectsWhileDisconnected() throws JMSException {
+  @Test
+  void aDurableSubscriptionCollectsWhileDisconnected() throws JMSException {
     session.createDurableConsumer(topic, "s", "kind = 'a'", false);
     reconnect();
     send(topic, "a1", "b", "a2");
     expect(session.createDurableConsumer(topic, "s", "kind = 'a'", false), "a1", "a2", "none");
   }
 
-  public void aDurableSubscriptionKeepsUnacknowledgedMessages() throws JMSException {
+  @Test
+  void aDurableSubscriptionKeepsUnacknowledgedMessages() throws JMSException {
     MessageConsumer consumer = connection.createSession(Session.CLIENT_ACKNOWLEDGE).createDurableConsumer(topic, "s");
     send(topic, "a", "b");
     receive(consumer).acknowledge();
@@ -27,7 +30,8 @@ final class SubscriptionTests extends JmsFixture {
     expectReturned(session.createDurableConsumer(topic, "s"), "b");
   }
 
-  public void theClientIdAndNameIdentifyASubscription() throws JMSException {
+  @Test
+  void theClientIdAndNameIdentifyASubscription() throws JMSException {
     List<MessageConsumer> consumers = List.of(session.createDurableConsumer(topic, "s"),
         connect("other-" + id).createSession().createDurableConsumer(topic, "s"), session.createDurableConsumer(topic, "n".repeat(128)),
         session.createSharedDurableConsumer(topic, id), otherSession().createSharedDurableConsumer(topic, id),
@@ -38,14 +42,16 @@ final class SubscriptionTests extends JmsFixture {
     }
   }
 
-  public void dotsDoNotMakeNamesAmbiguous() throws JMSException {
+  @Test
+  void dotsDoNotMakeNamesAmbiguous() throws JMSException {
     session.createDurableConsumer(topic, "x.s").close();
     send(topic, "a");
     expect(connect(id + ".x").createSession().createDurableConsumer(topic, "s"), "none");
     expect(session.createDurableConsumer(topic, "x.s"), "a");
   }
 
-  public void unsubscribingDiscardsMessages() throws JMSException {
+  @Test
+  void unsubscribingDiscardsMessages() throws JMSException {
     session.createDurableConsumer(topic, "s").close();
     send(topic, "a");
     reconnect();
@@ -55,7 +61,8 @@ final class SubscriptionTests extends JmsFixture {
     expect(session.createDurableConsumer(topic, "s"), "none");
   }
 
-  public void aSharedDurableSubscriptionCanBeUnsubscribed() throws JMSException {
+  @Test
+  void aSharedDurableSubscriptionCanBeUnsubscribed() throws JMSException {
     for (Session own : List.of(session, otherSession())) {
       own.createSharedDurableConsumer(topic, id).close();
       send(topic, "a");
@@ -64,7 +71,8 @@ final class SubscriptionTests extends JmsFixture {
     }
   }
 
-  public void anUnsharedSubscriptionHasOneConsumer() throws JMSException {
+  @Test
+  void anUnsharedSubscriptionHasOneConsumer() throws JMSException {
     MessageConsumer consumer = session.createDurableConsumer(topic, "s");
     // Qpid JMS refuses this itself on one connection. The broker may refuse the client ID or the consumer.
     refused(JMSException.class, () -> connect(id).createSession().createDurableConsumer(topic, "s"));
@@ -72,7 +80,8 @@ final class SubscriptionTests extends JmsFixture {
     expect(consumer, "a", "none");
   }
 
-  public void aSubscriptionInUseCannotBeUnsubscribed() throws JMSException {
+  @Test
+  void aSubscriptionInUseCannotBeUnsubscribed() throws JMSException {
     MessageConsumer consumer = otherSession().createSharedDurableConsumer(topic, id);
     Session other = otherSession();
     refused(JMSException.class, () -> other.unsubscribe(id));
@@ -80,15 +89,18 @@ final class SubscriptionTests extends JmsFixture {
     expect(consumer, "a", "none");
   }
 
-  public void aSharedDurableSubscriptionInUseCannotChange() throws JMSException {
+  @Test
+  void aSharedDurableSubscriptionInUseCannotChange() throws JMSException {
     expectNoChange(own -> own.createSharedDurableConsumer(topic, id), own -> own.createSharedDurableConsumer(topic, id, "kind = 'b'"));
   }
 
-  public void aSharedSubscriptionInUseCannotChange() throws JMSException {
+  @Test
+  void aSharedSubscriptionInUseCannotChange() throws JMSException {
     expectNoChange(own -> own.createSharedConsumer(topic, id), own -> own.createSharedConsumer(topic, id, "kind = 'b'"));
   }
 
-  public void aChangedSelectorReplacesTheSubscription() throws JMSException {
+  @Test
+  void aChangedSelectorReplacesTheSubscription() throws JMSException {
     session.createDurableConsumer(topic, "s", "kind <> 'b'", false).close();
     otherSession().createSharedDurableConsumer(topic, id).close();
     send(topic, "old");
@@ -100,7 +112,8 @@ final class SubscriptionTests extends JmsFixture {
     }
   }
 
-  public void aChangedTopicReplacesTheSubscription() throws JMSException {
+  @Test
+  void aChangedTopicReplacesTheSubscription() throws JMSException {
     Topic next = session.createTopic("next-" + id);
     session.createDurableConsumer(topic, "s").close();
     send(topic, "old");
@@ -110,7 +123,8 @@ final class SubscriptionTests extends JmsFixture {
     expect(consumer, "b", "none");
   }
 
-  public void aChangedNoLocalReplacesTheSubscription() throws JMSException {
+  @Test
+  void aChangedNoLocalReplacesTheSubscription() throws JMSException {
     session.createDurableConsumer(topic, "s", null, true).close();
     send(otherSession(), topic, "old");
     MessageConsumer consumer = session.createDurableConsumer(topic, "s");
@@ -118,7 +132,8 @@ final class SubscriptionTests extends JmsFixture {
     expect(consumer, "local", "none");
   }
 
-  public void durableNoLocalAppliesToTheClientId() throws JMSException {
+  @Test
+  void durableNoLocalAppliesToTheClientId() throws JMSException {
     session.createDurableConsumer(topic, "s", null, true);
     reconnect();
     send(topic, "local");
@@ -126,11 +141,13 @@ final class SubscriptionTests extends JmsFixture {
     expect(session.createDurableConsumer(topic, "s", null, true), "remote", "none");
   }
 
-  public void aSharedSubscriptionEndsWithItsLastConsumer() throws JMSException {
+  @Test
+  void aSharedSubscriptionEndsWithItsLastConsumer() throws JMSException {
     expect(shareAndReturn(own -> own.createSharedConsumer(topic, id, "kind = 'a'")), "none");
   }
 
-  public void aSharedDurableSubscriptionOutlivesItsConsumers() throws JMSException {
+  @Test
+  void aSharedDurableSubscriptionOutlivesItsConsumers() throws JMSException {
     expect(shareAndReturn(own -> own.createSharedDurableConsumer(topic, id, "kind = 'a'")), "a4", "none");
   }
 
