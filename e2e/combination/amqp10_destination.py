@@ -10,7 +10,7 @@ from typing import Any
 
 import proton  # type: ignore[import-not-found]
 from amqp10_client import ACCEPTED, DECLARE, DISCHARGE, TRANSACTIONAL, Connection, set_capabilities
-from comparison import Streams
+from comparison import IN_TRANSIT, Period, Streams
 from failure import Failure
 
 # Clocks are rounded to milliseconds when a delivery time becomes a delay, and again when that is stored.
@@ -24,6 +24,7 @@ class Message:
     body: bytes
     # Its place in its queues, to which a requeue returns it.
     position: int = 0
+    created: float = field(default_factory=time.monotonic)
 
 
 @dataclass(eq=False)
@@ -174,6 +175,7 @@ class Destination:
         receiver.source.ready.remove(waiting[0])
         receiver.held[waiting[0]] = delivery
         seen = {"message": arrived.id, "redelivered": not arrived.first_acquirer, "failures": arrived.delivery_count}
+        seen[IN_TRANSIT] = Period(waiting[0].created, time.monotonic())
         self._streams.setdefault(f"receiver {link.name}", []).append(seen)
 
     def _forget(self, receiver: Receiver) -> None:

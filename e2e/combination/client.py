@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from behaviours import amqp
-from comparison import Observation, Streams
+from comparison import IN_TRANSIT, Observation, Streams
 from failure import Failure
 from model import Accounts, Delivery, Message, Queue
 
@@ -327,6 +327,7 @@ class Channel:
         }
         delivery = Delivery(name, queue, seen, method.delivery_tag, consumer, self._notebook.step)
         self._notebook.accounts.note_delivered(delivery, method.message.body)
+        seen[IN_TRANSIT] = self._notebook.accounts.lifetime(name)
         if "reply_to" in properties:
             self._notebook.requests[name] = properties["reply_to"]
         if no_ack:

@@ -13,6 +13,7 @@ from pathlib import Path
 from random import Random
 
 import brokers
+from comparison import Cause
 from deployment import Cluster, Deployment, port_of
 from failure import Failure, wait_for
 from relay import Relay
@@ -100,6 +101,15 @@ MOVES: dict[str, tuple[Event, int]] = {}
 INTERRUPTIONS: dict[str, Interruption] = {}
 # These events end direct connections, so they serve as interruptions in an act without the gateway.
 ENDING_DIRECT_CONNECTIONS = ("kill", "switchover", "restart", "cancelled-promotion")
+
+
+def causes_of(name: str) -> list[Cause]:
+    """The differences that an event or interruption can justify."""
+    if name == "restore-drill":
+        return []
+    if name in ("link-outage", "upstream-kill"):
+        return [Cause.LINK_FAILURE]
+    return [Cause.LINK_FAILURE, Cause.BROKER_FAILURE]
 
 
 def event(name: str, weight: int, registry: dict[str, tuple[Event, int]] = EVENTS) -> Callable[[Event], None]:

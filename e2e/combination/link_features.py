@@ -1,6 +1,7 @@
 """Shovels, federation and proxies. Each route ends in a queue of the applications' cluster, or in a proxy."""
 
 import contextlib
+import math
 import time
 from collections import Counter
 from dataclasses import dataclass, field
@@ -8,7 +9,7 @@ from random import Random
 from typing import Any
 
 from behaviours import amqp
-from comparison import Streams
+from comparison import IN_TRANSIT, Period, Streams
 from deployment import Cluster, Deployment
 from failure import Failure, wait_for
 from workload import Step, Workload, operation, set_up
@@ -39,6 +40,7 @@ class LinkRoute:
     is_bound: bool = True
     confirmed: list[str] = field(default_factory=list)
     received: list[str] = field(default_factory=list)
+    _in_transit: dict[str, Period] = field(default_factory=dict)
     _channel: Any = None
 
     def reconnect(self) -> None:
@@ -54,6 +56,7 @@ class LinkRoute:
     def publish(self, generator: Random) -> str:
         fresh = [f"{len(self.confirmed) + number:04}" for number in range(generator.choice([1, 4, 20]))]
         repeats = self.confirmed[-generator.randint(1, 4) :] if self.deduplicates else []
+        self._in_transit |= dict.fromkeys(fresh, Period(time.monotonic(), math.inf))
         with (self.deployment.upstream() if self.starts_upstream else self.deployment.cluster).channel() as channel:
             for name in repeats + fresh:
                 headers = {"x-deduplication-header": name}
@@ -78,6 +81,12 @@ class LinkRoute:
         self._channel.sync()
         return len(deliveries)
 
+    def note_arrivals(self) -> None:
+        """If only the sink holds messages, no later event may repeat or reorder those published so far."""
+        pending = {name: period for name, period in self._in_transit.items() if period.end == math.inf}
+        if pending and not self._occupied_queues(with_local_sink=False):
+            self._in_transit |= {name: Period(period.start, time.monotonic()) for name, period in pending.items()}
+
     def rehearse(self, port: int) -> None:
         """Empties the sink in a restored copy, which may refuse."""
         connection = wire.Connection(port, self._deadline())
@@ -93,15 +102,25 @@ class LinkRoute:
         if repeated and not self.deployment.cluster.gateway:
             raise Failure(f"{self.sink} got these messages twice without any failure: {repeated}")
         name = f"link {'with' if self.deduplicates else 'without'} deduplication to {self.sink}"
-        return {name: [{"message": it} for it in (self.received if self.is_ordered else sorted(self.received))]}
+        received = self.received if self.is_ordered else sorted(self.received)
+        return {name: [{"message": it, IN_TRANSIT: self._in_transit[it]} for it in received]}
+
+    def _occupied_queues(self, with_local_sink: bool) -> list[dict[str, Any]]:
+        local = self.deployment.cluster
+        remote = [self.deployment.upstream()] if self.deployment.upstream_relays() else []
+        # A message is in some queue at any time, but may move while the clusters are read.
+        rows = [
+            row
+            for cluster in (local, *remote, local)
+            for name, row in cluster.queues().items()
+            if self.sink in name and (with_local_sink or cluster is not local or name != self.sink)
+        ]
+        return [row for row in rows if row["messages_ready"] or row["messages_unacknowledged"]]
 
     def _unfinished(self) -> str | None:
         while self.take():
             pass
-        clusters = (self.deployment.cluster, self.deployment.upstream(), self.deployment.cluster)
-        # A message is in some queue at any time, but may move while the clusters are read.
-        rows = [row for it in clusters for name, row in it.queues().items() if self.sink in name]
-        left = [row for row in rows if row["messages_ready"] or row["messages_unacknowledged"]]
+        left = self._occupied_queues(with_local_sink=True)
         missing = set(self.confirmed) - set(self.received)
         if not missing and not left:
             return None

@@ -3,11 +3,12 @@
 This is not a model of the broker: the run without events says what is right.
 """
 
+import time
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from comparison import Observation
+from comparison import Observation, Period
 from failure import Failure
 
 # Stands for the queue of a direct reply.
@@ -59,6 +60,7 @@ class Message:
     size: int
     # The queues that it may reach. Empty if the broker may drop it silently, for example as a duplicate.
     queues: set[Queue]
+    created: float = field(default_factory=time.monotonic)
 
     def body(self) -> bytes:
         return (f"{self.name} ".encode() * self.size)[: self.size]
@@ -95,6 +97,9 @@ class Accounts:
         message = Message(f"m{len(self._messages):04}", size, queues)
         self._messages[message.name] = message
         return message
+
+    def lifetime(self, name: str) -> Period:
+        return Period(self._messages[name].created, time.monotonic())
 
     def note_confirmed(self, name: str) -> None:
         self._confirmed.add(name)

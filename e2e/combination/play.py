@@ -3,6 +3,7 @@
 import contextlib
 import copy
 import json
+import math
 import os
 import time
 from collections import Counter
@@ -10,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TextIO
 
-from comparison import Cause, Difference, Streams, as_redelivered, compare
+from comparison import Cause, Difference, Incident, Period, Streams, compare, flagged
 from deployment import Deployment
-from events import EVENTS, MOVES, Scene, prepare_interruption, upgrade
+from events import EVENTS, MOVES, Scene, causes_of, prepare_interruption, upgrade
 from failure import Failure
 from plan import UPGRADE, WARM_UP_STEPS, Act, Plan
 from workload import Workload
@@ -39,7 +40,7 @@ class Run:
         self.events: Counter[str] = Counter()
         self.allowances: Counter[str] = Counter()
         self._plan, self._settings, self._reference = plan, settings, reference
-        self._causes: set[Cause] = set()
+        self._incidents: list[Incident] = []
         self._began = time.monotonic()
         self._journal: TextIO
         self._workload: Workload
@@ -82,10 +83,9 @@ class Run:
         workload.begin_step()
         workload.expects_move = act.interruption in MOVES
         if name:
-            self._prepare_event(name)
-            self._causes.add(Cause.INTERRUPTION)
+            self._prepare_event(name, Cause.INTERRUPTION)
         self._check(workload.take_contents(interrupt))
-        self._causes.discard(Cause.INTERRUPTION)
+        self._end_event()
         workload.notebook.accounts.check_nothing_is_lost()
 
     def _play_step(self, number: int) -> None:
@@ -106,6 +106,9 @@ class Run:
             happen = upgrade if name == UPGRADE else (EVENTS | MOVES)[name][0]
             happen(Scene(workload, plan.generator(f"event {number}"), send))
         else:
+            # This step's barrier commits the links' acknowledgements before the next event.
+            for route in workload.routes:
+                route.note_arrivals()
             send()
         if name == UPGRADE and plan.sets > 1 and self._reference:
             # Moves and spread virtual hosts have today's guarantees only at today's cluster version.
@@ -116,14 +119,20 @@ class Run:
         while self._may_be_late(workload.observations()) and time.monotonic() < deadline:
             workload.await_rest()
         self._check(workload.observations())
+        self._end_event()
 
-    def _prepare_event(self, name: str) -> None:
+    def _prepare_event(self, name: str, *more_causes: Cause) -> None:
         self._note(f"event {name}")
         self._workload.deployment.cluster.await_sets_in_sync()
-        self._causes.add(Cause.LINK_FAILURE)
-        if self._workload.has_lost_a_client():
-            self._causes.add(Cause.EVENT_AFTER_CLOSE)
+        causes = [*causes_of(name), *more_causes]
+        if Cause.BROKER_FAILURE in causes and self._workload.has_lost_a_client():
+            causes.append(Cause.FAILURE_AFTER_CLOSE)
+        self._incidents += [(cause, Period(time.monotonic(), math.inf)) for cause in causes]
         self.events[name] += 1
+
+    def _end_event(self) -> None:
+        now = time.monotonic()
+        self._incidents = [(cause, Period(start, min(end, now))) for cause, (start, end) in self._incidents]
 
     def _may_be_late(self, seen: Streams) -> bool:
         difference = self._compare(seen, Counter())
@@ -140,8 +149,8 @@ class Run:
             return None
         runs = [self._reference.transcript[len(self.transcript)], seen]
         if self._settings.ignores_flags:
-            runs = [{name: as_redelivered(stream) for name, stream in streams.items()} for streams in runs]
-        return compare(runs[0], runs[1], self._causes, used)
+            runs = [{name: list(map(flagged, stream)) for name, stream in streams.items()} for streams in runs]
+        return compare(runs[0], runs[1], self._incidents, used)
 
     def _begin(self, position: str) -> None:
         self.position = position

@@ -3,17 +3,19 @@
 import unittest
 from collections import Counter
 
-from comparison import Cause, Observation, Streams, compare
+from comparison import IN_TRANSIT, Cause, Observation, Period, Streams, compare
 
 PLAIN_LINK, DEDUPLICATING_LINK = "link without deduplication to a", "link with deduplication to a"
+BEFORE, EVENT, AFTER = Period(0, 1), Period(2, 3), Period(4, 5)
 
 
-def messages(names: str, **details: object) -> list[Observation]:
-    return [{"message": name, "redelivered": False, "count": 0, "quorum": False} | details for name in names]
+def messages(names: str, period: Period = EVENT, /, **details: object) -> list[Observation]:
+    defaults: Observation = {"redelivered": False, "count": 0, "quorum": False, IN_TRANSIT: period}
+    return [defaults | {"message": name} | details for name in names]
 
 
 def differs_at(stream: str, expected: list[Observation], actual: list[Observation], *causes: Cause) -> int | None:
-    difference = compare({stream: expected}, {stream: actual}, causes, Counter())
+    difference = compare({stream: expected}, {stream: actual}, [(cause, EVENT) for cause in causes], Counter())
     return difference.position if difference else None
 
 
@@ -41,12 +43,37 @@ class ComparisonTest(unittest.TestCase):
             (PLAIN_LINK, "abab", [], 2),
             (PLAIN_LINK, "ba", [Cause.INTERRUPTION], 0),
             (PLAIN_LINK, "bab", [Cause.LINK_FAILURE], None),
-            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE], 1),
+            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE], 0),
             (DEDUPLICATING_LINK, "ba", [Cause.LINK_FAILURE], None),
             (DEDUPLICATING_LINK, "abb", [Cause.LINK_FAILURE], 2),
         ]:
             with self.subTest((stream, actual, causes)):
                 self.assertEqual(differs_at(stream, messages("ab"), messages(actual), *causes), position)
+
+    def test_a_link_failure_does_not_excuse_earlier_or_later_messages(self) -> None:
+        for before, during, after, position in [
+            ("ab", "dcd", "ef", None),
+            ("aab", "cd", "ef", 1),
+            ("ba", "cd", "ef", 0),
+            ("ab", "cd", "eef", 3),
+            ("ab", "cd", "fe", 2),
+        ]:
+            with self.subTest((before, during, after)):
+                actual = messages(before, BEFORE) + messages(during) + messages(after, AFTER)
+                self.assertEqual(differs_at(PLAIN_LINK, messages("abcdef"), actual, *Cause), position)
+
+    def test_only_messages_that_existed_during_the_event_may_be_flagged(self) -> None:
+        ranked: dict[str, object] = {"priority queue": True}
+        for stream, details in [
+            ("contents of q0", {}),
+            ("spread: consumer k1", {}),
+            ("receiver amqp10.selected", {}),
+            ("consumer k1", ranked),
+        ]:
+            for period, position in [(Period(BEFORE.start, AFTER.end), None), (AFTER, 0)]:
+                with self.subTest((stream, period)):
+                    expected, actual = messages("a", **details), messages("a", period, redelivered=True, **details)
+                    self.assertEqual(differs_at(stream, expected, actual, *Cause), position)
 
     def test_an_interruption_may_flag_messages_but_not_count_or_lose_them(self) -> None:
         for expected, actual, position in [
@@ -63,9 +90,9 @@ class ComparisonTest(unittest.TestCase):
     def test_a_priority_queue_may_flag_messages_only_after_a_close(self) -> None:
         ranked: dict[str, object] = {"priority queue": True}
         for count, cause, position in [
-            (0, Cause.EVENT_AFTER_CLOSE, None),
+            (0, Cause.FAILURE_AFTER_CLOSE, None),
             (0, Cause.LINK_FAILURE, 0),
-            (1, Cause.EVENT_AFTER_CLOSE, 0),
+            (1, Cause.FAILURE_AFTER_CLOSE, 0),
         ]:
             with self.subTest((count, cause)):
                 actual = messages("a", redelivered=True, count=count, **ranked)
@@ -74,7 +101,7 @@ class ComparisonTest(unittest.TestCase):
     def test_only_needed_allowances_are_counted(self) -> None:
         used: Counter[str] = Counter()
         for actual, total in [("ab", 0), ("abb", 1)]:
-            compare({PLAIN_LINK: messages("ab")}, {PLAIN_LINK: messages(actual)}, [Cause.LINK_FAILURE], used)
+            compare({PLAIN_LINK: messages("ab")}, {PLAIN_LINK: messages(actual)}, [(Cause.LINK_FAILURE, EVENT)], used)
             self.assertEqual(used.total(), total)
 
     def test_a_wrong_entry_is_reported_before_one_that_may_be_late(self) -> None:
