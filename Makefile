@@ -12,11 +12,12 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 export UNDERSTUDY_COMMIT := $(shell UNDERSTUDY_COMMIT='$(UNDERSTUDY_COMMIT)' tools/commit)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up shell down e2e failovers scale bench bench-recovery bench-instructions bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-console bench-backup bench-standby bench-streams need clean made-up
-.PHONY: clients-and-sim amqp10 bench-amqp10 xa bench-xa jms-xa xa-recovery statistics-recovery jms-comparison debug object-stores check check-all builds first-run install-check e2e-kind test-and-lint install dist dist-check push push-check oldest-kubernetes apple-check cargo-install-check interface-check exports-check overload overload-quick upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc docs deny
+
+##@ Start
+.PHONY: help need demo test install up shell down
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 need:
 	@tools/need-rust
@@ -29,10 +30,10 @@ demo: $(COMMANDS) ## Freeze and kill the primary of three local brokers under lo
 	@[ $(COMMANDS) = release ] || echo 'This debug build pauses several times longer after a kill than a release build: make demo RELEASE=1' >&2
 	"$(COMMANDS_DIR)/understudy" demo $(DEMO)
 
-CHAOS ?= --minutes 10
-
-chaos: release ## Run the demo with random brokers killed or frozen at random times: CHAOS="--minutes 1 --seed 7"
-	target/release/understudy demo --chaos $(CHAOS)
+test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no Kubernetes. RELEASE=1 tests a release build
+	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/clients/run
+	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/transparent/run $(TRANSPARENT)
+	@$(if $(filter 1,$(RELEASE)),TEST_BIN_DIR="$(COMMANDS_DIR)" )make --no-print-directory unit
 
 PREFIX ?= $(or $(CARGO_INSTALL_ROOT),$(CARGO_HOME),$(HOME)/.cargo)
 BINDIR = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))/bin
@@ -42,19 +43,30 @@ install: release ## Install the commands and the kubectl plugin into PREFIX/bin 
 	@echo "installed understudy, understudy-broker, understudy-gateway, understudy-bench and kubectl-understudy in $(BINDIR)"
 	@[ "$$(command -v understudy)" -ef "$(BINDIR)/understudy" ] || echo 'to use them, run: export PATH="$(BINDIR):$$PATH"'
 
-dist: export UNDERSTUDY_STATIC = 1
-dist: release ## Write a versioned archive and its checksum to target/dist
-	@tools/dist
+up: need ## Start a local Kubernetes cluster with Understudy: kind if Docker is running, otherwise network namespaces
+	e2e/up
 
-push: ## Build and push the images, and write the manifests for them to target/install: REGISTRY=registry.example/understudy
-	@tools/push-images
+shell: ## Open a shell in which kubectl and its understudy plugin reach the local Kubernetes cluster
+	@e2e/shell
 
-# Steps of both tiers. They have no seed, or choose and print a fresh one.
-CHECKS = fmt-check docs demo bench-instructions lint manifests-check interface-check exports-check dist-check test
+down: ## Delete the local Kubernetes cluster
+	e2e/down
 
-check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check docs builds demo clients-and-sim management-fuzz overload-quick bench-instructions 'behaviours BEHAVIOURS="--only ours"' e2e-quick \
-		lint-scripts deny manifests-check interface-check dist-check test-and-lint
+##@ Build and package
+.PHONY: build debug release builds made-up dist push generate manifests docs doc clean
+
+build: need ## Build the workspace in debug mode
+	$(CARGO) build --workspace --locked
+
+# Naming an example enables the features of dev-dependencies, so that this build shares its dependencies with the tests.
+DEBUG_BUILD = $(CARGO) build --locked --workspace --example codec_speed
+
+debug: need ## Build understudy and understudy-broker in debug mode
+	$(DEBUG_BUILD) --bin understudy --bin understudy-broker
+
+release: need ## Build understudy, understudy-broker, understudy-gateway and understudy-bench in release mode; PGO=1 optimises the broker further
+	tools/release understudy understudy-broker understudy-gateway understudy-bench
+	$(if $(filter 1,$(PGO)),tools/optimise-broker)
 
 # Runs the first command, and meanwhile the second at the lowest priority. The output of the second follows at the end.
 meanwhile = log=$$(mktemp); status=0; \
@@ -67,215 +79,16 @@ meanwhile = log=$$(mktemp); status=0; \
 builds: need ## Build the commands, the operator and the simulator in release mode, and meanwhile the tests
 	@$(call meanwhile,tools/release understudy $(addprefix understudy-,broker gateway bench operator sim),$(TEST) --no-run)
 
-clients-and-sim: need ## Run `make amqp10 combination`, which mostly wait, and meanwhile the seeds of `make sim-quick`
-	tools/release understudy-sim
-	@$(call meanwhile,make --no-print-directory amqp10 combination,$(QUICK_SIM))
-
-# The tests leave much CPU time unused. The linters have their own directory, because Cargo locks the one that it builds in.
-# They link nothing, so an empty file replaces jemalloc.
-LINT_APART = CARGO_TARGET_DIR=$(TARGET)/lint CARGO_BUILD_JOBS=1 JEMALLOC_OVERRIDE="$(abspath $(TARGET))/lint/libunused.so"
-
-test-and-lint: need ## Run `make test`, and meanwhile Clippy, `make exports-check` and rustdoc at the lowest priority
-	@mkdir -p $(TARGET)/lint && touch $(TARGET)/lint/libunused.so
-	@$(call meanwhile,make --no-print-directory test RELEASE=1,$(LINT_APART) make --no-print-directory lint-rust exports-check doc)
-
-check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
-	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
-	tools/run-steps --keep-going $(CHECKS) \
-		"sim SEEDS=$$seed..$$((seed + 2000))" sim-broken xa-recovery statistics-recovery "fuzz FUZZ=100000 SEED=$$seed" \
-		"chaos CHAOS='--minutes 0.5 --rate 5000 --seed $$seed'" \
-		"behaviours BEHAVIOURS='--only ours --seed $$seed'" \
-		"conformance CONFORMANCE='--only ours --seed $$seed'" \
-		"management-suites MANAGEMENT_SUITES='--only ours'" \
-		"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" \
-		"transparent TRANSPARENT='--faults 100 --seed $$seed'" "amqp10 TRANSPARENT='--faults 100 --seed $$seed'" \
-		"combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'" \
-		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
-		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
-		"overload OVERLOAD='--limit 256MiB --seconds 1800 --seed $$seed'" \
-		"overload OVERLOAD='--limit 1GiB --seconds 1800 --seed $$seed'" \
-		"programs PROGRAMS='--seed $$seed'" \
-		jms-comparison jms-xa "xa XA='--seed $$seed'" object-stores console bench-routes links e2e e2e-ipv6 upgrade-check cargo-install-check push-check oldest-kubernetes apple-check
-
-test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no Kubernetes. RELEASE=1 tests a release build
-	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/clients/run
-	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/transparent/run $(TRANSPARENT)
-	@$(if $(filter 1,$(RELEASE)),TEST_BIN_DIR="$(COMMANDS_DIR)" )make --no-print-directory unit
-
-# Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
-TEST = $(CARGO) test --workspace --locked
-
-# Tests of broker processes wait for much of their time.
-RUST_TEST_THREADS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
-
-unit: need made-up ## Run the Rust tests
-	RUST_TEST_THREADS=$(RUST_TEST_THREADS) $(TEST) --no-fail-fast -- --quiet
-
-# Naming an example enables the features of dev-dependencies, so that this build shares its dependencies with the tests.
-DEBUG_BUILD = $(CARGO) build --locked --workspace --example codec_speed
-
-debug: need ## Build understudy and understudy-broker in debug mode
-	$(DEBUG_BUILD) --bin understudy --bin understudy-broker
-
 made-up: need ## Build a broker with a simulated next cluster version, for the upgrade tests
 	$(DEBUG_BUILD) --bin understudy-broker --features understudy-broker/made-up-version
 	mkdir -p $(TARGET)/made-up && cp $(TARGET)/debug/understudy-broker $(TARGET)/made-up/
 
-interface-check: monitoring-check ## Check that released flags, CRD fields, reasons, metrics and other names are still offered
-	tools/release understudy-operator
-	test "$$(target/release/understudy-operator --version)" = \
-		"$$(target/release/understudy --version | sed 's/ /-operator /')"
-	python=$$(tools/need-python) && "$$python" e2e/released/interface.py $(SCRAPE) $(INTERFACE)
+dist: export UNDERSTUDY_STATIC = 1
+dist: release ## Write a versioned archive and its checksum to target/dist
+	@tools/dist
 
-exports-check: need ## Check that the crates still export the items of the newest release, unchanged
-	@tools/need python3
-	python3 -B e2e/released/test_exports.py
-	python3 -B e2e/released/exports.py $(EXPORTS)
-
-RELEASES ?= $(shell cut -c1-7 e2e/released/releases.txt)
-
-upgrade-check: need ## Build each release from git history and upgrade a Kubernetes cluster from it under load: RELEASES=6f235de
-	@# Their own output directories, so that check-all keeps the logs of a failed `make e2e`.
-	for release in $(RELEASES); do \
-		UNDERSTUDY_RELEASE=$$release UNDERSTUDY_E2E_OUT=e2e-upgrade-$$release e2e/run released:: || exit; \
-	done
-
-dist-check: dist ## Run the demo from the archive, outside the checkout
-	e2e/packaging/installed archive
-
-push-check: need ## Run `make push` with buildah, prebuilt binaries and a registry on loopback; needs root
-	tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench
-	e2e/packaging/push-check target/release
-
-install-check: need ## Compile the Dockerfile, push to loopback, install the manifests and the chart, and follow the tutorial; needs root
-	e2e/packaging/install-check
-
-FIRST_RUN ?= demo test
-
-first-run: need ## Time `make demo` and `make test` as a user with sudo in a minimal Debian 12; needs root: FIRST_RUN=demo
-	e2e/packaging/first-run $(FIRST_RUN)
-
-oldest-kubernetes: need ## Install the manifests and the chart on the oldest supported API server, and run the operator there; needs root
-	tools/release understudy-operator
-	e2e/packaging/oldest-kubernetes target/release/understudy-operator
-
-apple-check: need ## Type-check the command line, the broker, the gateway and the benchmark for macOS
-	tools/check-apple
-
-cargo-install-check: need ## Install the last commit with `cargo install --git` and run the demo outside the checkout
-	e2e/packaging/installed cargo
-
-SEEDS ?= 0..2000
-QUICK_SIM = target/release/understudy-sim 0..500
-SIM = $(CARGO) run --profile sim --locked -p understudy-sim --features variants --
-
-sim: need ## Run the deterministic cluster simulation and print how to replay any failure: SEEDS=FROM..TO
-	$(SIM) $(SEEDS) $(SIM_ARGS)
-
-sim-quick: need ## Run 500 seeds of the simulator, built like the release so that it shares its dependencies
-	tools/release understudy-sim
-	$(QUICK_SIM)
-
-sim-broken: need ## Check that the simulator detects each deliberately broken safety rule
-	$(SIM) 0..1000 --broken
-
-clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before and after a failover
-	e2e/clients/run
-
-transparent: release ## Run four clients without reconnect logic through the gateway while primaries fail: TRANSPARENT="--faults 100 --seed 7"
-	e2e/transparent/run $(TRANSPARENT)
-
-amqp10: release ## Test Qpid JMS, Proton, rhea and go-amqp, also while primaries fail: TRANSPARENT="--faults 100 --seed 7"
-	e2e/amqp10/run $(TRANSPARENT)
-
-jms-comparison: release ## Run the JMS tests against Understudy and Artemis, and fail on a difference that is not listed
-	e2e/amqp10/run --artemis
-
-bench-amqp10: release ## Compare the throughput of AMQP 1.0 with that of AMQP 0-9-1, and with RabbitMQ
-	e2e/amqp10/bench
-
-xa: release ## Test XA transfers with PostgreSQL and Narayana while processes are killed: XA="--phases steps --victims gateway"
-	e2e/xa/run $(XA)
-
-jms-xa: release ## Build and test the XA connection factory for JMS
-	client/jms-xa/tests/run
-
-bench-xa: release ## Compare two-phase commits per second with a replicated pair of Artemis: BENCH="--rounds 10"
-	e2e/xa/run bench $(BENCH)
-
-COMBINATION ?= --seed 1 --seeds 6
-
-combination: release ## Compare random mixes of features with and without lifecycle events: COMBINATION="--seeds 200 --keep-going"
-	e2e/combination/run $(COMBINATION)
-
-overload: release ## Run misbehaving tenants beside a quiet one in memory cgroups; needs root: OVERLOAD="--limit 1GiB --seconds 1800"
-	e2e/overload/run $(OVERLOAD)
-
-overload-quick: release ## Run the gate's round of `make overload`: two tenants fill the state, and all brokers are killed
-	e2e/overload/run --seed 1 --seconds 20 --only binding-leak,delayed-fanout --faults kill-all
-
-conformance: release ## Run third-party test suites against Understudy and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
-	e2e/conformance/run $(CONFORMANCE)
-
-management-suites: release ## Run third-party HTTP API suites and tools against Understudy and RabbitMQ: MANAGEMENT_SUITES="--suite amqpstorm --only ours"
-	e2e/management/run $(MANAGEMENT_SUITES)
-
-MANAGEMENT_FUZZ ?= --seed 1
-
-management-fuzz: release ## Send random API requests and patterns to brokers with 384 MiB: MANAGEMENT_FUZZ="--seconds 3600"
-	e2e/management/costs fuzz $(MANAGEMENT_FUZZ)
-
-links: release ## Test shovels, federation, proxies and the migration guide against RabbitMQ while either end is killed: LINKS=shovels
-	e2e/links/run $(LINKS)
-
-programs: release ## Test Celery, Spring and other frameworks through a failover: PROGRAMS="--verbose celery", or --oracle for RabbitMQ
-	e2e/programs/run $(PROGRAMS)
-
-object-stores: need ## Test backups in an object store against SeaweedFS on loopback
-	tools/test-module object_store::
-
-console: release ## Test the web console in headless Chromium: CONSOLE="--only redrive", "--pictures DIR" for every view, or --screenshot for the README's picture
-	e2e/console/run $(CONSOLE)
-
-FUZZ ?= 1000000
-
-fuzz: need ## Fuzz the network and disk decoders with coverage guidance; FUZZ=100000 sets the number of inputs
-	@tools/need g++
-	broker/fuzz/run $(FUZZ)
-
-behaviours: release ## Run the AMQP behaviour tests against Understudy and RabbitMQ: BEHAVIOURS="--only ours x_death"
-	e2e/behaviours/run $(BEHAVIOURS)
-
-fmt: need ## Format the Rust code
-	$(CARGO) fmt --all
-	$(CARGO) fmt --manifest-path broker/fuzz/Cargo.toml
-
-fmt-check: need ## Check the formatting of the Rust code
-	$(CARGO) fmt --all --check
-	$(CARGO) fmt --manifest-path broker/fuzz/Cargo.toml --check
-
-lint: lint-scripts deny lint-rust doc ## Run all linters
-
-WARNINGS = $(if $(CI),-D warnings)
-
-lint-rust: need ## Run Clippy; warnings are errors in CI
-	$(CARGO) clippy --workspace --all-targets --locked -- $(WARNINGS)
-	@# Clippy links nothing, so libFuzzer need not be compiled.
-	CUSTOM_LIBFUZZER_PATH=/libunused.a $(CARGO) clippy --manifest-path broker/fuzz/Cargo.toml --target-dir $(TARGET) --locked -- $(WARNINGS)
-
-lint-scripts: ## Lint and type-check the source files that are not Rust
-	@tools/lint-scripts
-
-doc: need ## Build the documentation of the crates; warnings are errors in CI
-	@# --examples enables the features of dev-dependencies, so that the dependencies checked by Clippy are reused.
-	RUSTDOCFLAGS="$(WARNINGS)" $(CARGO) doc --workspace --lib --bin understudy --examples --no-deps --locked --keep-going
-
-docs: ## Build the manual as a searchable site in target/book, and check its links
-	@tools/need python3 git
-	@tools/book/build
-
-deny: need ## Check the licences, versions and sources of dependencies
-	deny=$$(tools/need-crate cargo-deny 0.19.0) && "$$deny" --locked --log-level error check --show-stats bans licenses sources
+push: ## Build and push the images, and write the manifests for them to target/install: REGISTRY=registry.example/understudy
+	@tools/push-images
 
 # Unit tests write a scrape of every metric to these files, from which docs/metrics.md is generated.
 METRIC_SCRAPES = UNDERSTUDY_BROKER_METRICS="$(abspath $(TARGET))/broker.prom" \
@@ -298,6 +111,86 @@ MANIFESTS = export KUSTOMIZE HELM; KUSTOMIZE=$$(tools/need-go-tool kustomize) &&
 manifests: generate ## Run generate, then regenerate manifests/install.yaml with kustomize
 	@export UPDATE_EXPECT=1; $(MANIFESTS) manifests::the_one_file
 
+docs: ## Build the manual as a searchable site in target/book, and check its links
+	@tools/need python3 git
+	@tools/book/build
+
+doc: need ## Build the documentation of the crates; warnings are errors in CI
+	@# --examples enables the features of dev-dependencies, so that the dependencies checked by Clippy are reused.
+	RUSTDOCFLAGS="$(WARNINGS)" $(CARGO) doc --workspace --lib --bin understudy --examples --no-deps --locked --keep-going
+
+clean: ## Delete the build output
+	$(CARGO) clean
+
+##@ Checks before a change or a release
+.PHONY: check check-all test-and-lint clients-and-sim fmt fmt-check lint lint-rust lint-scripts deny advisories
+.PHONY: manifests-check monitoring-check
+
+GATE_TESTS = demo amqp10 combination overload-quick bench-instructions 'behaviours BEHAVIOURS="--only ours"' \
+	lint-scripts deny manifests-check interface-check dist-check 'test RELEASE=1'
+
+# Steps with tight time limits run alone. The others leave much CPU time unused, which goes to the simulator and the linters.
+check: need ## Run the checks required for every change
+	@tools/run-steps fmt-check docs builds management-fuzz e2e-quick
+	@tools/lint-apart prepare
+	@$(call meanwhile,tools/run-steps $(GATE_TESTS),sh -c '$(QUICK_SIM) && tools/lint-apart run')
+
+# The nightly workflow runs each part as a job. A step without $$seed has no seed, or chooses and prints one.
+PARTS ?= basic simulation clients management combination overload kubernetes packaging
+STEPS_basic = fmt-check docs demo bench-instructions lint manifests-check interface-check exports-check test \
+	next-version-check xa-recovery statistics-recovery object-stores "chaos CHAOS='--minutes 0.5 --rate 5000 --seed $$seed'"
+STEPS_simulation = "sim SEEDS=$$seed..$$((seed + 2000))" sim-broken "fuzz FUZZ=100000 SEED=$$seed"
+STEPS_clients = "behaviours BEHAVIOURS='--only ours --seed $$seed'" "conformance CONFORMANCE='--only ours --seed $$seed'" \
+	"transparent TRANSPARENT='--faults 100 --seed $$seed'" "amqp10 TRANSPARENT='--faults 100 --seed $$seed'" \
+	"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
+	"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
+	"programs PROGRAMS='--seed $$seed'" jms-comparison jms-xa "xa XA='--seed $$seed'" links
+STEPS_management = "management-suites MANAGEMENT_SUITES='--only ours'" \
+	"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" console bench-routes
+STEPS_combination = "combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'"
+STEPS_overload = $(foreach limit,256MiB 1GiB,"overload OVERLOAD='--limit $(limit) --seconds 1800 --seed $$seed'")
+STEPS_kubernetes = e2e e2e-ipv6 upgrade-check
+STEPS_packaging = dist-check cargo-install-check push-check oldest-kubernetes apple-check
+steps_of = $(or $(STEPS_$(1)),$(error unknown part '$(1)'; use $(sort $(patsubst STEPS_%,%,$(filter STEPS_%,$(.VARIABLES))))))
+
+check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run, and PARTS="simulation clients" selects
+	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
+	tools/run-steps --keep-going $(foreach part,$(PARTS),$(call steps_of,$(part)))
+
+test-and-lint: need ## Run `make test`, and meanwhile Clippy, `make exports-check` and rustdoc at the lowest priority
+	@tools/lint-apart prepare
+	@$(call meanwhile,make --no-print-directory test RELEASE=1,tools/lint-apart run)
+
+clients-and-sim: need ## Run `make amqp10 combination`, which mostly wait, and meanwhile the seeds of `make sim-quick`
+	tools/release understudy-sim
+	@$(call meanwhile,make --no-print-directory amqp10 combination,$(QUICK_SIM))
+
+fmt: need ## Format the Rust code
+	$(CARGO) fmt --all
+	$(CARGO) fmt --manifest-path broker/fuzz/Cargo.toml
+
+fmt-check: need ## Check the formatting of the Rust code
+	$(CARGO) fmt --all --check
+	$(CARGO) fmt --manifest-path broker/fuzz/Cargo.toml --check
+
+lint: lint-scripts deny lint-rust doc ## Run all linters
+
+WARNINGS = $(if $(CI),-D warnings)
+
+lint-rust: need ## Run Clippy; warnings are errors in CI
+	$(CARGO) clippy --workspace --all-targets --locked -- $(WARNINGS)
+	@# Clippy links nothing, so libFuzzer need not be compiled.
+	CUSTOM_LIBFUZZER_PATH=/libunused.a $(CARGO) clippy --manifest-path broker/fuzz/Cargo.toml --target-dir $(TARGET) --locked -- $(WARNINGS)
+
+lint-scripts: ## Lint and type-check the source files that are not Rust
+	@tools/lint-scripts
+
+deny: need ## Check the licences, versions and sources of dependencies
+	deny=$$(tools/need-crate cargo-deny 0.19.0) && "$$deny" --locked --log-level error check --show-stats bans licenses sources
+
+advisories: need ## Check the dependencies against the RustSec database, which is downloaded from GitHub
+	deny=$$(tools/need-crate cargo-deny 0.19.0) && "$$deny" --locked check advisories
+
 manifests-check: need ## Check that kustomize, install.yaml and the Helm chart render the same valid objects
 	@$(MANIFESTS) manifests::
 
@@ -306,27 +199,110 @@ SCRAPE = target/metrics.prom
 monitoring-check: release ## Check the metrics, alerts and dashboard with promtool against local brokers
 	manifests/monitoring/check target/release/understudy $(SCRAPE)
 
+##@ Rust tests, simulator and fuzzing
+.PHONY: unit xa-recovery statistics-recovery object-stores sim sim-quick sim-broken fuzz
+
+# Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
+TEST = $(CARGO) test --workspace --locked
+
+# Tests of broker processes wait for much of their time.
+RUST_TEST_THREADS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
+
+unit: need ## Run the Rust tests
+	RUST_TEST_THREADS=$(RUST_TEST_THREADS) $(TEST) --no-fail-fast -- --quiet
+
 xa-recovery: need ## Test prepared XA branches through restarts, resyncs, restores, promotions and moves
 	tools/test-module branches::
 
 statistics-recovery: need ## Test queues' histories and messages' ages through restarts and resyncs
 	tools/test-module management::diagnosis::
 
-build: need ## Build the workspace in debug mode
-	$(CARGO) build --workspace --locked
+object-stores: need ## Test backups in an object store against SeaweedFS on loopback
+	tools/test-module object_store::
 
-release: need ## Build understudy, understudy-broker, understudy-gateway and understudy-bench in release mode; PGO=1 optimises the broker further
-	tools/release understudy understudy-broker understudy-gateway understudy-bench
-	$(if $(filter 1,$(PGO)),tools/optimise-broker)
+SEEDS ?= 0..2000
+QUICK_SIM = target/release/understudy-sim 0..500
+SIM = $(CARGO) run --profile sim --locked -p understudy-sim --features variants --
 
-up: need ## Start a local Kubernetes cluster with Understudy: kind if Docker is running, otherwise network namespaces
-	e2e/up
+sim: need ## Run the deterministic cluster simulation and print how to replay any failure: SEEDS=FROM..TO
+	$(SIM) $(SEEDS) $(SIM_ARGS)
 
-shell: ## Open a shell in which kubectl and its understudy plugin reach the local Kubernetes cluster
-	@e2e/shell
+sim-quick: need ## Run 500 seeds of the simulator, built like the release so that it shares its dependencies
+	tools/release understudy-sim
+	$(QUICK_SIM)
 
-down: ## Delete the local Kubernetes cluster
-	e2e/down
+sim-broken: need ## Check that the simulator detects each deliberately broken safety rule
+	$(SIM) 0..1000 --broken
+
+FUZZ ?= 1000000
+
+fuzz: need ## Fuzz the network and disk decoders with coverage guidance; FUZZ=100000 sets the number of inputs
+	@tools/need g++
+	broker/fuzz/run $(FUZZ)
+
+##@ Suites with local brokers (e2e/README.md)
+.PHONY: clients transparent amqp10 jms-comparison xa jms-xa behaviours conformance programs links combination chaos
+.PHONY: overload overload-quick management-suites management-fuzz console
+
+clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before and after a failover
+	e2e/clients/run
+
+transparent: release ## Run four clients without reconnect logic through the gateway while primaries fail: TRANSPARENT="--faults 100 --seed 7"
+	e2e/transparent/run $(TRANSPARENT)
+
+amqp10: release ## Test Qpid JMS, Proton, rhea and go-amqp, also while primaries fail: TRANSPARENT="--faults 100 --seed 7"
+	e2e/amqp10/run $(TRANSPARENT)
+
+jms-comparison: release ## Run the JMS tests against Understudy and Artemis, and fail on a difference that is not listed
+	e2e/amqp10/run --artemis
+
+xa: release ## Test XA transfers with PostgreSQL and Narayana while processes are killed: XA="--phases steps --victims gateway"
+	e2e/xa/run $(XA)
+
+jms-xa: release ## Build and test the XA connection factory for JMS
+	client/jms-xa/tests/run
+
+behaviours: release ## Run the AMQP behaviour tests against Understudy and RabbitMQ: BEHAVIOURS="--only ours x_death"
+	e2e/behaviours/run $(BEHAVIOURS)
+
+conformance: release ## Run third-party test suites against Understudy and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
+	e2e/conformance/run $(CONFORMANCE)
+
+programs: release ## Test Celery, Spring and other frameworks through a failover: PROGRAMS="--verbose celery", or --oracle for RabbitMQ
+	e2e/programs/run $(PROGRAMS)
+
+links: release ## Test shovels, federation, proxies and the migration guide against RabbitMQ while either end is killed: LINKS=shovels
+	e2e/links/run $(LINKS)
+
+COMBINATION ?= --seed 1 --seeds 6
+
+combination: release ## Compare random mixes of features with and without lifecycle events: COMBINATION="--seeds 200 --keep-going"
+	e2e/combination/run $(COMBINATION)
+
+CHAOS ?= --minutes 10
+
+chaos: release ## Run the demo with random brokers killed or frozen at random times: CHAOS="--minutes 1 --seed 7"
+	target/release/understudy demo --chaos $(CHAOS)
+
+overload: release ## Run misbehaving tenants beside a quiet one in memory cgroups; needs root: OVERLOAD="--limit 1GiB --seconds 1800"
+	e2e/overload/run $(OVERLOAD)
+
+overload-quick: release ## Run the gate's round of `make overload`: two tenants fill the state, and all brokers are killed
+	e2e/overload/run --seed 1 --seconds 20 --only binding-leak,delayed-fanout --faults kill-all
+
+management-suites: release ## Run third-party HTTP API suites and tools against Understudy and RabbitMQ: MANAGEMENT_SUITES="--suite amqpstorm --only ours"
+	e2e/management/run $(MANAGEMENT_SUITES)
+
+MANAGEMENT_FUZZ ?= --seed 1
+
+management-fuzz: release ## Send random API requests and patterns to brokers with 384 MiB: MANAGEMENT_FUZZ="--seconds 3600"
+	e2e/management/costs fuzz $(MANAGEMENT_FUZZ)
+
+console: release ## Test the web console in headless Chromium: CONSOLE="--only redrive", "--pictures DIR" for every view, or --screenshot for the README's picture
+	e2e/console/run $(CONSOLE)
+
+##@ Suites on Kubernetes
+.PHONY: e2e e2e-kind e2e-quick e2e-main e2e-ipv6
 
 e2e: need ## Run all end-to-end tests on a temporary Kubernetes cluster
 	e2e/run
@@ -358,48 +334,78 @@ e2e-ipv6: need ## Run the main end-to-end tests on a single-stack IPv6 cluster
 	UNDERSTUDY_CLUSTER=hermetic UNDERSTUDY_E2E_IP_FAMILY=ipv6 e2e/run --exact $(MAIN_SCENARIOS) \
 		network_policy::a_foreign_pod_reaches_amqp_but_not_grpc
 
-failovers: need ## Time twenty failovers of each kind on Kubernetes, direct and through a gateway (about 30 minutes): FAILOVERS="twenty::nodes_freeze"
-	UNDERSTUDY_E2E_LIMIT=5400 e2e/run $(or $(FAILOVERS),twenty::)
+##@ Compatibility with releases
+.PHONY: interface-check exports-check upgrade-check next-version-check
 
-scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent", or "--sets 50" for a group
-	e2e/scale/run $(SCALE)
+interface-check: monitoring-check ## Check that released flags, CRD fields, reasons, metrics and other names are still offered
+	tools/release understudy-operator
+	test "$$(target/release/understudy-operator --version)" = \
+		"$$(target/release/understudy --version | sed 's/ /-operator /')"
+	python=$$(tools/need-python) && "$$python" e2e/released/interface.py $(SCRAPE) $(INTERFACE)
+
+exports-check: need ## Check that the crates still export the items of the newest release, unchanged
+	@tools/need python3
+	python3 -B e2e/released/test_exports.py
+	python3 -B e2e/released/exports.py $(EXPORTS)
+
+RELEASES ?= $(shell cut -c1-7 e2e/released/releases.txt)
+
+upgrade-check: need ## Build each release from git history and upgrade a Kubernetes cluster from it under load: RELEASES=6f235de
+	@# Their own output directories, so that check-all keeps the logs of a failed `make e2e`.
+	for release in $(RELEASES); do \
+		UNDERSTUDY_RELEASE=$$release UNDERSTUDY_E2E_OUT=e2e-upgrade-$$release e2e/run released:: || exit; \
+	done
+
+next-version-check: made-up ## Test a rolling upgrade to a simulated next cluster version, and rollbacks
+	tools/test-module versions::
+
+##@ Installation checks
+.PHONY: dist-check push-check install-check cargo-install-check first-run oldest-kubernetes apple-check
+
+dist-check: dist ## Run the demo from the archive, outside the checkout
+	e2e/packaging/installed archive
+
+push-check: need ## Run `make push` with buildah, prebuilt binaries and a registry on loopback; needs root
+	tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench
+	e2e/packaging/push-check target/release
+
+install-check: need ## Compile the Dockerfile, push to loopback, install the manifests and the chart, and follow the tutorial; needs root
+	e2e/packaging/install-check
+
+cargo-install-check: need ## Install the last commit with `cargo install --git` and run the demo outside the checkout
+	e2e/packaging/installed cargo
+
+FIRST_RUN ?= demo test
+
+first-run: need ## Time `make demo` and `make test` as a user with sudo in a minimal Debian 12; needs root: FIRST_RUN=demo
+	e2e/packaging/first-run $(FIRST_RUN)
+
+oldest-kubernetes: need ## Install the manifests and the chart on the oldest supported API server, and run the operator there; needs root
+	tools/release understudy-operator
+	e2e/packaging/oldest-kubernetes target/release/understudy-operator
+
+apple-check: need ## Type-check the command line, the broker, the gateway and the benchmark for macOS
+	tools/check-apple
+
+##@ Benchmarks (docs/benchmarks.md)
+.PHONY: bench bench-amqp10 bench-backup bench-cold-standby bench-console bench-gateway bench-group bench-growth
+.PHONY: bench-instructions bench-latency bench-links bench-management bench-perftest bench-recovery bench-routes
+.PHONY: bench-standby bench-storage bench-streams bench-xa failovers scale
 
 bench: release ## Compare this build with the newest release, RabbitMQ, NATS and the machine's limit: BENCH="--rows latency --sides understudy,released"
 	target/release/understudy-bench compare $(BENCH)
 
-bench-recovery: release ## Compare this build with the newest release on mass reconnection, memory per connection and catch-up
-	target/release/understudy-bench compare --rows reconnect,memory,catchup $(BENCH)
-
-bench-latency: release ## Plot confirm latency against offered load, as text and in target/latency.svg
-	target/release/understudy-bench compare --rows curve --svg target/latency.svg $(BENCH)
-
-bench-perftest: release ## Compare throughput with RabbitMQ's PerfTest as the load generator
-	target/release/understudy-bench compare --rows perftest $(BENCH)
-
-bench-instructions: release ## Count the brokers' instructions per message under Callgrind, and fail above their budget
-	e2e/instructions/run
-
-bench-storage: release ## Measure log throughput, restart time, memory and disk use, and checkpoint overhead
-	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done
+bench-amqp10: release ## Compare the throughput of AMQP 1.0 with that of AMQP 0-9-1, and with RabbitMQ
+	e2e/amqp10/bench
 
 bench-backup: release ## Back up 5 GiB under load, restore it and consume every message: BENCH="--bytes 1GiB"
 	target/release/understudy-bench backup $(BENCH)
 
-bench-standby: release ## Measure a remote standby's cost, lag and planned promotion over a delayed link
-	target/release/understudy-bench standby $(BENCH)
-
-bench-streams: release ## Compare streams with queues and RabbitMQ, and measure a large stream: BENCH="large --bytes 10GiB --replicas 1"
-	target/release/understudy-bench streams $(BENCH)
-
-bench-links: release ## Compare a shovel's rate with that of RabbitMQ's shovel, in both directions
-	e2e/links/run rate
-
 bench-cold-standby: release ## Freeze and kill the writer of a local shared-store pair, and time the takeover
 	e2e/links/run cold-standby
 
-bench-growth: release ## Measure CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
-	@# Without the broker argument, the smaller catch-up would replay the log while the larger one fetches a snapshot.
-	target/release/understudy-bench growth --broker-arg=--resume-records=1 $(GROWTH)
+bench-console: release ## Compare throughput with and without an open web console: BENCH="9 5" sets the rounds and their seconds
+	e2e/console/run --bench $(BENCH)
 
 bench-gateway: release ## Measure failover pauses, throughput and memory with the gateway: GATEWAY="kills --kills 20"
 	target/release/understudy-bench gateway $(GATEWAY)
@@ -407,14 +413,45 @@ bench-gateway: release ## Measure failover pauses, throughput and memory with th
 bench-group: release ## Move a virtual host under load, and compare three sets with one: BENCH_GROUP="move --backlog-mib 64"
 	target/release/understudy-bench group $(BENCH_GROUP)
 
+bench-growth: release ## Measure CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
+	@# Without the broker argument, the smaller catch-up would replay the log while the larger one fetches a snapshot.
+	target/release/understudy-bench growth --broker-arg=--resume-records=1 $(GROWTH)
+
+bench-instructions: release ## Count the brokers' instructions per message under Callgrind, and fail above their budget
+	e2e/instructions/run
+
+bench-latency: release ## Plot confirm latency against offered load, as text and in target/latency.svg
+	target/release/understudy-bench compare --rows curve --svg target/latency.svg $(BENCH)
+
+bench-links: release ## Compare a shovel's rate with that of RabbitMQ's shovel, in both directions
+	e2e/links/run rate
+
 bench-management: release ## Measure the management API with 100,000 queues: MANAGEMENT="--queues 1000"
 	target/release/understudy-bench management $(MANAGEMENT)
 
-bench-console: release ## Compare throughput with and without an open web console: BENCH="9 5" sets the rounds and their seconds
-	e2e/console/run --bench $(BENCH)
+bench-perftest: release ## Compare throughput with RabbitMQ's PerfTest as the load generator
+	target/release/understudy-bench compare --rows perftest $(BENCH)
+
+bench-recovery: release ## Compare this build with the newest release on mass reconnection, memory per connection and catch-up
+	target/release/understudy-bench compare --rows reconnect,memory,catchup $(BENCH)
 
 bench-routes: release ## Measure the CPU time of each read route of the management API at ten times the objects
 	e2e/management/costs scaling
 
-clean: ## Delete the build output
-	$(CARGO) clean
+bench-standby: release ## Measure a remote standby's cost, lag and planned promotion over a delayed link
+	target/release/understudy-bench standby $(BENCH)
+
+bench-storage: release ## Measure log throughput, restart time, memory and disk use, and checkpoint overhead
+	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done
+
+bench-streams: release ## Compare streams with queues and RabbitMQ, and measure a large stream: BENCH="large --bytes 10GiB --replicas 1"
+	target/release/understudy-bench streams $(BENCH)
+
+bench-xa: release ## Compare two-phase commits per second with a replicated pair of Artemis: BENCH="--rounds 10"
+	e2e/xa/run bench $(BENCH)
+
+failovers: need ## Time twenty failovers of each kind on Kubernetes, direct and through a gateway (about 30 minutes): FAILOVERS="twenty::nodes_freeze"
+	UNDERSTUDY_E2E_LIMIT=5400 e2e/run $(or $(FAILOVERS),twenty::)
+
+scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent", or "--sets 50" for a group
+	e2e/scale/run $(SCALE)

@@ -119,6 +119,7 @@ fn waits_for_an_upgrade(broker: &mut Broker) {
 }
 
 #[test]
+#[ignore = "needs a second build; `make next-version-check` runs it"]
 fn a_cluster_is_upgraded_under_load_one_replica_at_a_time() {
     let (present, made_up) = (present(), made_up());
     let mut cluster = Cluster::start();
