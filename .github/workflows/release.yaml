@@ -1,5 +1,5 @@
-# For a tag vVERSION: pushes amd64 and arm64 images to the repository's own container registry, and drafts a release
-# with the manifests for them.
+# For a tag vVERSION: runs the gate, pushes amd64 and arm64 images to the repository's own container registry, and drafts
+# a release with their manifests and the archives of the commands.
 name: Release
 
 on:
@@ -35,9 +35,29 @@ jobs:
           echo "tag=$version" >> "$GITHUB_OUTPUT"
           echo "registry=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_OUTPUT"
 
+  checks:
+    needs: names
+    uses: ./.github/workflows/ci.yaml
+
+  archive:
+    needs: checks
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: make dist-check
+      - uses: actions/upload-artifact@v4
+        with:
+          name: archive-${{ matrix.runner }}
+          path: target/dist/*.tar.gz
+          if-no-files-found: error
+
   # Native runners, because compiling under emulation is many times slower.
   build:
-    needs: names
+    needs: [names, checks]
     strategy:
       matrix:
         include:
@@ -66,7 +86,7 @@ jobs:
           docker run --rm "$REGISTRY/operator:$TAG-${PLATFORMS#linux/}" --help
 
   publish:
-    needs: [names, build]
+    needs: [names, archive, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -84,7 +104,14 @@ jobs:
           username: ${{ github.actor }}
           password: ${{ github.token }}
       - run: tools/push-images publish
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: archive-*
+          merge-multiple: true
+          path: target/dist
+      - run: sha256sum -- *.tar.gz > SHA256SUMS
+        working-directory: target/dist
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes target/install/*
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes target/install/* target/dist/*
