@@ -78,7 +78,7 @@ fn a_pending_dead_letter_is_neither_lost_nor_duplicated() {
     assert_eq!(times, (0..MESSAGES).map(|number| (number, 1)).collect());
 }
 
-/// Case T1. On the new primary, a message expires when it is due, and the others remain.
+/// On the new primary, a message expires when it is due, and the others remain.
 #[test]
 fn deadlines_survive_a_failover_and_a_catch_up() {
     let mut cluster = Cluster::start();
@@ -112,7 +112,6 @@ fn deadlines_survive_a_failover_and_a_catch_up() {
     assert_eq!(left, ["later", "never"]);
 }
 
-/// Case T7.
 #[test]
 fn priorities_survive_a_failover_and_a_restart_of_all() {
     let mut cluster = Cluster::start();
@@ -162,7 +161,7 @@ fn delivery_counts_survive_a_failover() {
     assert_eq!(headers.get("x-first-death-reason").and_then(|reason| reason.as_str()), Some("delivery_limit"));
 }
 
-/// Case T6. The new primary restarts the expiry period, and deletes the queue when it has passed.
+/// The new primary restarts the expiry period, and deletes the queue when it has passed.
 #[test]
 fn an_unused_queue_expires_after_a_failover() {
     let mut cluster = Cluster::start();

@@ -106,7 +106,7 @@ const IDLE_SECONDS: u64 = 20;
 /// s.
 const RENEWED_EVERY: u64 = 5;
 
-/// K2: an idle cluster causes no writes except Lease renewals, either by the operator or by Kubernetes controllers on
+/// An idle cluster causes no writes except Lease renewals, either by the operator or by Kubernetes controllers on
 /// its behalf.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]

@@ -1,4 +1,4 @@
-//! K20: the internal certificates of brokers and operator are renewed together with their CA. No pod is replaced or
+//! The internal certificates of brokers and operator are renewed together with their CA. No pod is replaced or
 //! restarted, no client is disconnected, and new connections use the new certificates.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! K5: pods whose clocks are an hour apart (`e2e/skewed`). No backup takes over while renewals continue, however old
+//! Pods whose clocks are an hour apart (`e2e/skewed`). No backup takes over while renewals continue, however old
 //! their timestamps are. One does when they stop, even if the last timestamp is far in the future.
 
 use anyhow::{Context, Result, ensure};

@@ -51,7 +51,7 @@ async fn events_name_each_primary(cluster: &Cluster, primaries: usize) -> Result
     .await
 }
 
-/// K22: the pod is recreated with a new address, and the Service routes to it once it is the primary again.
+/// The pod is recreated with a new address, and the Service routes to it once it is the primary again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_pod_is_deleted() {
@@ -81,7 +81,7 @@ async fn the_primary_pod_is_deleted() {
     .await;
 }
 
-/// K16: a hung primary is replaced whatever its pod's status is, and a pod that is stuck in Terminating delays nothing.
+/// A hung primary is replaced whatever its pod's status is, and a pod that is stuck in Terminating delays nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_hung_primary_delays_nothing() {

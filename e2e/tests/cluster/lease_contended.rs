@@ -1,4 +1,4 @@
-//! K6, K5: another client keeps writing the Lease, with wrong timestamps. The primary keeps its role.
+//! Another client keeps writing the Lease, with wrong timestamps. The primary keeps its role.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! K23: a deleted pod terminates in bounded time, whether or not it has a successor.
+//! A deleted pod terminates in bounded time, whether or not it has a successor.
 
 use std::time::{Duration, Instant};
 

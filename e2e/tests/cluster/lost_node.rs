@@ -31,7 +31,7 @@ async fn freeze(name: &'static str, with_operator: bool) {
         let outage = Outage::freeze(&node)?;
         let failure = Failure::now();
         let gap = load.recovery(failure).await?;
-        // K19: the streams and the Lease reveal the failure long before the Node's condition does.
+        // The streams and the Lease reveal the failure long before the Node's condition does.
         ensure_node_counts_as_ready(&space.client, &node).await?;
         // The old primary resumes and must discover that it was replaced.
         outage.end()?;
@@ -75,7 +75,7 @@ async fn a_primary_that_is_cut_off_confirms_nothing() {
         let at_cut = inside.mark().await?;
         ensure!(at_cut.connected, "the inner client lost its broker by the cut itself: {at_cut:?}");
         let gap = load.recovery(cut).await?;
-        ensure_node_counts_as_ready(&space.client, &node).await?; // K19
+        ensure_node_counts_as_ready(&space.client, &node).await?;
         // The other replicas continue. The old primary can neither commit nor change the in-sync set, so it closes its
         // clients' connections and confirms nothing that was sent after the cut.
         let closed = eventually("the old primary to close its clients", PATIENCE, async || {

@@ -10,7 +10,7 @@ use understudy_e2e::{Cluster, Load, RATE, eventually, with_temp_ns};
 
 use crate::{PATIENCE, small};
 
-/// K3: only one backup is affected, and the primary keeps serving. Correcting the image needs no further manual step.
+/// Only one backup is affected, and the primary keeps serving. Correcting the image needs no further manual step.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_bad_image_affects_only_one_backup() {
@@ -36,7 +36,7 @@ async fn a_bad_image_affects_only_one_backup() {
     .await;
 }
 
-/// K12: the status shows the quota error that blocks a pod, and the pod is created once the quota is raised.
+/// The status shows the quota error that blocks a pod, and the pod is created once the quota is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn an_exceeded_quota_is_reported_in_the_status() {
@@ -85,7 +85,7 @@ async fn a_refused_volume_expansion_can_be_reverted() {
     .await;
 }
 
-/// K13: new connections need the new password. Existing connections stay open, and no pod is replaced.
+/// New connections need the new password. Existing connections stay open, and no pod is replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_password_rotation_replaces_no_pod_and_disconnects_no_client() {
@@ -117,7 +117,7 @@ async fn a_password_rotation_replaces_no_pod_and_disconnects_no_client() {
     .await;
 }
 
-/// K10: deleting a namespace that contains a cluster needs no manual cleanup.
+/// Deleting a namespace that contains a cluster needs no manual cleanup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_namespace_with_a_cluster_can_be_deleted() {

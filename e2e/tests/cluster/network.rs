@@ -23,7 +23,7 @@ fn outage_seconds() -> u64 {
     std::env::var(OUTAGE_VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or(OUTAGE_SECONDS)
 }
 
-/// Rule 6: while the primary reaches every in-sync replica, no other can have been elected. K17: the outage fails no
+/// Rule 6: while the primary reaches every in-sync replica, no other can have been elected. The outage fails no
 /// probe, however strict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
@@ -167,7 +167,7 @@ const HELD_FOR: Duration = Duration::from_secs(5);
 
 /// A backup that is partitioned from the primary leaves the in-sync set and later rejoins, without a failover. The
 /// operator is on that backup's node and cannot reach the primary either. They share one broken link, so they do not
-/// count as two witnesses while another backup reaches the primary. K18: when the primary dies, the stale backup is not
+/// count as two witnesses while another backup reaches the primary. When the primary dies, the stale backup is not
 /// elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]

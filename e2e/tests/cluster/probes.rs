@@ -1,4 +1,4 @@
-//! K25: probe results depend on the broker's role, and no client can make a probe fail.
+//! Probe results depend on the broker's role, and no client can make a probe fail.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! K11: a cluster is deleted and immediately recreated under the same name, while the operator restarts. Cleaning up
+//! A cluster is deleted and immediately recreated under the same name, while the operator restarts. Cleaning up
 //! the old cluster must not delete any object of the new one, especially its volumes.
 
 use std::collections::BTreeMap;

@@ -97,7 +97,7 @@ async fn a_single_broker_keeps_confirming_until_its_first_backup_is_in_sync() {
     .await;
 }
 
-/// K9: cordons the node and evicts the pod, as `kubectl drain` does.
+/// Cordons the node and evicts the pod, as `kubectl drain` does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primarys_node_is_drained() {
@@ -136,7 +136,7 @@ async fn the_primarys_node_is_drained() {
     .await;
 }
 
-/// K9: a one-replica cluster has no disruption budget, so it does not block a drain.
+/// A one-replica cluster has no disruption budget, so it does not block a drain.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn a_single_broker_can_be_drained() {

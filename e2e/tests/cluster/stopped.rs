@@ -26,7 +26,7 @@ use understudy_e2e::{
 
 use crate::{PATIENCE, small};
 
-/// Changes of primary: a switchover, two failovers (K15) and a rolling update.
+/// Changes of primary: a switchover, two failovers and a rolling update.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn changes_of_primary_complete_with_an_operator_restart_after_each_write() {
@@ -73,7 +73,7 @@ async fn changes_of_primary_complete_with_an_operator_restart_after_each_write()
     .await;
 }
 
-/// Volume expansion (K24), scaling to two replicas and back to three, hibernation, waking and deletion.
+/// Volume expansion, scaling to two replicas and back to three, hibernation, waking and deletion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn resizing_completes_with_an_operator_restart_after_each_write() {

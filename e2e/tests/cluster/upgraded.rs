@@ -1,4 +1,4 @@
-//! K14: the CRD and the operator are replaced under a running cluster. Its spec stays identical, and its pods are not
+//! The CRD and the operator are replaced under a running cluster. Its spec stays identical, and its pods are not
 //! touched. An object with an immutable field is recreated and keeps the same pods and volumes.
 
 use std::collections::BTreeMap;

@@ -38,7 +38,7 @@ async fn a_backup_without_its_volume_catches_up() {
     .await;
 }
 
-/// K21: another replica takes over with every confirmed message, and the old primary returns as a new store.
+/// Another replica takes over with every confirmed message, and the old primary returns as a new store.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
 async fn the_primary_loses_its_pod_and_its_volume() {

@@ -88,7 +88,6 @@ fn unroutable_publishes_are_confirmed_after_a_later_commit() {
         "#]]);
 }
 
-/// Case P6.
 #[test]
 fn an_unroutable_mandatory_publish_is_returned_before_its_confirm() {
     let properties = BasicProperties { message_id: Some(short("m")), ..BasicProperties::default() };

@@ -57,7 +57,7 @@ fn consumers_take_turns() {
         "#]]);
 }
 
-/// Case P14: without `global`, the limit applies only to consumers that are created afterwards.
+/// Without `global`, the limit applies only to consumers that are created afterwards.
 #[test]
 fn prefetch_is_the_limit_of_each_later_consumer() {
     story()
@@ -89,7 +89,7 @@ fn prefetch_is_the_limit_of_each_later_consumer() {
         "#]]);
 }
 
-/// Case P14: with `global`, the channel's consumers share the limit. Raising it resumes deliveries, and lowering it
+/// With `global`, the channel's consumers share the limit. Raising it resumes deliveries, and lowering it
 /// stops them until enough are acknowledged.
 #[test]
 fn a_global_prefetch_is_shared_by_the_channel_and_may_change() {
@@ -134,7 +134,7 @@ fn a_prefetch_of_65535_is_enforced() {
     assert_eq!(story.take_text().matches("1/1 > deliver").count(), 2);
 }
 
-/// Case T10: a cancelled consumer's unacknowledged deliveries do not count against the new consumer's limit.
+/// A cancelled consumer's unacknowledged deliveries do not count against the new consumer's limit.
 #[test]
 fn a_new_consumer_has_its_own_limit() {
     story()
@@ -156,7 +156,7 @@ fn a_new_consumer_has_its_own_limit() {
         "#]]);
 }
 
-/// Case P9, including a client's cancel and ack that race with the deletion.
+/// Also covers a client's cancel and ack that race with the deletion.
 #[test]
 fn consumers_of_a_deleted_queue_get_a_cancel_if_they_support_it() {
     story()
@@ -174,7 +174,6 @@ fn consumers_of_a_deleted_queue_get_a_cancel_if_they_support_it() {
         "#]]);
 }
 
-/// Case P11.
 #[test]
 fn a_tag_is_unique_on_its_channel_only() {
     let mut story = story();

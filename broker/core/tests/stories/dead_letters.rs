@@ -1,4 +1,4 @@
-//! Messages that leave their queue without having been consumed. Cases T2, T4, T5, T9, T13.
+//! Messages that leave their queue without having been consumed.
 
 use bytes::Bytes;
 use expect_test::expect;
@@ -143,7 +143,7 @@ fn a_full_queue_dead_letters_its_oldest_messages() {
         "#]]);
 }
 
-/// Case T5: the publisher gets a nack, the other queue keeps its copy, and the refused copy is dead-lettered.
+/// The publisher gets a nack, the other queue keeps its copy, and the refused copy is dead-lettered.
 #[test]
 fn reject_publish_dlx_dead_letters_refused_messages() {
     let refusing = |queue: &str| {
@@ -198,7 +198,6 @@ fn a_message_over_its_delivery_limit_is_dead_lettered() {
         "#]]);
 }
 
-/// Case T13.
 #[test]
 fn a_dead_letter_cycle_ends_unless_it_includes_a_rejection() {
     let back = |to: &str, limits: &[(&str, FieldValue)]| {

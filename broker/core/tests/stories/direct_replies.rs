@@ -32,7 +32,6 @@ fn told(story: &mut Story, name: &str) -> String {
     story.take_text().replace(name, "NAME")
 }
 
-/// Case P12.
 #[test]
 fn a_reply_goes_directly_to_the_requesting_channel() {
     let mut story = story();

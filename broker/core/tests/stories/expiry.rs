@@ -1,4 +1,4 @@
-//! Expiry of messages and queues. Cases T1, T2, T6.
+//! Expiry of messages and queues.
 
 use expect_test::expect;
 use understudy_core::{Command, Core, Outputs};
@@ -60,7 +60,7 @@ fn the_shorter_of_the_message_ttl_and_the_queue_ttl_applies() {
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
 }
 
-/// Case T1. RabbitMQ keeps an expired message until it reaches the head of the queue.
+/// RabbitMQ keeps an expired message until it reaches the head of the queue.
 #[test]
 fn a_message_expires_at_any_position_in_the_queue() {
     story()
@@ -77,7 +77,7 @@ fn a_message_expires_at_any_position_in_the_queue() {
         "#]]);
 }
 
-/// Case T1: this holds even if the expiry check has not run yet.
+/// This holds even if the expiry check has not run yet.
 #[test]
 fn an_expired_message_is_never_delivered() {
     let mut story = uncommitted_story();
@@ -130,7 +130,6 @@ fn a_message_requeued_after_its_deadline_expires_immediately() {
         "#]]);
 }
 
-/// Case T2.
 #[test]
 fn expired_messages_are_dead_lettered() {
     let mut story = story();
@@ -161,7 +160,7 @@ fn expired_messages_are_dead_lettered() {
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
 }
 
-/// Cases T1, T13: a delay queue returns the message to the queue in which it was rejected.
+/// A delay queue returns the message to the queue in which it was rejected.
 #[test]
 fn a_message_is_retried_after_each_rejection() {
     let to = |queue| [("x-dead-letter-exchange", text_value("")), ("x-dead-letter-routing-key", text_value(queue))];
@@ -270,7 +269,6 @@ fn nothing_expires_below_cluster_version_3() {
     story.wait(1_000).expect(expect![[r#""#]]);
 }
 
-/// Case T6.
 #[test]
 fn an_unused_queue_expires() {
     let rules = [number("x-expires", 100), ("x-dead-letter-exchange", text_value("amq.fanout"))];

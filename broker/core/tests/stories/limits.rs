@@ -1,4 +1,4 @@
-//! Queue length limits, which apply to ready messages. Case T5.
+//! Queue length limits, which apply to ready messages.
 
 use bytes::Bytes;
 use expect_test::expect;
@@ -134,7 +134,7 @@ fn reject_publish_nacks_a_message_and_other_queues_keep_their_copy() {
         "#]]);
 }
 
-/// Case T9: the transaction is atomic.
+/// The transaction is atomic.
 #[test]
 fn a_transaction_that_a_queue_refuses_is_refused() {
     let full = [limit("x-max-length", 1), ("x-overflow", text_value("reject-publish"))];

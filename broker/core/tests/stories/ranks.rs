@@ -1,4 +1,4 @@
-//! Queues with priorities. Case T7.
+//! Queues with priorities.
 
 use expect_test::expect;
 use understudy_core::{Command, Core};

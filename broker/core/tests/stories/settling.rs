@@ -25,7 +25,7 @@ fn acks_of_a_step_become_one_record_for_each_queue() {
     "#]]);
 }
 
-/// Case T8: the same message returns to its original position, and is flagged as redelivered.
+/// The same message returns to its original position, and is flagged as redelivered.
 #[test]
 fn a_requeued_message_keeps_its_place() {
     story()
@@ -78,7 +78,7 @@ fn unknown_and_repeated_tags_close_the_channel_and_requeue_its_deliveries() {
     "#]]);
 }
 
-/// Cases H9 and T12: the messages are flagged as redelivered.
+/// The messages are flagged as redelivered.
 #[test]
 fn unacknowledged_messages_of_a_lost_connection_are_redelivered_to_others() {
     let mut story = with_deliveries();

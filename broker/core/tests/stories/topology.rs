@@ -113,7 +113,6 @@ fn exchanges_route_according_to_their_type() {
         "#]]);
 }
 
-/// Case P15.
 #[test]
 fn the_headers_exchange_matches_all_or_any() {
     let headers = |fields: &[(&str, &str)]| {
@@ -256,7 +255,7 @@ fn an_auto_delete_queue_is_deleted_only_when_its_last_consumer_leaves() {
         "#]]);
 }
 
-/// Case P8: an exclusive queue belongs to one connection, and is deleted when that connection closes.
+/// An exclusive queue belongs to one connection, and is deleted when that connection closes.
 #[test]
 fn an_exclusive_queue_is_locked_to_others_until_its_connection_ends() {
     let mut story = story();
