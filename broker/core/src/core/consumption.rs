@@ -11,9 +11,9 @@ use crate::command::ConnectionId;
 use crate::core::Core;
 use crate::inspection::ConsumerDescription;
 use crate::primary::Primary;
+use crate::primary::connections::connection::{Channel, Connection};
+use crate::primary::connections::origin::{ConsumerId, Origin};
 use crate::primary::consumers::dispatch::progress::ConsumerProgress;
-use crate::primary::session::connection::{Channel, Connection};
-use crate::primary::session::origin::{ConsumerId, Origin};
 use crate::queue::Queue;
 
 /// Deliveries and channels that one call examines, in well under a millisecond.
@@ -51,7 +51,7 @@ impl Core {
     /// `None` if the consumer no longer exists.
     pub fn consumer_progress(&self, consumer: &ConsumerDescription) -> Option<ConsumerProgress> {
         let primary: &Primary = self.primary()?;
-        let connection: &Connection = primary.sessions().get(consumer.connection)?;
+        let connection: &Connection = primary.connections().get(consumer.connection)?;
         let id: ConsumerId = *connection.working_channel(consumer.channel)?.consumers.get(&consumer.tag)?;
         primary.consumers().progress(id, connection, self.state(), self.shared().1.time.steady)
     }
@@ -61,7 +61,7 @@ impl Core {
     pub fn scan_deliveries(&self, id: QueueId) -> Option<DeliveryScan> {
         let queue: &Queue = self.state().queue(id)?;
         let mut channels: Vec<(bool, Reverse<Duration>, Origin)> = Vec::new();
-        for (connection, state) in self.primary()?.sessions().iter().filter(|(_, it)| it.vhost == queue.vhost) {
+        for (connection, state) in self.primary()?.connections().iter().filter(|(_, it)| it.vhost == queue.vhost) {
             for (&channel, state) in state.channels() {
                 if let Some((tag, oldest)) = state.deliveries.after(0).next() {
                     let time: Duration = state.deliveries.time_of(tag).unwrap_or_default();
@@ -83,7 +83,7 @@ impl Core {
         {
             steps += 1;
             let channel: Option<&Channel> =
-                primary.sessions().get(origin.connection).and_then(|it| it.working_channel(origin.channel));
+                primary.connections().get(origin.connection).and_then(|it| it.working_channel(origin.channel));
             let Some(Channel { deliveries, .. }) = channel else { continue };
             for (tag, unacked) in deliveries.after(after) {
                 if unacked.queue == scan.queue {

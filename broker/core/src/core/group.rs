@@ -48,7 +48,7 @@ impl Core {
             holding.messages += queue.len() as u64;
             holding.bytes += queue.bytes();
         }
-        for (_, connection) in self.primary().into_iter().flat_map(|primary| primary.sessions().of_clients()) {
+        for (_, connection) in self.primary().into_iter().flat_map(|primary| primary.connections().of_clients()) {
             all.get_mut(&connection.vhost).into_iter().for_each(|it| it.connections += u64::from(!connection.failed));
         }
         all.into_values().collect()

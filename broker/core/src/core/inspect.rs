@@ -17,8 +17,8 @@ use crate::inspection::{
     QueueDescription, QueueFigures, SessionDescription, StreamFigures, Traffic, UserAccess,
 };
 use crate::primary::admin::trace::RouteTrace;
-use crate::primary::session::admission;
-use crate::primary::session::origin::ConsumerId;
+use crate::primary::connections::admission;
+use crate::primary::connections::origin::ConsumerId;
 use crate::queue::Queue;
 use crate::routing::exchange::Exchange;
 use crate::state::vhost::Vhost;
@@ -82,7 +82,7 @@ impl Core {
 
     /// Visits every virtual host and channel.
     pub fn object_counts(&self) -> ObjectCounts {
-        let (state, connections) = (self.state(), || self.primary().into_iter().flat_map(|it| it.sessions().iter()));
+        let (state, connections) = (self.state(), || self.primary().into_iter().flat_map(|it| it.connections().iter()));
         let sum = |count: fn(&Vhost) -> usize| state.vhosts().iter().map(count).sum::<usize>();
         let channels = || connections().flat_map(|(_, connection)| connection.channels().values());
         let accounts: usize = state.accounts().counts().iter().sum();
@@ -173,7 +173,9 @@ impl Core {
             spec,
             is_quorum: queue.rules.is_quorum,
             policies: queue.policies.settings().describe(),
-            owner: self.primary().and_then(|primary| primary.sessions().owner(id).or(primary.owner_of_fragment(queue))),
+            owner: self
+                .primary()
+                .and_then(|primary| primary.connections().owner(id).or(primary.owner_of_fragment(queue))),
         })
     }
 
@@ -216,7 +218,7 @@ impl Core {
     // ---- clients
 
     pub fn describe_connection(&self, id: ConnectionId) -> Option<ConnectionDescription> {
-        Some(self.primary()?.sessions().get(id).filter(|connection| !connection.failed)?.describe(id))
+        Some(self.primary()?.connections().get(id).filter(|connection| !connection.failed)?.describe(id))
     }
 
     /// In no particular order.
@@ -226,7 +228,7 @@ impl Core {
     }
 
     pub fn consumers_of_connection(&self, id: ConnectionId) -> Vec<ConsumerDescription> {
-        let connection = self.primary().and_then(|primary| primary.sessions().get(id));
+        let connection = self.primary().and_then(|primary| primary.connections().get(id));
         let channels = connection.into_iter().flat_map(|connection| connection.channels().values());
         channels.flat_map(|channel| channel.consumers.values()).filter_map(|id| self.describe_consumer(*id)).collect()
     }
@@ -239,7 +241,7 @@ impl Core {
 
     pub fn describe_session(&self, id: SessionId) -> Option<SessionDescription> {
         let (primary, timeout_ms) = (self.primary()?, self.state().session_table().get(id)?.timeout_ms);
-        let connection = primary.links().connection_of(id).and_then(|id| Some((id, primary.sessions().get(id)?)));
+        let connection = primary.sessions().connection_of(id).and_then(|id| Some((id, primary.connections().get(id)?)));
         Some(SessionDescription {
             id,
             timeout_ms,

@@ -31,7 +31,7 @@ impl Core {
             | Command::Session(SessionCommand::Restore(Restore::Consumer { queue, .. })) => (Some(queue), [None, None]),
             _ => return,
         };
-        let vhost = || Some(self.state().vhost(self.primary()?.sessions().get(id)?.vhost));
+        let vhost = || Some(self.state().vhost(self.primary()?.connections().get(id)?.vhost));
         if let Some(name) = queue {
             strip(name, |name| vhost().is_none_or(|it| it.names.contains_key(name)));
         }

@@ -10,7 +10,7 @@ use crate::inspection::FragmentDemand;
 use crate::policy::keys::{FEDERATION, PROXY_UPSTREAM};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::origin::Origin;
 use crate::spread::{FragmentCounts, FragmentUse, SpreadObject, SpreadStep};
 
 impl Core {
@@ -32,7 +32,7 @@ impl Core {
 
     /// How many messages the queue's consumers could take now, up to [`MAX_LOOK_AHEAD`](crate::MAX_LOOK_AHEAD).
     pub fn consumer_credit(&self, queue: QueueId) -> u64 {
-        let credit = self.primary().and_then(|it| it.consumers().client_credit(queue, it.sessions()));
+        let credit = self.primary().and_then(|it| it.consumers().client_credit(queue, it.connections()));
         credit.filter(|_| !self.state().is_paused(queue)).unwrap_or_default() as u64
     }
 
@@ -109,7 +109,7 @@ impl Core {
     /// Records the result of the connection's last [`Self::spread_step`]: the number of messages that were removed, or the text
     /// with which the command is to fail.
     pub fn finish_spread_step(&self, connection: ConnectionId, outcome: Result<u64, String>) {
-        if let Some(connection) = self.primary().and_then(|it| it.sessions().get(connection)) {
+        if let Some(connection) = self.primary().and_then(|it| it.connections().get(connection)) {
             connection.spread.finish(outcome);
         }
     }

@@ -14,7 +14,7 @@ use crate::policy::pattern::check_new_pattern;
 use crate::policy::pcre::PatternKind;
 use crate::policy::selection::{PolicyChange, PolicyChangeCost};
 use crate::policy::unicode_classes::check_unicode_classes;
-use crate::primary::session::access::{invalid_permission_pattern, with_sample_names};
+use crate::primary::connections::access::{invalid_permission_pattern, with_sample_names};
 use crate::state::vhost::Vhost;
 
 impl AdminCommand {

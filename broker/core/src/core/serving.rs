@@ -11,10 +11,10 @@ use crate::core::{Core, Role};
 use crate::effect::{AmqpError, CloseOutcome, Outputs, PartLoad};
 use crate::error;
 use crate::primary::Primary;
+use crate::primary::connections::connection::Connection;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::flows::announcement::Membership;
-use crate::primary::session::connection::Connection;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::requeue::RequeueReason;
 
 const NOT_PRIMARY: &str = "this replica is not the primary";
 
@@ -68,15 +68,16 @@ impl Core {
 
     /// Grows whenever a session gives up its holds.
     pub fn lifted_holds(&self) -> u64 {
-        self.primary().map_or(0, |primary| primary.links().lifts())
+        self.primary().map_or(0, |primary| primary.sessions().lifts())
     }
 
     /// The number of clients' sessions, and of those that this primary is waiting for.
     pub fn sessions(&self) -> (usize, usize) {
         let table = self.state().session_table();
-        let absent = self.primary().map(Primary::links).filter(|links| links.absent() > 0).map_or(0, |links| {
-            links.absent().saturating_sub(table.pulls().filter(|(id, _)| links.has_deadline(*id)).count())
-        });
+        let absent =
+            self.primary().map(Primary::sessions).filter(|sessions| sessions.absent() > 0).map_or(0, |sessions| {
+                sessions.absent().saturating_sub(table.pulls().filter(|(id, _)| sessions.has_deadline(*id)).count())
+            });
         (table.clients(), absent)
     }
 
@@ -94,13 +95,13 @@ impl Core {
     /// Whether the channel was opened and has not been refused or closed since.
     pub fn has_channel(&self, id: ConnectionId, channel: ChannelId) -> bool {
         self.primary()
-            .and_then(|primary| primary.sessions().get(id))
+            .and_then(|primary| primary.connections().get(id))
             .is_some_and(|it| it.channels().contains_key(&channel))
     }
 
     /// Memory taken by the connection's waiting replies, in bytes. They may wait for as long as confirms do.
     pub fn waiting_bytes(&self, id: ConnectionId) -> usize {
-        self.primary().and_then(|primary| primary.sessions().get(id)).map_or(0, Connection::waiting_bytes)
+        self.primary().and_then(|primary| primary.connections().get(id)).map_or(0, Connection::waiting_bytes)
     }
 
     /// Carries out one command. It is ignored if its connection or channel is not open, since it may have crossed the close.

@@ -48,7 +48,7 @@ impl Core {
     /// Visits every virtual host and connection.
     pub fn stats(&self) -> Stats {
         let (state, primary) = (self.state(), self.primary());
-        let (depth, sessions) = (state.queues().depth(), primary.map(Primary::sessions));
+        let (depth, connections) = (state.queues().depth(), primary.map(Primary::connections));
         Stats {
             queues: state.vhosts().iter().map(|vhost| vhost.visible_queues()).sum(),
             exchanges: state.vhosts().iter().map(|vhost| vhost.exchanges.len()).sum(),
@@ -56,8 +56,8 @@ impl Core {
             messages_unacked: depth.unacked,
             message_bytes: self.message_bytes(),
             resident_bytes: self.resident_bytes(),
-            connections: sessions.map_or(0, |sessions| sessions.iter().len()),
-            channels: sessions.map_or(0, |sessions| sessions.iter().map(|(_, it)| it.channels().len()).sum()),
+            connections: connections.map_or(0, |connections| connections.iter().len()),
+            channels: connections.map_or(0, |connections| connections.iter().map(|(_, it)| it.channels().len()).sum()),
             consumers: primary.map_or(0, |primary| primary.consumers().len()),
             unconfirmed: self.unconfirmed(),
         }
@@ -110,7 +110,7 @@ impl Core {
 
     /// Publishes that wait for their confirm.
     pub fn unconfirmed(&self) -> usize {
-        self.primary().map_or(0, |primary| primary.sessions().unconfirmed())
+        self.primary().map_or(0, |primary| primary.connections().unconfirmed())
     }
 
     /// Deduplication keys of all queues and exchanges.

@@ -1,10 +1,11 @@
 //! Everything that only a primary has. It is created at promotion and is never replicated.
 //!
-//! The components in `session`, `consumers` and `features` own their state, including what they keep per queue, and receive
-//! the components that they use as arguments. The work that spans components is in `flows`, `methods`, `resume`, `group`
-//! and `admin`.
+//! The components in `connections`, `sessions`, `consumers` and `features` own their state, including what they keep per
+//! queue, and receive the components that they use as arguments. The work that spans components is in `flows`, `methods`,
+//! `resume`, `group` and `admin`.
 
 pub(crate) mod admin;
+pub(crate) mod connections;
 pub(crate) mod consumers;
 pub(crate) mod features;
 pub(crate) mod flows;
@@ -12,13 +13,20 @@ pub(crate) mod group;
 pub(crate) mod methods;
 pub(crate) mod records;
 pub(crate) mod resume;
-pub(crate) mod session;
+pub(crate) mod sessions;
 
 use hashbrown::HashMap;
 use understudy_record::{Index, QueueId};
 
 use crate::context::Context;
 use crate::inspection::{Activity, FragmentDemand, TrafficCounter};
+use crate::primary::connections::admission::Admission;
+use crate::primary::connections::closes::Closes;
+use crate::primary::connections::direct_replies::DirectReplies;
+use crate::primary::connections::table::Connections;
+use crate::primary::connections::transactions::Transactions;
+use crate::primary::connections::unacked_limits::UnackedLimits;
+use crate::primary::connections::uploads::Uploads;
 use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::consumers::marks::Marks;
 use crate::primary::features::ack_timeouts::AckTimeouts;
@@ -42,15 +50,8 @@ use crate::primary::features::unused::Unused;
 use crate::primary::features::warnings::Warnings;
 use crate::primary::flows::announcement::Membership;
 use crate::primary::flows::releases::Releases;
-use crate::primary::session::admission::Admission;
-use crate::primary::session::closes::Closes;
-use crate::primary::session::direct_replies::DirectReplies;
-use crate::primary::session::links::Links;
-use crate::primary::session::passports::Passports;
-use crate::primary::session::sessions::Sessions;
-use crate::primary::session::transactions::Transactions;
-use crate::primary::session::unacked_limits::UnackedLimits;
-use crate::primary::session::uploads::Uploads;
+use crate::primary::sessions::passports::Passports;
+use crate::primary::sessions::presence::Sessions;
 use crate::queue::Queue;
 use crate::state::State;
 
@@ -58,8 +59,8 @@ use crate::state::State;
 pub(crate) struct Primary {
     state: State,
     cx: Context,
+    connections: Connections,
     sessions: Sessions,
-    links: Links,
     passports: Passports,
     admission: Admission,
     closes: Closes,
@@ -104,8 +105,8 @@ impl Primary {
         // An internal queue hands nothing out, and sorting its deadlines again would prolong the failover.
         state.queues_mut().values_mut().filter(|queue| !queue.is_internal()).for_each(Queue::hand_out_from_start);
         Self {
+            connections: Connections::default(),
             sessions: Sessions::default(),
-            links: Links::default(),
             passports: Passports::default(),
             admission: Admission::new(state.last_index()),
             closes: Closes::default(),
@@ -153,12 +154,12 @@ impl Primary {
         (&mut self.state, &mut self.cx)
     }
 
-    pub(crate) fn sessions(&self) -> &Sessions {
-        &self.sessions
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.connections
     }
 
-    pub(crate) fn links(&self) -> &Links {
-        &self.links
+    pub(crate) fn sessions(&self) -> &Sessions {
+        &self.sessions
     }
 
     pub(crate) fn consumers(&self) -> &Consumers {
@@ -178,7 +179,7 @@ impl Primary {
     }
 
     pub(crate) fn activity(&self) -> Activity {
-        let (confirms_requested, confirmed) = self.sessions.confirm_counts();
+        let (confirms_requested, confirmed) = self.connections.confirm_counts();
         Activity { confirms_requested, confirmed, ..self.activity }
     }
 
@@ -187,7 +188,7 @@ impl Primary {
     }
 
     pub(crate) fn fragment_demands(&self) -> Vec<FragmentDemand> {
-        self.fragments.demands(&self.state, &self.consumers, &self.sessions, &self.cx)
+        self.fragments.demands(&self.state, &self.consumers, &self.connections, &self.cx)
     }
 
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {
@@ -195,6 +196,6 @@ impl Primary {
     }
 
     fn router(&self) -> Router<'_> {
-        Router::new(&self.state, &self.cx, &self.sessions, &self.consumers, &self.settlements, &self.dead_letters)
+        Router::new(&self.state, &self.cx, &self.connections, &self.consumers, &self.settlements, &self.dead_letters)
     }
 }

@@ -1,4 +1,4 @@
-//! The users and permissions stored in the log. The caller verifies passwords, and `primary::session::access` matches
+//! The users and permissions stored in the log. The caller verifies passwords, and `primary::connections::access` matches
 //! patterns.
 //!
 //! The user `guest`, with the password `guest`, exists implicitly and has full access until a record names it. The

@@ -21,10 +21,10 @@ use crate::group_repair::GroupRepair;
 use crate::policy::keys::keys_without_effect;
 use crate::primary::Primary;
 use crate::primary::admin::plan::{Planner, policy_kind};
+use crate::primary::connections::admission::renew_access;
+use crate::primary::connections::connection::Connection;
 use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
-use crate::primary::session::admission::renew_access;
-use crate::primary::session::connection::Connection;
 use crate::spread::SpreadObject;
 use crate::unenforced::without_effect;
 
@@ -143,7 +143,7 @@ impl Primary {
             }
         }
         if let Some((user, vhost)) = renewed {
-            renew_access(&user, vhost, &mut self.sessions, &self.state);
+            renew_access(&user, vhost, &mut self.connections, &self.state);
             if !is_of_topics {
                 self.begin_revocation(&user, out);
             }

@@ -11,7 +11,7 @@ use understudy_record::{Index, Message, PartRef, QueueId, ShortStr};
 
 use crate::bounds::MAX_BROWSED_MESSAGES;
 use crate::primary::Primary;
-use crate::primary::session::origin::hide_private_properties;
+use crate::primary::connections::origin::hide_private_properties;
 use crate::queue::Queue;
 use crate::queue::entry::Entry;
 use crate::queue::stream::Stream;

@@ -19,11 +19,11 @@ use crate::move_command::{
     MoveCursor, MoveProgress, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget, SkipReason,
 };
 use crate::primary::Primary;
+use crate::primary::connections::access::{Kind, Need};
+use crate::primary::connections::admission;
 use crate::primary::features::letter::{last_death, mark_client_deaths};
 use crate::primary::features::moves::{Batch, Content, Move};
 use crate::primary::features::part_copy::PartCopy;
-use crate::primary::session::access::{Kind, Need};
-use crate::primary::session::admission;
 use crate::queue::Queue;
 use crate::queue::entry::message_bytes;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};

@@ -14,7 +14,7 @@ use crate::bounds::{
 };
 use crate::policy::keys::check_definition;
 use crate::policy::selection::PolicyChange;
-use crate::primary::session::access::{check_pattern, check_topic_pattern};
+use crate::primary::connections::access::{check_pattern, check_topic_pattern};
 use crate::state::State;
 use crate::state::accounts::{GUEST, User};
 use crate::state::parameters::is_internal_component;

@@ -8,16 +8,16 @@ use crate::bounds::AUTHORIZATION_SLICE_WORK;
 use crate::command::is_reply_queue;
 use crate::effect::{EffectKind, Outputs};
 use crate::primary::Primary;
-use crate::primary::session::access::{Kind, Need};
-use crate::primary::session::connection::Connection;
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::access::{Kind, Need};
+use crate::primary::connections::connection::Connection;
+use crate::primary::connections::origin::Origin;
 
 impl Primary {
     /// Checks the first slice. [`Self::continue_revocation`] checks the rest.
     pub(super) fn begin_revocation(&mut self, user: &ShortStr, out: &mut Outputs) {
         let is_of_user = |connection: &Connection| connection.info.user.as_bytes() == user.as_bytes();
         let mut consumers = Vec::new();
-        for (connection, it) in self.sessions.iter().filter(|(_, it)| is_of_user(it)) {
+        for (connection, it) in self.connections.iter().filter(|(_, it)| is_of_user(it)) {
             for (channel, it) in it.channels() {
                 let origin = Origin { connection, channel: *channel };
                 consumers.extend(it.consumers.keys().map(|tag| (origin, tag.clone())));
@@ -35,7 +35,7 @@ impl Primary {
             self.state.work().add(1);
             if self.is_forbidden(origin, &tag) {
                 self.cancel(origin, &tag, out);
-                if self.sessions.get(origin.connection).is_some_and(|it| it.info.consumer_cancel_notify) {
+                if self.connections.get(origin.connection).is_some_and(|it| it.info.consumer_cancel_notify) {
                     let cancel = EffectKind::BasicCancel { consumer_tag: tag };
                     self.reply_after(self.state.last_index(), origin, cancel, out);
                 }
@@ -49,7 +49,9 @@ impl Primary {
 
     /// `false` if the consumer has ended meanwhile.
     fn is_forbidden(&mut self, origin: Origin, tag: &ShortStr) -> bool {
-        let Some(connection) = self.sessions.get_mut(origin.connection).filter(|it| !it.failed) else { return false };
+        let Some(connection) = self.connections.get_mut(origin.connection).filter(|it| !it.failed) else {
+            return false;
+        };
         let consumer = connection.channels().get(&origin.channel).and_then(|channel| channel.consumers.get(tag));
         let queue = consumer.and_then(|id| self.consumers.queue_of(*id)).and_then(|id| self.state.queue(id));
         let name = queue.map(|queue| &queue.spec.name).filter(|name| !is_reply_queue(name));

@@ -20,14 +20,14 @@ use self::single_active::SingleActive;
 use crate::bounds::MAX_LOOK_AHEAD;
 use crate::command::{ConnectionId, REPLY_TO, is_reply_queue};
 use crate::inspection::ConsumerDescription;
+use crate::primary::connections::connection::Channel;
+use crate::primary::connections::deliveries::{Settlement, Unacked};
+use crate::primary::connections::origin::{ConsumerId, Origin};
+use crate::primary::connections::table::Connections;
 use crate::primary::consumers::meter::Meter;
 use crate::primary::consumers::reader::Reader;
 use crate::primary::consumers::search::Search;
 use crate::primary::consumers::turns::{ByPriority, Place, Turns};
-use crate::primary::session::connection::Channel;
-use crate::primary::session::deliveries::{Settlement, Unacked};
-use crate::primary::session::origin::{ConsumerId, Origin};
-use crate::primary::session::sessions::Sessions;
 use crate::queue::Queue;
 use crate::queue::rules::QueueRules;
 use crate::state::State;
@@ -206,26 +206,28 @@ impl Consumers {
     }
 
     /// For each of the queue's ready consumers, how many messages it could take now, up to [`MAX_LOOK_AHEAD`].
-    pub(crate) fn credits(&self, queue: QueueId, sessions: &Sessions) -> impl Iterator<Item = usize> {
+    pub(crate) fn credits(&self, queue: QueueId, connections: &Connections) -> impl Iterator<Item = usize> {
         let ready = self.queues.get(&queue).into_iter().flat_map(|queue| queue.turns.iter());
-        ready.filter_map(|id| self.by_id.get(&id)).map(|consumer| consumer.credit(sessions))
+        ready.filter_map(|id| self.by_id.get(&id)).map(|consumer| consumer.credit(connections))
     }
 
     /// How many messages the queue's consumers could take now, up to [`MAX_LOOK_AHEAD`]. `None` if it has none. The links of
     /// other fragments do not count.
-    pub(crate) fn client_credit(&self, id: QueueId, sessions: &Sessions) -> Option<usize> {
+    pub(crate) fn client_credit(&self, id: QueueId, connections: &Connections) -> Option<usize> {
         let counts_links = is_broken(Variant::PullForLinks);
         let queue =
             self.queues.get(&id).filter(|queue| queue.all.len() > if counts_links { 0 } else { queue.pulls })?;
         let ready = queue.turns.iter().filter(|id| counts_links || !self.is_pull(*id)).take(MAX_COUNTED_CONSUMERS);
-        let credit: usize = ready.filter_map(|id| self.by_id.get(&id)).map(|consumer| consumer.credit(sessions)).sum();
+        let credit: usize =
+            ready.filter_map(|id| self.by_id.get(&id)).map(|consumer| consumer.credit(connections)).sum();
         Some(credit.min(MAX_LOOK_AHEAD))
     }
 
     /// How many messages the consumers of detached sessions could take if they were connected, up to [`MAX_LOOK_AHEAD`].
-    pub(crate) fn detached_credit(&self, queue: QueueId, sessions: &Sessions) -> usize {
+    pub(crate) fn detached_credit(&self, queue: QueueId, connections: &Connections) -> usize {
         let consumers = self.of_queue(queue).take(MAX_COUNTED_CONSUMERS).filter_map(|id| self.by_id.get(&id));
-        let detached = consumers.filter(|it| sessions.get(it.spec.origin.connection).is_some_and(|it| it.is_detached));
+        let detached =
+            consumers.filter(|it| connections.get(it.spec.origin.connection).is_some_and(|it| it.is_detached));
         let credits = detached.map(|it| if it.spec.no_ack { usize::MAX } else { it.room() });
         credits.fold(0, usize::saturating_add).min(MAX_LOOK_AHEAD)
     }
@@ -344,7 +346,7 @@ impl Consumers {
     // ---- delivering
 
     /// The consumer that is next, and whether it has a [`Search`]. Those ahead of it that cannot take a message are parked.
-    pub(crate) fn next_ready(&mut self, id: QueueId, sessions: &mut Sessions) -> Option<(ConsumerId, bool)> {
+    pub(crate) fn next_ready(&mut self, id: QueueId, connections: &mut Connections) -> Option<(ConsumerId, bool)> {
         loop {
             let turns = &mut self.queues.get_mut(&id)?.turns;
             let first = turns.first()?;
@@ -354,12 +356,12 @@ impl Consumers {
                 true => !channel.deliveries.has_too_many_unreported(),
                 false => consumer.room() > 0 && !channel.is_at_limit(),
             };
-            if sessions.writable_channel(consumer.spec.origin).is_some_and(has_room) {
+            if connections.writable_channel(consumer.spec.origin).is_some_and(has_room) {
                 return Some((first, consumer.search.is_some()));
             }
             turns.pop_first();
             consumer.turn = Turn::Parked;
-            self.wait_for_channel(first, sessions);
+            self.wait_for_channel(first, connections);
         }
     }
 
@@ -399,17 +401,17 @@ impl Consumers {
         settlement: Settlement,
         was_at_limit: bool,
         now: Duration,
-        sessions: &mut Sessions,
+        connections: &mut Connections,
     ) {
         let Some(id) = unacked.consumer else { return };
-        sessions.channel(origin).prefetch.note_settled();
+        connections.channel(origin).prefetch.note_settled();
         if let Some(consumer) = self.by_id.get_mut(&id) {
             consumer.unacked -= 1;
             consumer.meter.note_settled(settlement, now);
             if !was_at_limit {
                 self.enter_turn(id, Turn::Parked);
             } else if consumer.turn == Turn::Parked {
-                self.wait_for_channel(id, sessions);
+                self.wait_for_channel(id, connections);
             }
         }
         if let Some(&(queue, unacked)) = self.draining.get(&(origin, id)) {
@@ -423,8 +425,8 @@ impl Consumers {
     }
 
     /// Wakes the next batch of the channel's parked consumers, or all of them.
-    pub(crate) fn resume_channel(&mut self, origin: Origin, all: bool, sessions: &mut Sessions) {
-        let prefetch = &mut sessions.channel(origin).prefetch;
+    pub(crate) fn resume_channel(&mut self, origin: Origin, all: bool, connections: &mut Connections) {
+        let prefetch = &mut connections.channel(origin).prefetch;
         prefetch.unpark(all).into_iter().for_each(|id| self.enter_turn(id, Turn::Parked));
         if prefetch.has_parked() {
             self.resuming.insert(origin);
@@ -432,18 +434,18 @@ impl Consumers {
     }
 
     /// A `basic.get` has been answered. After the channel's last one, the consumers that waited for it continue.
-    pub(crate) fn resume_after_gets(&mut self, origin: Origin, sessions: &mut Sessions) {
-        let channel = sessions.find_channel(origin).filter(|channel| !channel.has_waiting_get());
+    pub(crate) fn resume_after_gets(&mut self, origin: Origin, connections: &mut Connections) {
+        let channel = connections.find_channel(origin).filter(|channel| !channel.has_waiting_get());
         if channel.is_some_and(|channel| channel.prefetch.take_behind_get()) {
-            self.resume_channel(origin, true, sessions);
+            self.resume_channel(origin, true, connections);
         }
     }
 
     /// At the end of a step: wakes more consumers of the channels whose last batch left room.
-    pub(crate) fn resume_channels(&mut self, sessions: &mut Sessions) {
+    pub(crate) fn resume_channels(&mut self, connections: &mut Connections) {
         for origin in std::mem::take(&mut self.resuming) {
-            if sessions.writable_channel(origin).is_some_and(|channel| !channel.is_at_limit()) {
-                self.resume_channel(origin, false, sessions);
+            if connections.writable_channel(origin).is_some_and(|channel| !channel.is_at_limit()) {
+                self.resume_channel(origin, false, connections);
             }
         }
     }
@@ -484,9 +486,9 @@ impl Consumers {
     }
 
     /// Parks the consumer at its channel. One that is at its own limit is woken by its next acknowledgement instead.
-    fn wait_for_channel(&self, id: ConsumerId, sessions: &mut Sessions) {
+    fn wait_for_channel(&self, id: ConsumerId, connections: &mut Connections) {
         let consumer = self.by_id.get(&id).filter(|consumer| consumer.room() > 0);
-        if let Some(channel) = consumer.and_then(|consumer| sessions.find_channel(consumer.spec.origin)) {
+        if let Some(channel) = consumer.and_then(|consumer| connections.find_channel(consumer.spec.origin)) {
             channel.prefetch.park(id, channel.consumers.len(), |id| self.by_id.contains_key(id));
             if channel.has_waiting_get() {
                 channel.prefetch.note_behind_get();
@@ -509,8 +511,8 @@ impl Consumer {
         }
     }
 
-    fn credit(&self, sessions: &Sessions) -> usize {
-        match sessions.writable_channel(self.spec.origin) {
+    fn credit(&self, connections: &Connections) -> usize {
+        match connections.writable_channel(self.spec.origin) {
             None => 0,
             Some(_) if self.is_browser() => 0,
             Some(_) if self.spec.no_ack => MAX_LOOK_AHEAD,

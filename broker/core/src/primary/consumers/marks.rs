@@ -21,9 +21,9 @@ use understudy_record::{DeliveryMark, Index, QueueId, Record};
 use crate::bounds::{DELIVERY_MARKS_SINCE, LOOK_AHEAD_PERIOD, MARKS_PER_RECORD, MAX_LOOK_AHEAD};
 use crate::context::Context;
 use crate::effect::Outputs;
+use crate::primary::connections::table::Connections;
 use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::consumers::pace::Pace;
-use crate::primary::session::sessions::Sessions;
 use crate::queue::Queue;
 use crate::state::State;
 
@@ -227,7 +227,7 @@ impl Marks {
         &mut self,
         state: &mut State,
         consumers: &mut Consumers,
-        sessions: &Sessions,
+        connections: &Connections,
         cx: &Context,
         out: &mut Outputs,
     ) {
@@ -235,7 +235,7 @@ impl Marks {
         let (mut changes, mut stalled) = (Vec::new(), Vec::new());
         for id in self.to_review.drain(..) {
             let (Some(queue), Some(marks)) = (state.queue(id), self.queues.get_mut(&id)) else { continue };
-            let look_ahead = if cx.in_switchover { 0 } else { marks.look_ahead(queue, consumers, sessions) };
+            let look_ahead = if cx.in_switchover { 0 } else { marks.look_ahead(queue, consumers, connections) };
             marks.in_review = false;
             if std::mem::take(&mut marks.may_shrink) || marks.pace.needs_renewal(look_ahead) || queue.is_next_unmarked()
             {
@@ -301,11 +301,11 @@ impl QueueMarks {
     }
 
     /// The number of undelivered messages that the queue's marks should cover.
-    fn look_ahead(&self, queue: &Queue, consumers: &Consumers, sessions: &Sessions) -> usize {
+    fn look_ahead(&self, queue: &Queue, consumers: &Consumers, connections: &Connections) -> usize {
         let mut messages = self.pace.look_ahead(consumers.has_any(queue.id));
         // There may be thousands of consumers: stop as soon as more credit would change nothing.
         let enough = MAX_LOOK_AHEAD.min(2 * queue.ready());
-        let mut credits = consumers.credits(queue.id, sessions);
+        let mut credits = consumers.credits(queue.id, connections);
         while messages < enough
             && let Some(credit) = credits.next()
         {

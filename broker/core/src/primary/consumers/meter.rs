@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::primary::session::deliveries::Settlement;
+use crate::primary::connections::deliveries::Settlement;
 
 /// Rates cover the current period and the one before it.
 const PERIOD_SECONDS: u64 = 10;

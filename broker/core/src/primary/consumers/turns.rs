@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::primary::session::origin::ConsumerId;
+use crate::primary::connections::origin::ConsumerId;
 
 /// All consumers of a queue. Within a priority they are ordered by their tickets' numbers, which survive a resume.
 #[derive(Debug, Default)]

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use crate::context::Context;
-use crate::primary::session::connection::Channel;
-use crate::primary::session::deliveries::TIME_RESOLUTION;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::sessions::Sessions;
+use crate::primary::connections::connection::Channel;
+use crate::primary::connections::deliveries::TIME_RESOLUTION;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::table::Connections;
 use crate::state::State;
 
 #[derive(Debug, Default)]
@@ -23,7 +23,12 @@ impl AckTimeouts {
     }
 
     /// The overdue channels in order, each with its timeout. Visits all channels, once per [`TIME_RESOLUTION`].
-    pub(crate) fn overdue(&mut self, sessions: &mut Sessions, state: &State, cx: &Context) -> Vec<(Origin, Duration)> {
+    pub(crate) fn overdue(
+        &mut self,
+        connections: &mut Connections,
+        state: &State,
+        cx: &Context,
+    ) -> Vec<(Origin, Duration)> {
         let now = cx.time.steady;
         if now < self.next_check {
             return Vec::new();
@@ -38,7 +43,7 @@ impl AckTimeouts {
             let applies = origin.connection.is_application();
             Some((origin, channel.deliveries.check_timeout(now, |id| timeout_of(id).filter(|_| applies))?))
         };
-        let mut overdue: Vec<_> = sessions.attached_channels_mut().filter_map(check).collect();
+        let mut overdue: Vec<_> = connections.attached_channels_mut().filter_map(check).collect();
         overdue.sort_unstable();
         overdue
     }

@@ -13,8 +13,8 @@ use crate::collections::timers::Timers;
 use crate::command::ConnectionId;
 use crate::context::Context;
 use crate::inspection::FragmentDemand;
+use crate::primary::connections::table::Connections;
 use crate::primary::consumers::dispatch::Consumers;
-use crate::primary::session::sessions::Sessions;
 use crate::queue::Queue;
 use crate::state::State;
 
@@ -70,10 +70,12 @@ impl Fragments {
     }
 
     /// Counts a delivery to a link, or returns `false` if the message has to stay. [`Self::wake_due`] then tries again.
-    pub(crate) fn try_give(&mut self, queue: &Queue, sessions: &Sessions, cx: &Context) -> bool {
+    pub(crate) fn try_give(&mut self, queue: &Queue, connections: &Connections, cx: &Context) -> bool {
         let (fragment, now) = (self.by_queue.entry(queue.id).or_default(), cx.time.steady);
         let reserves = |get: Get| {
-            get.is_served && now < get.at + GET_RESERVATION && sessions.get(get.connection).is_some_and(|it| !it.failed)
+            get.is_served
+                && now < get.at + GET_RESERVATION
+                && connections.get(get.connection).is_some_and(|it| !it.failed)
         };
         let withholds = now < fragment.receiving_until || queue.ready() == 1 && fragment.last_get.is_some_and(reserves);
         if !withholds {
@@ -104,13 +106,13 @@ impl Fragments {
         &self,
         state: &State,
         consumers: &Consumers,
-        sessions: &Sessions,
+        connections: &Connections,
         cx: &Context,
     ) -> Vec<FragmentDemand> {
         let now = cx.time.steady;
         let describe = |(id, fragment): (&QueueId, &Fragment)| {
             let get = fragment.last_get.filter(|get| now < get.at + GET_DEMAND_PERIOD);
-            let credit = consumers.client_credit(*id, sessions).or(get.map(|_| 0))?;
+            let credit = consumers.client_credit(*id, connections).or(get.map(|_| 0))?;
             let queue = state.queue(*id).filter(|_| !state.is_paused(*id))?;
             Some(FragmentDemand {
                 queue: *id,

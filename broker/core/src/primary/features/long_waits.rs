@@ -9,10 +9,10 @@ use understudy_record::Index;
 use crate::bounds::LONG_WAIT;
 use crate::context::Context;
 use crate::error;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::reply::{Answer, Reply};
+use crate::primary::connections::table::Connections;
 use crate::primary::features::loads::Loads;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::reply::{Answer, Reply};
-use crate::primary::session::sessions::Sessions;
 use crate::state::State;
 
 #[derive(Debug, Default)]
@@ -27,14 +27,20 @@ type ReplyKey = (Index, Option<Index>);
 
 impl LongWaits {
     /// Describes one of the replies that have waited since the last visit and are not reported yet.
-    pub(crate) fn check(&mut self, sessions: &Sessions, loads: &Loads, state: &State, cx: &Context) -> Option<String> {
+    pub(crate) fn check(
+        &mut self,
+        connections: &Connections,
+        loads: &Loads,
+        state: &State,
+        cx: &Context,
+    ) -> Option<String> {
         if cx.time.steady < self.next_visit {
             return None;
         }
         self.next_visit = cx.time.steady + LONG_WAIT;
         let before = std::mem::take(&mut self.seen);
         let mut overdue = Vec::new();
-        for (id, connection) in sessions.iter() {
+        for (id, connection) in connections.iter() {
             for (&channel, reply) in connection.channels().iter().filter_map(|(n, it)| Some((n, it.replies().front()?)))
             {
                 let (origin, key) = (Origin { connection: id, channel }, key_of(reply));

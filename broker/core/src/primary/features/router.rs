@@ -22,11 +22,11 @@ use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
 
 use crate::bounds::{MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
 use crate::context::Context;
+use crate::primary::connections::table::Connections;
 use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::features::dead_letters::DeadLetters;
 use crate::primary::features::letter::{Death, Letter};
 use crate::primary::features::settlements::Settlements;
-use crate::primary::session::sessions::Sessions;
 use crate::queue::Queue;
 use crate::queue::rules::Limits;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
@@ -57,7 +57,7 @@ pub(crate) type Routing = Result<Vec<RoutedMessage>, Obstacle>;
 pub(crate) struct Router<'a> {
     state: &'a State,
     cx: &'a Context,
-    sessions: &'a Sessions,
+    connections: &'a Connections,
     consumers: &'a Consumers,
     settlements: &'a Settlements,
     dead_letters: &'a DeadLetters,
@@ -67,12 +67,12 @@ impl<'a> Router<'a> {
     pub(crate) fn new(
         state: &'a State,
         cx: &'a Context,
-        sessions: &'a Sessions,
+        connections: &'a Connections,
         consumers: &'a Consumers,
         settlements: &'a Settlements,
         dead_letters: &'a DeadLetters,
     ) -> Self {
-        Self { state, cx, sessions, consumers, settlements, dead_letters }
+        Self { state, cx, connections, consumers, settlements, dead_letters }
     }
 
     /// Removes the queues that know the message's deduplication key. Returns whether there were any.
@@ -271,7 +271,7 @@ impl<'a> Router<'a> {
         };
         let (messages, bytes) = batch.incoming(id);
         let counted: usize = if self.state.is_paused(id) { 0 } else { MAX_COUNTED_CONSUMERS };
-        let credit: usize = self.consumers.credits(id, self.sessions).take(counted).sum();
+        let credit: usize = self.consumers.credits(id, self.connections).take(counted).sum();
         queue.refuses_beyond(credit as u64, messages + 1, bytes + message.body_bytes())
     }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use understudy_record::{DeathReason as Reason, Index, QueueId, Settled};
 
+use crate::primary::connections::deliveries::Settlement;
 use crate::primary::features::dead_letters::DeadLetters;
-use crate::primary::session::deliveries::Settlement;
 use crate::queue::Queue;
 use crate::state::State;
 

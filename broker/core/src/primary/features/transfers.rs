@@ -8,7 +8,7 @@ use understudy_protocol::DeliveryId;
 use understudy_record::{Index, PartRef, QueueId, SessionId, VhostId};
 
 use crate::primary::features::export::Export;
-use crate::primary::session::keys::UserTag;
+use crate::primary::sessions::keys::UserTag;
 use crate::transfer::TransferTicket;
 
 /// The operator policy with which a target restores deadlines. It exists only within one step.

@@ -7,10 +7,10 @@ use understudy_record::variant::ExtraVariant;
 use crate::command::Command;
 use crate::effect::Outputs;
 use crate::primary::Primary;
+use crate::primary::connections::confirms::ConfirmGate;
+use crate::primary::connections::origin::Origin;
 use crate::primary::features::streams::batch::BatchedPublish;
 use crate::primary::features::streams::packing::{NewBlock, write_blocks};
-use crate::primary::session::confirms::ConfirmGate;
-use crate::primary::session::origin::Origin;
 use crate::routing::batch::RoutedMessage;
 use crate::routing::delay::adjust_delay;
 
@@ -56,7 +56,7 @@ impl Primary {
                 stamp.into_iter().for_each(|stamp| self.state.arm_stamp(stamp));
                 self.write_publish(routed, out)
             });
-            self.sessions.confirm_after(origin, ConfirmGate { index, from_memory: false });
+            self.connections.confirm_after(origin, ConfirmGate { index, from_memory: false });
         }
     }
 

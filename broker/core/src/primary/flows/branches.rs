@@ -9,8 +9,8 @@ use understudy_record::{Index, QueueId, Record, VhostId};
 use crate::bounds::MAX_BRANCH_AGE_IN_MOVE;
 use crate::effect::Outputs;
 use crate::primary::Primary;
-use crate::primary::session::deliveries::{Settlement, Unacked};
-use crate::primary::session::requeue::RequeueReason;
+use crate::primary::connections::deliveries::{Settlement, Unacked};
+use crate::primary::connections::requeue::RequeueReason;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
 use crate::state::branches::Branch;
 
@@ -85,7 +85,7 @@ impl Primary {
     pub(super) fn time_out_branches(&mut self, out: &mut Outputs) {
         for _ in 0..MAX_TIMEOUTS_PER_STEP {
             let Some(origin) = self.transactions.pop_overdue(self.cx.time.steady) else { return };
-            let Some(channel) = self.sessions.find_channel(origin) else { continue };
+            let Some(channel) = self.connections.find_channel(origin) else { continue };
             let was_at_limit = channel.is_at_limit();
             let (published, deliveries) = self.transactions.time_out(channel);
             published.iter().for_each(|held| self.state.write_discard(held.routed.message.parts.as_ref(), out));

@@ -4,8 +4,8 @@ use understudy_record::Index;
 
 use crate::effect::{CloseOutcome, EffectKind, Outputs};
 use crate::primary::Primary;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::reply::{Answer, Reply};
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::reply::{Answer, Reply};
 
 impl Primary {
     pub(crate) fn handle_committed(&mut self, committed: Index, confirmable: Index, out: &mut Outputs) {
@@ -13,16 +13,16 @@ impl Primary {
         // Clients see a transaction whole or not at all.
         self.cx.advance_commit(self.transactions.round_down(committed), confirmable);
         self.consumers.handle_committed(before, self.cx.committed);
-        self.links.release(&self.cx, out);
+        self.sessions.release(&self.cx, out);
         self.closes.emit_forced(self.cx.committed, out);
         self.load_committed(out);
         self.dead_letters.handle_committed(self.cx.committed);
-        while let Some(origin) = self.sessions.pop_committed(&self.cx) {
+        while let Some(origin) = self.connections.pop_committed(&self.cx) {
             self.release_replies(origin, out);
         }
-        while let Some(origin) = self.sessions.pop_confirmable(&self.cx) {
+        while let Some(origin) = self.connections.pop_confirmable(&self.cx) {
             self.release_replies(origin, out);
-            self.sessions.release_confirms(origin, &self.cx, out);
+            self.connections.release_confirms(origin, &self.cx, out);
         }
         if self.cx.confirms_from_memory {
             self.handle_received(self.cx.confirmable, out);
@@ -31,8 +31,8 @@ impl Primary {
 
     pub(crate) fn handle_received(&mut self, received: Index, out: &mut Outputs) {
         self.cx.received = self.cx.received.max(received);
-        while let Some(origin) = self.sessions.pop_received(&self.cx) {
-            self.sessions.release_confirms(origin, &self.cx, out);
+        while let Some(origin) = self.connections.pop_received(&self.cx) {
+            self.connections.release_confirms(origin, &self.cx, out);
         }
     }
 
@@ -56,20 +56,20 @@ impl Primary {
     }
 
     pub(in crate::primary) fn push_reply(&mut self, origin: Origin, reply: Reply, out: &mut Outputs) {
-        if self.sessions.push_reply(origin, reply) {
+        if self.connections.push_reply(origin, reply) {
             self.release_replies(origin, out);
         }
     }
 
     pub(super) fn release_replies(&mut self, origin: Origin, out: &mut Outputs) {
         while let Some((effect, start)) =
-            self.sessions.pop_reply(origin, &self.cx, || self.dead_letters.gate_of(origin, &self.state))
+            self.connections.pop_reply(origin, &self.cx, || self.dead_letters.gate_of(origin, &self.state))
         {
             let answers_get = matches!(effect, EffectKind::BasicGetOk { .. } | EffectKind::BasicGetEmpty);
             origin.emit(effect, out);
             start.into_iter().for_each(|consumer| self.consumers.start(consumer));
             if answers_get {
-                self.consumers.resume_after_gets(origin, &mut self.sessions);
+                self.consumers.resume_after_gets(origin, &mut self.connections);
             }
         }
     }

@@ -9,31 +9,31 @@ use understudy_record::{Index, QueueId};
 use crate::command::{ConnectionId, ConnectionInfo};
 use crate::effect::{AmqpError, EffectKind, Outputs};
 use crate::primary::Primary;
-use crate::primary::session::connection::Channel;
-use crate::primary::session::deliveries::Settlement;
-use crate::primary::session::origin::{ConsumerId, Origin};
-use crate::primary::session::reply::Reply;
-use crate::primary::session::requeue::RequeueReason;
+use crate::primary::connections::connection::Channel;
+use crate::primary::connections::deliveries::Settlement;
+use crate::primary::connections::origin::{ConsumerId, Origin};
+use crate::primary::connections::reply::Reply;
+use crate::primary::connections::requeue::RequeueReason;
 
 const CONNECTION_OPEN: MethodId = MethodId::new(10, 40);
 
 impl Primary {
     pub(crate) fn connection_opened(&mut self, id: ConnectionId, info: ConnectionInfo) -> Result<(), AmqpError> {
         self.check_placement(id, &info).map_err(|failure| failure.of(CONNECTION_OPEN))?;
-        let admitted = self.admission.admit(id, info, &mut self.sessions, &self.state, &self.cx);
+        let admitted = self.admission.admit(id, info, &mut self.connections, &self.state, &self.cx);
         self.activity.connections_opened += u64::from(admitted.is_ok() && !id.is_internal());
         admitted.map_err(|failure| failure.of(CONNECTION_OPEN))
     }
 
     pub(crate) fn connection_closed(&mut self, id: ConnectionId, reason: RequeueReason, out: &mut Outputs) {
         self.release_connection(id, reason, out);
-        self.activity.connections_closed += u64::from(self.sessions.get(id).is_some() && !id.is_internal());
-        self.sessions.remove(id);
+        self.activity.connections_closed += u64::from(self.connections.get(id).is_some() && !id.is_internal());
+        self.connections.remove(id);
     }
 
     /// For a connection that the broker has not ended. A gateway or a proxy closes it properly if its own client is gone.
     pub(crate) fn reason_at_end(&self, id: ConnectionId) -> RequeueReason {
-        match id.is_gateway() && self.sessions.get(id).is_some_and(|connection| !connection.is_closed_by_client) {
+        match id.is_gateway() && self.connections.get(id).is_some_and(|connection| !connection.is_closed_by_client) {
             true => RequeueReason::Interrupted,
             false => RequeueReason::ConsumerFailed,
         }
@@ -41,25 +41,27 @@ impl Primary {
 
     pub(crate) fn wind_down(&mut self, id: ConnectionId, out: &mut Outputs) -> bool {
         self.end_session_of(id, out);
-        let Some(connection) = self.sessions.get_mut(id) else { return false };
+        let Some(connection) = self.connections.get_mut(id) else { return false };
         connection.writable = false;
         match connection.channels().keys().next().copied() {
             Some(channel) => {
                 let reason = self.releases.reason_of(id).unwrap_or_else(|| self.reason_at_end(id));
                 self.close_channel(Origin { connection: id, channel }, reason, out);
             }
-            None => return self.sessions.pop_exclusive_queue(id).map(|queue| self.delete_queue(queue, out)).is_some(),
+            None => {
+                return self.connections.pop_exclusive_queue(id).map(|queue| self.delete_queue(queue, out)).is_some();
+            }
         }
         true
     }
 
     pub(crate) fn handle_writable(&mut self, id: ConnectionId, writable: bool) {
-        let Some(connection) = self.sessions.get_mut(id).filter(|it| !it.failed) else { return };
+        let Some(connection) = self.connections.get_mut(id).filter(|it| !it.failed) else { return };
         if !std::mem::replace(&mut connection.writable, writable) && writable {
             // All at once, because consumers without acknowledgements are not subject to the channel's limit.
             self.origins(id)
                 .into_iter()
-                .for_each(|origin| self.consumers.resume_channel(origin, true, &mut self.sessions));
+                .for_each(|origin| self.consumers.resume_channel(origin, true, &mut self.connections));
         }
     }
 
@@ -78,7 +80,7 @@ impl Primary {
             }
             return origin.emit(EffectKind::CloseConnection { error }, out);
         }
-        let failed = self.sessions.fail_channel(origin);
+        let failed = self.connections.fail_channel(origin);
         // First, so that no log has the channel's messages requeued while its session regards it as open.
         let is_logged = self.log_failure(origin, &error, out);
         self.release_channel(origin, failed, reason, out);
@@ -88,7 +90,7 @@ impl Primary {
     }
 
     pub(in crate::primary) fn close_channel(&mut self, origin: Origin, reason: RequeueReason, out: &mut Outputs) {
-        if let Some(channel) = self.sessions.remove_channel(origin) {
+        if let Some(channel) = self.connections.remove_channel(origin) {
             self.release_channel(origin, channel, reason, out);
         }
     }
@@ -102,7 +104,7 @@ impl Primary {
     ) -> Vec<(QueueId, Index)> {
         let mut withdrawn = Vec::new();
         for origin in self.origins(id) {
-            let Some(channel) = self.sessions.remove_channel(origin) else { continue };
+            let Some(channel) = self.connections.remove_channel(origin) else { continue };
             for (queue, index) in self.dismantle_channel(origin, channel, out).1 {
                 self.state.queue_mut(queue).into_iter().for_each(|queue| queue.take_back(index));
                 self.state.queue(queue).into_iter().for_each(|it| self.length_limits.keep_returned(it, &self.state));
@@ -125,7 +127,7 @@ impl Primary {
         self.end_session_of(id, out);
         self.close_channels(id, self.releases.reason_of(id).unwrap_or(reason), out);
         self.releases.forget(id);
-        while let Some(queue) = self.sessions.pop_exclusive_queue(id) {
+        while let Some(queue) = self.connections.pop_exclusive_queue(id) {
             self.delete_queue(queue, out);
         }
     }
@@ -147,7 +149,7 @@ impl Primary {
     }
 
     fn origins(&self, connection: ConnectionId) -> Vec<Origin> {
-        let channels = self.sessions.get(connection).into_iter().flat_map(|connection| connection.channels().keys());
+        let channels = self.connections.get(connection).into_iter().flat_map(|connection| connection.channels().keys());
         channels.map(|&channel| Origin { connection, channel }).collect()
     }
 
@@ -155,7 +157,7 @@ impl Primary {
     fn close_channels(&mut self, id: ConnectionId, reason: RequeueReason, out: &mut Outputs) {
         let origins = self.origins(id).into_iter();
         let channels: Vec<_> =
-            origins.filter_map(|origin| Some((origin, self.sessions.remove_channel(origin)?))).collect();
+            origins.filter_map(|origin| Some((origin, self.connections.remove_channel(origin)?))).collect();
         channels.into_iter().for_each(|(origin, channel)| self.release_channel(origin, channel, reason, out));
     }
 

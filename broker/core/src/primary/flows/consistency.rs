@@ -3,16 +3,16 @@
 use understudy_record::Index;
 
 use crate::primary::Primary;
-use crate::primary::session::connection::Channel;
-use crate::primary::session::reply::Reply;
+use crate::primary::connections::connection::Channel;
+use crate::primary::connections::reply::Reply;
 use crate::queue::Queue;
 
 impl Primary {
     pub(crate) fn assert_consistent(&self) {
         let Self { state, loads, consumers, .. } = self;
         state.assert_consistent(|id| loads.is_loading(id));
-        self.sessions.assert_consistent(state);
-        self.transactions.assert_consistent(&self.sessions);
+        self.connections.assert_consistent(state);
+        self.transactions.assert_consistent(&self.connections);
         consumers.assert_consistent(state);
         self.marks.assert_consistent(state);
         loads.assert_consistent(state, &self.cx);
@@ -26,7 +26,7 @@ impl Primary {
             assert!(state.queue(*id).is_some(), "a component keeps deleted queue {id}");
         }
 
-        let held = self.sessions.channels().filter_map(Channel::transaction).flat_map(|it| &it.published);
+        let held = self.connections.channels().filter_map(Channel::transaction).flat_map(|it| &it.published);
         let held = held.flat_map(|held| held.routed.message.parts.as_deref().unwrap_or_default());
         let copied =
             self.dead_letters.copied_parts().chain(self.moves.copied_parts()).chain(self.transfers.imported_parts());
@@ -36,13 +36,13 @@ impl Primary {
         assert_eq!(state.parts().unclaimed().collect::<Vec<_>>(), parts, "each unclaimed part has one owner");
 
         for (id, _) in state.session_table().iter() {
-            let connection = self.links.connection_of(id).and_then(|id| self.sessions.get(id));
+            let connection = self.sessions.connection_of(id).and_then(|id| self.connections.get(id));
             let is_running = connection
-                .is_some_and(|it| !it.is_detached && it.link.as_ref().is_some_and(|it| it.sequence.is_some()));
-            assert_ne!(is_running, self.links.has_deadline(id), "{id:?} must either run or have a deadline");
+                .is_some_and(|it| !it.is_detached && it.attachment.as_ref().is_some_and(|it| it.sequence.is_some()));
+            assert_ne!(is_running, self.sessions.has_deadline(id), "{id:?} must either run or have a deadline");
         }
         for queue in state.queues().values() {
-            let holds = self.links.count_holds(queue.id) + usize::from(state.vhost(queue.vhost).is_staged());
+            let holds = self.sessions.count_holds(queue.id) + usize::from(state.vhost(queue.vhost).is_staged());
             assert_eq!(queue.holds(), holds, "the holds of queue {}", queue.id);
             assert!(queue.is_held() || queue.has_whole_directory(), "the directory of stream {}", queue.id);
         }
@@ -64,7 +64,7 @@ impl Primary {
     fn assert_handed_out_have_owners(&self) {
         let mut owned = self.settlements.messages();
         owned += self.state.branches().iter().flat_map(|branch| self.withheld(branch)).count();
-        for channel in self.sessions.channels() {
+        for channel in self.connections.channels() {
             let held = channel.transaction().into_iter().flat_map(|it| &it.settled).map(|(_, unacked, _)| *unacked);
             owned += channel
                 .deliveries

@@ -4,9 +4,9 @@ use understudy_record::{Destination, Index, QueueId, Record, ShortStr, VhostId, 
 
 use crate::effect::{EffectKind, Outputs};
 use crate::primary::Primary;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::reply::{Answer, Reply};
 use crate::primary::consumers::dispatch::Subscription;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::reply::{Answer, Reply};
 use crate::queue::Queue;
 
 /// Queues deleted in one step at most. After a change of primary, all abandoned queues are due at the same moment.
@@ -29,7 +29,7 @@ impl Primary {
         let sources = self.state.vhost(vhost).sources_of(&Destination::Queue(id));
         let gate = self.state.write(Record::QueueDelete { queue: id }, out);
         let cancels = self.forget_queue(id, gate, out);
-        self.state.session_table().pulls_of(id).for_each(|session| self.links.cut_timeout(session, &self.cx));
+        self.state.session_table().pulls_of(id).for_each(|session| self.sessions.cut_timeout(session, &self.cx));
         self.write_auto_deletes(vhost, sources, out);
         cancels
     }
@@ -76,14 +76,15 @@ impl Primary {
         let mut cancels = Vec::new();
         self.activity.queues_deleted += 1;
         for Subscription { origin, tag, .. } in self.consumers.forget_queue(id) {
-            let Some(channel) = self.sessions.find_channel(origin) else { continue };
+            let Some(channel) = self.connections.find_channel(origin) else { continue };
             channel.consumers.remove(&tag);
-            if self.sessions.get(origin.connection).is_some_and(|connection| connection.info.consumer_cancel_notify) {
+            if self.connections.get(origin.connection).is_some_and(|connection| connection.info.consumer_cancel_notify)
+            {
                 cancels
                     .push((origin, Reply::after(gate, Answer::Known(EffectKind::BasicCancel { consumer_tag: tag }))));
             }
         }
-        self.sessions.forget_queue(id);
+        self.connections.forget_queue(id);
         self.settlements.take(id);
         self.marks.forget_queue(id);
         self.expiries.forget_queue(id);

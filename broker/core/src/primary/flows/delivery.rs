@@ -12,11 +12,11 @@ use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error;
 use crate::inspection::Handout;
 use crate::primary::Primary;
+use crate::primary::connections::deliveries::Unacked;
+use crate::primary::connections::origin::ConsumerId;
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::features::settlements::Fate;
 use crate::primary::flows::searching::{Found, Searched};
-use crate::primary::session::deliveries::Unacked;
-use crate::primary::session::origin::ConsumerId;
 
 /// A step of a search counts as this many delivered bytes.
 const BYTES_PER_SEARCH_STEP: u64 = 32;
@@ -49,7 +49,7 @@ impl Primary {
         self.end_overdue_pause();
         self.time_out_branches(out);
         self.write_settled(out);
-        self.direct_replies.deliver(&mut self.sessions, &self.cx, out);
+        self.direct_replies.deliver(&mut self.connections, &self.cx, out);
         self.fragments.wake_due(&mut self.consumers, &self.cx);
         self.pack_streams(out);
         if self.unacked_limits.is_review_due() {
@@ -58,7 +58,7 @@ impl Primary {
         self.run_queues(out);
         let more_to_remove = self.retention.remove_due(&mut self.state, &self.cx, out);
         self.loads.drop_searched(&self.consumers, &self.cx);
-        self.consumers.resume_channels(&mut self.sessions);
+        self.consumers.resume_channels(&mut self.connections);
         self.write_settled(out);
         self.expiries.expire(&mut self.state, &self.consumers, &mut self.dead_letters, &self.cx, out);
         let may_deliver = |id| {
@@ -66,7 +66,7 @@ impl Primary {
                 || (self.loads.is_loading(id) || self.marks.is_stalled(id)) && self.consumers.has_ready(id)
         };
         let detached_credit =
-            |id| if self.links.absent() > 0 { self.consumers.detached_credit(id, &self.sessions) } else { 0 };
+            |id| if self.sessions.absent() > 0 { self.consumers.detached_credit(id, &self.connections) } else { 0 };
         let more_to_drop = self.length_limits.drop_oldest(
             &mut self.state,
             may_deliver,
@@ -79,10 +79,10 @@ impl Primary {
         let more_letters = self.write_dead_letters(out);
         let more_unused = self.delete_unused(out);
         self.close_overdue_channels(out);
-        if let Some(wait) = self.long_waits.check(&self.sessions, &self.loads, &self.state, &self.cx) {
+        if let Some(wait) = self.long_waits.check(&self.connections, &self.loads, &self.state, &self.cx) {
             self.warnings.warn("slow request", &wait, &self.cx);
         }
-        self.consumers.end_drains(&self.state, &self.sessions, self.cx.committed, out);
+        self.consumers.end_drains(&self.state, &self.connections, self.cx.committed, out);
         self.renew_marks(out);
         self.report_progress(out);
         have_expired
@@ -120,7 +120,7 @@ impl Primary {
     /// Stops after the work of one full channel. The next check finds the others again.
     fn close_overdue_channels(&mut self, out: &mut Outputs) {
         let end: usize = self.state.work().units().saturating_add(MAX_UNACKED_PER_CHANNEL);
-        for (origin, timeout) in self.ack_timeouts.overdue(&mut self.sessions, &self.state, &self.cx) {
+        for (origin, timeout) in self.ack_timeouts.overdue(&mut self.connections, &self.state, &self.cx) {
             self.fail(origin, error::acknowledgement_timed_out(origin.channel, timeout).of(MethodId::NONE), out);
             if self.state.work().units() >= end {
                 break;
@@ -201,7 +201,7 @@ impl Primary {
             self.expire_next(id);
             return Ok(0);
         }
-        let (consumer, searches) = self.consumers.next_ready(id, &mut self.sessions).ok_or(TurnEnd::Idle)?;
+        let (consumer, searches) = self.consumers.next_ready(id, &mut self.connections).ok_or(TurnEnd::Idle)?;
         if searches {
             return self.run_searches(id, searched, out);
         }
@@ -209,7 +209,7 @@ impl Primary {
         if self.marks.gate(queue, index).is_none_or(|gate| gate > self.cx.committed) {
             return Err(TurnEnd::Unmarked);
         }
-        if self.consumers.is_pull(consumer) && !self.fragments.try_give(queue, &self.sessions, &self.cx) {
+        if self.consumers.is_pull(consumer) && !self.fragments.try_give(queue, &self.connections, &self.cx) {
             return Err(TurnEnd::Idle);
         }
         let bytes = entry.memory_bytes();
@@ -220,7 +220,7 @@ impl Primary {
     /// Sets searches aside until one makes progress, or an ordinary consumer is next.
     #[inline(never)]
     fn run_searches(&mut self, id: QueueId, searched: &mut Searched, out: &mut Outputs) -> Result<u32, TurnEnd> {
-        while let (consumer, true) = self.consumers.next_ready(id, &mut self.sessions).ok_or(TurnEnd::Idle)? {
+        while let (consumer, true) = self.consumers.next_ready(id, &mut self.connections).ok_or(TurnEnd::Idle)? {
             match self.search(id, consumer, searched, out) {
                 None => self.consumers.set_aside(consumer),
                 Some(Found::Progress(bytes)) => return Ok(bytes),
@@ -259,7 +259,7 @@ impl Primary {
             || origin.connection.is_translator();
         let delivery_count = if is_reported { delivery_count } else { 0 };
         self.state.hand_out(id, index);
-        let channel = self.sessions.channel(*origin);
+        let channel = self.connections.channel(*origin);
         let delivery_tag = match (no_ack, in_session) {
             (true, true) => channel.deliveries.add_unreported(id, index),
             (true, false) => {
@@ -289,6 +289,6 @@ impl Primary {
             self.load_committed(out);
             self.consumers.wake(id);
         }
-        self.marks.renew(&mut self.state, &mut self.consumers, &self.sessions, &self.cx, out);
+        self.marks.renew(&mut self.state, &mut self.consumers, &self.connections, &self.cx, out);
     }
 }

@@ -7,7 +7,7 @@ use crate::effect::Outputs;
 use crate::error::Failure;
 use crate::key_horizon::KeyHorizon;
 use crate::primary::Primary;
-use crate::primary::session::unacked_limits::Review;
+use crate::primary::connections::unacked_limits::Review;
 use crate::state::vhost::Vhost;
 
 /// Fewer expired keys take less memory than their exchange, and are not worth a record.
@@ -24,7 +24,7 @@ impl Primary {
 
     /// Other publishers must not use up the margin that workers need to drain a blocked virtual host.
     fn lacks_room(&self, id: ConnectionId) -> bool {
-        let Some(connection) = self.sessions.get(id).filter(|it| !it.failed) else { return false };
+        let Some(connection) = self.connections.get(id).filter(|it| !it.failed) else { return false };
         self.shares.is_full(connection.vhost, &self.cx)
             || self.shares.blocks().contains_key(&connection.vhost) && !(id.is_internal() || connection.is_worker())
     }
@@ -34,7 +34,7 @@ impl Primary {
     }
 
     pub(crate) fn mark_forwarder(&mut self, id: ConnectionId) {
-        self.sessions.get_mut(id).into_iter().for_each(|connection| connection.mark_forwarder());
+        self.connections.get_mut(id).into_iter().for_each(|connection| connection.mark_forwarder());
     }
 
     /// Call it after anything that may have added to the state.
@@ -49,7 +49,7 @@ impl Primary {
     #[inline]
     pub(crate) fn note_growth_by(&mut self, id: ConnectionId) {
         if self.shares.are_outdated(&self.state) {
-            self.shares.update(self.sessions.get(id).map(|it| it.vhost), &mut self.state, &self.cx);
+            self.shares.update(self.connections.get(id).map(|it| it.vhost), &mut self.state, &self.cx);
         }
     }
 
@@ -68,8 +68,8 @@ impl Primary {
     }
 
     pub(super) fn review_unacked(&mut self) {
-        let Review { raised, newly_exhausted } = self.unacked_limits.review(&mut self.sessions, &self.cx);
-        raised.into_iter().for_each(|origin| self.consumers.resume_channel(origin, true, &mut self.sessions));
+        let Review { raised, newly_exhausted } = self.unacked_limits.review(&mut self.connections, &self.cx);
+        raised.into_iter().for_each(|origin| self.consumers.resume_channel(origin, true, &mut self.connections));
         for vhost in newly_exhausted.into_iter().filter_map(|id| self.state.vhosts().get(id)) {
             let warning: &str = "too many unacknowledged messages, so deliveries to the channels that hold most are \
                                  paused; acknowledge messages, set a prefetch limit, or raise the memory limit";

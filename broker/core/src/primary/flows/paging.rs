@@ -4,9 +4,9 @@ use understudy_record::{Index, Message, QueueId};
 
 use crate::effect::{EffectKind, Outputs, PartLoad};
 use crate::primary::Primary;
+use crate::primary::connections::deliveries::Settlement;
+use crate::primary::connections::reply::Answer;
 use crate::primary::features::loads::LoadedGet;
-use crate::primary::session::deliveries::Settlement;
-use crate::primary::session::reply::Answer;
 
 impl Primary {
     pub(crate) fn evict(&mut self, stored: Index, budget: u64) -> bool {
@@ -58,7 +58,7 @@ impl Primary {
         gate: Index,
         out: &mut Outputs,
     ) {
-        let channel = self.sessions.find_channel(origin);
+        let channel = self.connections.find_channel(origin);
         let Some((reply, get)) = channel.and_then(|channel| channel.loading_reply(id, index)) else { return };
         reply.gate = reply.gate.max(gate);
         reply.answer = message.map_or(Answer::Known(EffectKind::BasicGetEmpty), |message| get.ok(message));

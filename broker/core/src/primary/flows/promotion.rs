@@ -22,7 +22,8 @@ impl Primary {
             self.remove_temporary_ttl(vhost, out);
         }
         self.inherit_sessions(out);
-        let exclusive = self.state.queues().values().filter(|it| it.spec.exclusive && !self.sessions.has_owner(it.id));
+        let exclusive =
+            self.state.queues().values().filter(|it| it.spec.exclusive && !self.connections.has_owner(it.id));
         let exclusive: BTreeSet<QueueId> = exclusive.map(|queue| queue.id).collect();
         exclusive.into_iter().for_each(|id| self.delete_queue(id, out));
         if self.state.has_new_writer() {
@@ -61,7 +62,7 @@ impl Primary {
     }
 
     pub(crate) fn restart_unused_timers(&mut self) {
-        self.links.restart_timers(&self.cx);
+        self.sessions.restart_timers(&self.cx);
         self.unused.restart_all(&self.state, &self.consumers, &self.cx);
     }
 

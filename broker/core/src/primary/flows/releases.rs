@@ -10,7 +10,7 @@ use crate::bounds::RELEASE_SLICE_WORK;
 use crate::command::ConnectionId;
 use crate::effect::Outputs;
 use crate::primary::Primary;
-use crate::primary::session::requeue::RequeueReason;
+use crate::primary::connections::requeue::RequeueReason;
 
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
@@ -40,7 +40,7 @@ impl Primary {
         out: &mut Outputs,
     ) -> bool {
         self.end_session_of(id, out);
-        let Some(connection) = self.sessions.get_mut(id) else { return false };
+        let Some(connection) = self.connections.get_mut(id) else { return false };
         connection.failed = true;
         let work: usize = self.releases.step_work + connection.release_work();
         if work <= RELEASE_SLICE_WORK {
@@ -74,7 +74,7 @@ impl Primary {
     /// Completes the deferred releases of a virtual host that is moved or deleted.
     pub(in crate::primary) fn complete_releases(&mut self, vhost: VhostId, out: &mut Outputs) {
         for (id, reason) in self.releases.deferred.clone() {
-            if self.sessions.get(id).is_some_and(|connection| connection.vhost == vhost) {
+            if self.connections.get(id).is_some_and(|connection| connection.vhost == vhost) {
                 self.complete_release(id, reason, out);
             }
         }
@@ -82,7 +82,7 @@ impl Primary {
 
     /// The caller of the core reports the end of a connection that still has a socket.
     fn complete_release(&mut self, id: ConnectionId, reason: RequeueReason, out: &mut Outputs) {
-        match self.sessions.get(id).is_some_and(|connection| connection.is_detached) {
+        match self.connections.get(id).is_some_and(|connection| connection.is_detached) {
             true => self.connection_closed(id, reason, out),
             false => self.release_connection(id, reason, out),
         }

@@ -7,8 +7,8 @@ use understudy_record::{Index, Message, QueueId};
 
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::primary::Primary;
+use crate::primary::connections::origin::ConsumerId;
 use crate::primary::consumers::dispatch::Subscription;
-use crate::primary::session::origin::ConsumerId;
 
 /// What the searches have done in one turn of a queue.
 #[derive(Default)]
@@ -114,7 +114,7 @@ impl Primary {
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, id.index, entry.delivery_count);
         let Subscription { origin, tag, in_session, .. } =
             self.consumers.note_delivered(browser, self.cx.time.steady)?;
-        let delivery_tag = self.sessions.channel(*origin).deliveries.add(None, self.cx.time.steady);
+        let delivery_tag = self.connections.channel(*origin).deliveries.add(None, self.cx.time.steady);
         if *in_session {
             origin.emit(EffectKind::Session(SessionEffect::Delivery { id, is_get: false }), out);
         }

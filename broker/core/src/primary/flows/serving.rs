@@ -8,9 +8,9 @@ use crate::command::{ConnectionId, ConnectionInfo};
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
+use crate::primary::connections::connection::Connection;
+use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::features::transfers::TEMPORARY_POLICY;
-use crate::primary::session::connection::Connection;
-use crate::primary::session::requeue::RequeueReason;
 
 impl Primary {
     /// Why the virtual host admits no connection at all, if it does not.
@@ -90,12 +90,12 @@ impl Primary {
     /// Restarts the timers of the virtual host's unused queues, and of its sessions without a connection.
     pub(in crate::primary) fn restart_timers_of(&mut self, vhost: VhostId) {
         self.state.vhost(vhost).queue_ids().collect::<Vec<_>>().into_iter().for_each(|id| self.note_use(id));
-        self.unconnected_sessions(vhost).into_iter().for_each(|session| self.links.restart_timer(session, &self.cx));
+        self.unconnected_sessions(vhost).into_iter().for_each(|session| self.sessions.restart_timer(session, &self.cx));
     }
 
     /// Oldest first. Leaves out those whose virtual host is unknown.
     pub(in crate::primary) fn unconnected_sessions(&self, vhost: VhostId) -> Vec<SessionId> {
-        self.links.unconnected().into_iter().filter(|session| self.vhost_of(*session) == Some(vhost)).collect()
+        self.sessions.unconnected().into_iter().filter(|session| self.vhost_of(*session) == Some(vhost)).collect()
     }
 
     /// The log does not name a session's virtual host, so this is `None` for one without a passport and without queues.
@@ -130,15 +130,15 @@ impl Primary {
         out: &mut Outputs,
     ) -> Vec<ConnectionId> {
         let mut ended: Vec<_> =
-            self.sessions.iter().filter(|(id, it)| !it.failed && ends(*id, it)).map(|(id, _)| id).collect();
+            self.connections.iter().filter(|(id, it)| !it.failed && ends(*id, it)).map(|(id, _)| id).collect();
         ended.sort_unstable();
         for id in &ended {
             if self.defer_release(*id, RequeueReason::Interrupted, out) {
                 continue;
             }
             self.release_connection(*id, RequeueReason::Interrupted, out);
-            if self.sessions.get(*id).is_some_and(|connection| connection.is_detached) {
-                self.sessions.remove(*id);
+            if self.connections.get(*id).is_some_and(|connection| connection.is_detached) {
+                self.connections.remove(*id);
             }
         }
         ended

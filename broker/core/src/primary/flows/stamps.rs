@@ -9,7 +9,7 @@ use understudy_record::{Outcome, OutcomeKind, SessionId, SessionKey, ShortStr, S
 use crate::command::ConnectionId;
 use crate::effect::{AmqpError, Outputs, SessionEffect};
 use crate::primary::Primary;
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::origin::Origin;
 
 /// Received outcomes that an idle session keeps. All sessions together then stay within the limit for the cluster.
 const MAX_RECEIVED_OUTCOMES: u64 = 4;
@@ -38,28 +38,28 @@ impl Primary {
 
     /// The key under which an attached session was opened. A move does not change it.
     pub(in crate::primary) fn native_key_of(&self, session: SessionId) -> Option<SessionKey> {
-        Some(self.sessions.get(self.links.connection_of(session)?)?.link.as_ref()?.native_key)
+        Some(self.connections.get(self.sessions.connection_of(session)?)?.attachment.as_ref()?.native_key)
     }
 
     /// Sends the session's new outcomes once they are committed.
     pub(in crate::primary) fn announce_outcomes(&mut self, id: ConnectionId) {
-        let Some(link) = self.sessions.link_mut(id) else { return };
-        let Some(stored) = self.state.session_table().get(link.session) else { return };
-        for (number, outcome) in stored.outcomes_after(link.announced) {
-            (link.announced, link.gate) = (number, self.state.last_index());
-            self.links.notify_after(
-                link.gate,
+        let Some(attachment) = self.connections.attachment_mut(id) else { return };
+        let Some(stored) = self.state.session_table().get(attachment.session) else { return };
+        for (number, outcome) in stored.outcomes_after(attachment.announced) {
+            (attachment.announced, attachment.gate) = (number, self.state.last_index());
+            self.sessions.notify_after(
+                attachment.gate,
                 id,
-                SessionEffect::Outcome { number: number + link.outcome_base, outcome: Box::new(outcome.clone()) },
+                SessionEffect::Outcome { number: number + attachment.outcome_base, outcome: Box::new(outcome.clone()) },
             );
         }
     }
 
     /// Outcomes that the client has received are dropped with the session's next stamp. This writes one if there are many.
     pub(in crate::primary) fn trim_outcomes(&mut self, origin: Origin, out: &mut Outputs) {
-        let Some(link) = self.sessions.link_mut(origin.connection) else { return };
-        let stored = self.state.session_table().get(link.session);
-        if stored.is_some_and(|stored| link.received >= stored.received + MAX_RECEIVED_OUTCOMES) {
+        let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return };
+        let stored = self.state.session_table().get(attachment.session);
+        if stored.is_some_and(|stored| attachment.received >= stored.received + MAX_RECEIVED_OUTCOMES) {
             self.arm_stamp_at(origin, 0, Vec::new);
             self.state.write_armed_stamp(out);
         }
@@ -71,12 +71,12 @@ impl Primary {
     /// Every publish is stamped by then, so the client refuses an `attach-ok` below its last committed one. Other commands are
     /// covered by *markers*: outcomes on channel 0, which the client counts and a resume must find in the log.
     pub(in crate::primary) fn mark_progress(&mut self, id: ConnectionId, out: &mut Outputs) {
-        let Some(link) = self.sessions.link_mut(id) else { return };
-        let needs_marker = std::mem::take(&mut link.has_commands) && link.marker_due <= self.cx.time.steady;
+        let Some(attachment) = self.connections.attachment_mut(id) else { return };
+        let needs_marker = std::mem::take(&mut attachment.has_commands) && attachment.marker_due <= self.cx.time.steady;
         if needs_marker {
-            link.marker_due = self.cx.time.steady + MARKER_INTERVAL;
+            attachment.marker_due = self.cx.time.steady + MARKER_INTERVAL;
         }
-        if std::mem::take(&mut link.has_unstamped_publish) || needs_marker {
+        if std::mem::take(&mut attachment.has_unstamped_publish) || needs_marker {
             let marker = || Vec::from_iter(needs_marker.then_some(OutcomeKind::Applied { count: 0 }));
             self.arm_stamp_at(Origin { connection: id, channel: ChannelId::CONNECTION }, 0, marker);
             self.state.write_armed_stamp(out);
@@ -89,12 +89,18 @@ impl Primary {
         if self.state.session_table().len() == 0 || origin.connection.is_pull() {
             return false;
         }
-        let Some(link) = self.sessions.link_mut(origin.connection) else { return false };
-        let Some(sequence) = link.sequence.map(|last| last + ahead) else { return false };
+        let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return false };
+        let Some(sequence) = attachment.sequence.map(|last| last + ahead) else { return false };
         let channel = origin.channel.0;
         let outcomes: Vec<_> = kinds().into_iter().map(|kind| Outcome { sequence, channel, kind }).collect();
-        link.has_outcomes |= !outcomes.is_empty();
-        self.state.arm_stamp(Stamp { session: link.session, sequence, commands: 1, received: link.received, outcomes });
+        attachment.has_outcomes |= !outcomes.is_empty();
+        self.state.arm_stamp(Stamp {
+            session: attachment.session,
+            sequence,
+            commands: 1,
+            received: attachment.received,
+            outcomes,
+        });
         true
     }
 }

@@ -12,9 +12,9 @@ use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error;
 use crate::inspection::Handout;
 use crate::primary::Primary;
+use crate::primary::connections::deliveries::{Settlement, Unacked};
+use crate::primary::connections::origin::ConsumerId;
 use crate::primary::consumers::dispatch::Subscription;
-use crate::primary::session::deliveries::{Settlement, Unacked};
-use crate::primary::session::origin::ConsumerId;
 use crate::queue::entry::message_bytes;
 use crate::routing::bcc_storage;
 
@@ -63,7 +63,7 @@ impl Primary {
     #[inline(never)]
     pub(super) fn run_readers(&mut self, id: QueueId, searched: &mut Searched, out: &mut Outputs) -> Option<u32> {
         loop {
-            let (consumer, _) = self.consumers.next_ready(id, &mut self.sessions)?;
+            let (consumer, _) = self.consumers.next_ready(id, &mut self.connections)?;
             searched.steps += 1;
             match self.read(id, consumer, searched, out) {
                 None => self.consumers.set_aside(consumer),
@@ -139,7 +139,7 @@ impl Primary {
         self.state.queue(queue)?.traffic.note_handout(Handout::Deliver, false);
         self.traffic.note_handout(Handout::Deliver, false);
         let is_named = self.offsets.note_delivered(consumer, offset);
-        let (channel, index) = (self.sessions.channel(origin), index_of_offset(offset, is_named));
+        let (channel, index) = (self.connections.channel(origin), index_of_offset(offset, is_named));
         channel.prefetch.note_delivered(consumer);
         let delivery_tag =
             channel.deliveries.add(Some(Unacked { queue, index, consumer: Some(consumer) }), self.cx.time.steady);

@@ -14,8 +14,8 @@ use crate::command::ConnectionId;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
-use crate::primary::session::deliveries::Unacked;
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::deliveries::Unacked;
+use crate::primary::connections::origin::Origin;
 use crate::queue::Queue;
 
 impl Primary {
@@ -26,14 +26,18 @@ impl Primary {
         id: QueueId,
         out: &mut Outputs,
     ) -> Result<bool, Failure> {
-        let Some(session) = self.sessions.link_mut(origin.connection).map(|link| link.session) else {
+        let Some(session) = self.connections.attachment_mut(origin.connection).map(|attachment| attachment.session)
+        else {
             self.untrack(id, out);
             return Ok(false);
         };
         if self.state.session_table().get(session).is_some_and(|stored| !stored.queues.contains(&id)) {
             self.check_session_queues(origin)?;
             let record = self.state.write(Record::Session(SessionChange::Use { session, queue: id }), out);
-            self.sessions.link_mut(origin.connection).into_iter().for_each(|link| link.gate = record);
+            self.connections
+                .attachment_mut(origin.connection)
+                .into_iter()
+                .for_each(|attachment| attachment.gate = record);
             self.track(id, out);
         }
         Ok(true)
@@ -41,8 +45,10 @@ impl Primary {
 
     /// Fails if the channel's session may not use one more queue.
     pub(in crate::primary) fn check_session_queues(&mut self, origin: Origin) -> Result<(), Failure> {
-        let stored =
-            self.sessions.link_mut(origin.connection).and_then(|link| self.state.session_table().get(link.session));
+        let stored = self
+            .connections
+            .attachment_mut(origin.connection)
+            .and_then(|attachment| self.state.session_table().get(attachment.session));
         match stored.is_some_and(|stored| stored.queues.len() >= MAX_SESSION_QUEUES) {
             true => Err(error::too_many_session_queues(MAX_SESSION_QUEUES)),
             false => Ok(()),
@@ -76,7 +82,7 @@ impl Primary {
         // A consumer with room may have had deliveries on their way.
         let has_returned = queue.has_inherited()
             || queue.entries_from(Index(0)).next().is_some_and(is_flagged)
-            || self.consumers.client_credit(id, &self.sessions).is_some_and(|credit| credit > 0);
+            || self.consumers.client_credit(id, &self.connections).is_some_and(|credit| credit > 0);
         self.length_limits.review_excess(queue, has_returned);
     }
 
@@ -93,7 +99,7 @@ impl Primary {
         let queues = table.get(session).into_iter().flat_map(|stored| &stored.queues);
         let settled = queues.filter(|id| self.dead_letters.of(**id).is_none());
         let mut above: BTreeMap<_, _> = settled.filter_map(|id| Some((*id, table.tracked_above(*id)?))).collect();
-        for channel in self.sessions.get(connection).into_iter().flat_map(|it| it.channels().values()) {
+        for channel in self.connections.get(connection).into_iter().flat_map(|it| it.channels().values()) {
             let uncommitted = channel.transaction().into_iter().flat_map(|it| &it.settled).map(|(_, held, _)| *held);
             for Unacked { queue, index, .. } in channel.deliveries.iter().chain(uncommitted) {
                 above.entry(queue).and_modify(|above| *above = index.max(*above));

@@ -7,8 +7,8 @@ use understudy_record::{Index, QueueId, Record, Rejection, SeenKey, Settled};
 use crate::bounds::MAX_MESSAGES_PER_RECORD;
 use crate::effect::Outputs;
 use crate::primary::Primary;
-use crate::primary::session::deliveries::Settlement;
-use crate::primary::session::requeue::RequeueReason;
+use crate::primary::connections::deliveries::Settlement;
+use crate::primary::connections::requeue::RequeueReason;
 use crate::routing::batch::RoutedMessage;
 use crate::routing::delay::adjust_delay;
 

@@ -9,9 +9,9 @@ use crate::arguments;
 use crate::effect::Outputs;
 use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
+use crate::primary::connections::connection::Channel;
+use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
-use crate::primary::session::connection::Channel;
-use crate::primary::session::origin::{Caller, Origin};
 use crate::routing::consistent_hash::parse_weight;
 use crate::routing::delay::routing_kind;
 use crate::routing::headers::HeaderMatch;
@@ -97,7 +97,7 @@ impl Primary {
         mut request: BindRequest,
         out: &mut Outputs,
     ) -> Result<Index, Failure> {
-        let queue = request.resolve(self.sessions.channel(caller.origin), queue)?;
+        let queue = request.resolve(self.connections.channel(caller.origin), queue)?;
         self.ensure_bridge(caller.vhost, &queue, &request, out)?;
         let binding = self.queue_binding(caller.vhost, Some(caller.origin), &queue, &request)?;
         let subscriber = Self::announced_to(&binding);
@@ -117,7 +117,7 @@ impl Primary {
         mut request: BindRequest,
         out: &mut Outputs,
     ) -> Result<Index, Failure> {
-        let queue = request.resolve(self.sessions.channel(caller.origin), queue)?;
+        let queue = request.resolve(self.connections.channel(caller.origin), queue)?;
         let destination = self.state.queue_named(caller.vhost, &queue).map(|queue| Destination::Queue(queue.id));
         self.unbind(caller, destination, request, out)
     }

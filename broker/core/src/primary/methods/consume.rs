@@ -14,13 +14,13 @@ use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error::{self, Failure};
 use crate::inspection::Handout;
 use crate::primary::Primary;
+use crate::primary::connections::deliveries::{Settlement, Unacked};
+use crate::primary::connections::origin::{Caller, ConsumerId, Origin};
+use crate::primary::connections::reply::{Answer, Get, Reply};
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::consumers::search::Search;
 use crate::primary::methods::lookup::amqp_count;
 use crate::primary::methods::spread::ELSEWHERE;
-use crate::primary::session::deliveries::{Settlement, Unacked};
-use crate::primary::session::origin::{Caller, ConsumerId, Origin};
-use crate::primary::session::reply::{Answer, Get, Reply};
 
 #[derive(Debug)]
 pub(crate) struct ConsumeRequest {
@@ -41,7 +41,7 @@ impl Primary {
     ) -> Result<(), Failure> {
         let (origin, no_wait) = (caller.origin, request.no_wait);
         self.check_new_consumer(origin, &request)?;
-        let session = self.sessions.link_mut(origin.connection).map(|link| link.session);
+        let session = self.connections.attachment_mut(origin.connection).map(|attachment| attachment.session);
         if is_pseudo_queue(&request.queue) {
             self.check_reply_consumer(origin, &request)?;
             request = match session {
@@ -53,7 +53,7 @@ impl Primary {
                 }
             };
         }
-        let prefetch = self.sessions.channel(origin).prefetch.per_consumer();
+        let prefetch = self.connections.channel(origin).prefetch.per_consumer();
         let (consumer, declared) = self.subscribe(caller, request, prefetch, None, out)?;
         if let Some((queue, ticket)) = self.consumers.ticket(consumer).filter(|_| session.is_some()) {
             let id = DeliveryId { queue, index: Index(ticket.encode()), requeues: 0 };
@@ -79,7 +79,7 @@ impl Primary {
         origin: Origin,
         request: &ConsumeRequest,
     ) -> Result<(), Failure> {
-        let channel = self.sessions.channel(origin);
+        let channel = self.connections.channel(origin);
         if !is_pseudo_queue(&request.queue) && channel.consumers.len() >= MAX_CONSUMERS_PER_CHANNEL {
             return Err(error::too_many_consumers(MAX_CONSUMERS_PER_CHANNEL));
         }
@@ -99,7 +99,7 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(ConsumerId, Index), Failure> {
         let ConsumeRequest { queue, tag, no_ack, exclusive, arguments, .. } = request;
-        let name = self.sessions.channel(origin).resolve(queue)?;
+        let name = self.connections.channel(origin).resolve(queue)?;
         let (queue, vhost_name) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
         self.check_spread_consumer(queue, exclusive)?;
         let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
@@ -140,7 +140,7 @@ impl Primary {
             true => (self.consumers.add_browser(spec), false),
             false => self.consumers.add(spec, ticket, &queue.rules),
         };
-        self.sessions.channel(origin).consumers.insert(tag, consumer);
+        self.connections.channel(origin).consumers.insert(tag, consumer);
         if let Some(credit) = credit {
             self.consumers.set_credit(consumer, credit, self.state.last_index());
         }
@@ -179,7 +179,7 @@ impl Primary {
         if self.direct_replies.tag(origin) == Some(tag) {
             self.direct_replies.remove(origin);
         }
-        let queue = self.sessions.channel(origin).consumers.remove(tag).and_then(|id| self.remove_consumer(id));
+        let queue = self.connections.channel(origin).consumers.remove(tag).and_then(|id| self.remove_consumer(id));
         if queue.and_then(|id| self.state.queue(id)).is_some_and(|queue| queue.is_stream()) {
             // After the reply, a session could no longer repeat the reader's acknowledgements.
             self.offsets.write(&mut self.state, out);
@@ -207,7 +207,7 @@ impl Primary {
         }
         let in_session = self.note_taker(origin, id, out)?;
         self.expire_head(id, usize::MAX);
-        let channel = self.sessions.channel(origin);
+        let channel = self.connections.channel(origin);
         let Some(queue) = self.state.queue(id) else { return Ok(()) };
         let is_full = if no_ack { channel.deliveries.has_too_many_unreported() } else { channel.is_full() };
         let Some((index, entry)) = queue.peek().filter(|_| !is_full && !self.state.is_paused(id)) else {

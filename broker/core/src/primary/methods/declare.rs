@@ -14,14 +14,14 @@ use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
+use crate::primary::connections::access::{Kind, Need, delay_target};
+use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::features::unused::SERVER_NAMED;
 use crate::primary::methods::deduplication::deduplicates;
 use crate::primary::methods::equivalence::{assert_same_exchange, assert_same_queue};
 use crate::primary::methods::exchange_types::check_exchange_type;
 use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default_exchange};
 use crate::primary::methods::selective::{replication, replication_of_exclusive};
-use crate::primary::session::access::{Kind, Need, delay_target};
-use crate::primary::session::origin::{Caller, Origin};
 use crate::routing::delay::routing_kind;
 use crate::unenforced::exchange_arguments_without_effect;
 
@@ -153,7 +153,7 @@ impl Primary {
         let message_count: u32 = amqp_count(queue.available());
         let consumer_count: u32 =
             if asks_type && queue.is_stream() { u32::MAX } else { amqp_count(self.consumers.count(id)) };
-        self.sessions.channel(origin).last_queue = queue.spec.name.clone();
+        self.connections.channel(origin).last_queue = queue.spec.name.clone();
         Ok((gate, EffectKind::QueueDeclareOk { name: queue.spec.name.clone(), message_count, consumer_count }))
     }
 
@@ -180,7 +180,8 @@ impl Primary {
         let object = error::queue(here.name(), &name);
         let replicate =
             replication(&self.cx, &table, self.state.policies_for(vhost, Target::of_queue(&table), &name), &object)?;
-        let in_session = by.and_then(|by| self.sessions.get(by.connection)).is_some_and(|it| it.link.is_some());
+        let in_session =
+            by.and_then(|by| self.connections.get(by.connection)).is_some_and(|it| it.attachment.is_some());
         let replicate = if exclusive && !in_session { replication_of_exclusive(&self.cx) } else { replicate };
         let replicate = self.spread_replication(vhost, replicate, &table)?;
         let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
@@ -208,7 +209,7 @@ impl Primary {
         no_wait: bool,
         out: &mut Outputs,
     ) -> Result<(), Failure> {
-        let name = self.sessions.channel(origin).resolve(name)?;
+        let name = self.connections.channel(origin).resolve(name)?;
         let (mut message_count, mut cancels) = (0, Vec::new());
         if self.state.queue_named(vhost, &name).is_some() {
             let id = self.unlocked_queue(vhost, &name, Some(origin))?.id;
@@ -262,7 +263,7 @@ impl Primary {
         let id = QueueId(self.state.write(Record::QueueDeclare(spec).within(vhost), out));
         self.state.queue(id).into_iter().for_each(|queue| self.warnings.check_new_queue(queue, object, &self.cx));
         if let Some(owner) = owner {
-            self.sessions.set_owner(id, owner.connection);
+            self.connections.set_owner(id, owner.connection);
             self.track(id, out);
         }
         if self.state.vhost(vhost).is_spread() {
@@ -313,7 +314,7 @@ impl Primary {
         kind: Kind,
         name: &ShortStr,
     ) -> Result<(), Failure> {
-        self.sessions.get_mut(origin.connection).map_or(Ok(()), |it| it.check_name(&self.state, need, kind, name))
+        self.connections.get_mut(origin.connection).map_or(Ok(()), |it| it.check_name(&self.state, need, kind, name))
     }
 }
 

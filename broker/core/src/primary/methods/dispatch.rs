@@ -8,25 +8,25 @@ use crate::command::{Command, Restore, SessionCommand};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, method_id};
 use crate::primary::Primary;
+use crate::primary::connections::admission::check_channel_limit;
+use crate::primary::connections::deliveries::Settlement;
+use crate::primary::connections::origin::{Caller, Origin};
+use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::methods::binding::BindRequest;
 use crate::primary::methods::consume::ConsumeRequest;
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
 use crate::primary::methods::extensions::attaches_link;
 use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
-use crate::primary::session::admission::check_channel_limit;
-use crate::primary::session::deliveries::Settlement;
-use crate::primary::session::origin::{Caller, Origin};
-use crate::primary::session::requeue::RequeueReason;
 
 impl Primary {
     pub(in crate::primary) fn execute(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
-        let Some(connection) = self.sessions.get_mut(origin.connection).filter(|it| !it.failed) else { return };
+        let Some(connection) = self.connections.get_mut(origin.connection).filter(|it| !it.failed) else { return };
         let (caller, method) = (Caller { origin, vhost: connection.vhost }, method_id(&command));
         match command {
-            Command::ChannelOpen => match check_channel_limit(origin.connection, &self.sessions, &self.state) {
+            Command::ChannelOpen => match check_channel_limit(origin.connection, &self.connections, &self.state) {
                 Ok(()) => {
                     self.activity.channels_opened += u64::from(!origin.connection.is_internal());
-                    if let Some(connection) = self.sessions.get_mut(origin.connection) {
+                    if let Some(connection) = self.connections.get_mut(origin.connection) {
                         connection.open_channel(origin.channel, self.unacked_limits.limit_of(connection, &self.cx));
                     }
                 }
@@ -74,8 +74,8 @@ impl Primary {
 
     /// The queue that the command names. `None` if [`Self::execute`] will refuse or ignore the command.
     fn permitted_queue(&mut self, origin: Origin, command: &Command, name: &ShortStr) -> Option<QueueId> {
-        let connection = self.sessions.get_mut(origin.connection).filter(|connection| !connection.failed)?;
-        connection.link.as_ref().map_or(Some(0), |link| link.sequence)?;
+        let connection = self.connections.get_mut(origin.connection).filter(|connection| !connection.failed)?;
+        connection.attachment.as_ref().map_or(Some(0), |attachment| attachment.sequence)?;
         connection.check_command(&self.state, origin.channel, command)?.ok()?;
         let caller = Caller { origin, vhost: connection.vhost };
         self.check_spread(caller, command).ok()?;
@@ -134,7 +134,7 @@ impl Primary {
                 (self.unbind_queue(caller, queue, request, out)?, false, EffectKind::QueueUnbindOk)
             }
             Command::QueuePurge { queue, no_wait } => {
-                self.sessions.channel(origin).purged_ahead += self.removed_by_group(origin).unwrap_or(0) as usize;
+                self.connections.channel(origin).purged_ahead += self.removed_by_group(origin).unwrap_or(0) as usize;
                 let message_count = self.purge(caller, queue, out)?;
                 (self.state.last_index(), no_wait, EffectKind::QueuePurgeOk { message_count })
             }
@@ -142,8 +142,8 @@ impl Primary {
                 return self.delete_queue_by_name(caller, queue, if_unused, if_empty, no_wait, out);
             }
             Command::BasicQos { prefetch_size: 0, prefetch_count, global } => {
-                self.sessions.channel(origin).prefetch.set(prefetch_count, global);
-                self.consumers.resume_channel(origin, false, &mut self.sessions);
+                self.connections.channel(origin).prefetch.set(prefetch_count, global);
+                self.consumers.resume_channel(origin, false, &mut self.connections);
                 (Index(0), false, EffectKind::BasicQosOk)
             }
             Command::BasicQos { prefetch_size, .. } => {
@@ -161,10 +161,10 @@ impl Primary {
             }
             Command::PublishBegin(head) => {
                 self.check_publish(caller, &head)?;
-                return self.uploads.begin(origin, head.body, &self.sessions, &mut self.state, out);
+                return self.uploads.begin(origin, head.body, &self.connections, &mut self.state, out);
             }
             Command::PublishPart { body } => {
-                return self.uploads.add(origin, body, &self.sessions, &mut self.state, out);
+                return self.uploads.add(origin, body, &self.connections, &mut self.state, out);
             }
             Command::BasicPublish(publish) => return self.publish(caller, publish, out),
             Command::BasicGet { queue, no_ack } => return self.get(caller, queue, no_ack, out),
@@ -183,7 +183,7 @@ impl Primary {
                 (Index(0), false, EffectKind::BasicRecoverOk)
             }
             Command::ConfirmSelect { no_wait } => {
-                self.sessions.channel(origin).select_confirms()?;
+                self.connections.channel(origin).select_confirms()?;
                 (Index(0), no_wait, EffectKind::ConfirmSelectOk)
             }
             Command::Session(SessionCommand::Requeue { tags }) => {

@@ -12,11 +12,11 @@ use crate::command::{Command, is_reply_queue};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, not_allowed};
 use crate::primary::Primary;
+use crate::primary::connections::access::{Kind, Need};
+use crate::primary::connections::deliveries::Settlement;
+use crate::primary::connections::origin::{Caller, Origin};
+use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::methods::lookup::exchange_named;
-use crate::primary::session::access::{Kind, Need};
-use crate::primary::session::deliveries::Settlement;
-use crate::primary::session::origin::{Caller, Origin};
-use crate::primary::session::requeue::RequeueReason;
 
 /// Bounds the answer to [`Extension::FindBindings`].
 const MAX_LISTED_ARGUMENT_BYTES: usize = 64 << 10;
@@ -27,7 +27,7 @@ impl Primary {
         let (gate, answer) = match arguments::decode(encoded).as_ref().and_then(Extension::decode) {
             Some(Extension::Credit { consumer_tag, credit }) => {
                 // The consumer's queue may just have been deleted.
-                if let Some(id) = self.sessions.channel(origin).consumers.get(&consumer_tag) {
+                if let Some(id) = self.connections.channel(origin).consumers.get(&consumer_tag) {
                     self.consumers.set_credit(*id, credit, self.state.last_index());
                     if credit.drain().is_some()
                         && self.state.vhost(caller.vhost).is_spread()
@@ -76,7 +76,7 @@ impl Primary {
     fn find_target(&mut self, caller: Caller, exchange: &ShortStr, key: Option<ShortStr>) -> Result<Answer, Failure> {
         let Caller { origin, vhost } = caller;
         self.check_name(origin, Need::Write, Kind::Exchange, exchange)?;
-        if let Some((key, connection)) = key.as_ref().zip(self.sessions.get_mut(origin.connection)) {
+        if let Some((key, connection)) = key.as_ref().zip(self.connections.get_mut(origin.connection)) {
             connection.check_topic_write(&self.state, exchange, key)?;
         }
         let exists = match exchange_named(&self.state, vhost, exchange) {
@@ -101,7 +101,7 @@ impl Primary {
         self.check_name(origin, Need::Read, Kind::Queue, &queue)?;
         let exists = exchange_named(&self.state, vhost, &exchange).is_ok();
         let bind = Command::QueueBind { queue, exchange, routing_key, no_wait: false, arguments: Bytes::new() };
-        let connection = self.sessions.get_mut(origin.connection);
+        let connection = self.connections.get_mut(origin.connection);
         connection.and_then(|it| it.check_command(&self.state, origin.channel, &bind)).transpose()?;
         Ok(if exists { Answer::Found { wall_ms: self.cx.time.wall_ms } } else { Answer::Missing })
     }

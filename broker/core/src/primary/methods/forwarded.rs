@@ -12,7 +12,7 @@ use understudy_record::QueueId;
 
 use crate::policy::keys::FEDERATION;
 use crate::primary::Primary;
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::origin::Origin;
 use crate::queue::Queue;
 
 impl Primary {

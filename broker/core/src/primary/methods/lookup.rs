@@ -4,7 +4,7 @@ use understudy_record::{QueueId, ShortStr, VhostId};
 
 use crate::error::{self, Failure};
 use crate::primary::Primary;
-use crate::primary::session::origin::{Caller, Origin};
+use crate::primary::connections::origin::{Caller, Origin};
 use crate::queue::Queue;
 use crate::routing::exchange::Exchange;
 use crate::state::State;
@@ -12,7 +12,7 @@ use crate::state::State;
 impl Primary {
     /// The queue that a command names, if the caller may use it. An empty name is the channel's last declared queue.
     pub(super) fn resolve_queue(&mut self, caller: Caller, name: ShortStr) -> Result<QueueId, Failure> {
-        let name = self.sessions.channel(caller.origin).resolve(name)?;
+        let name = self.connections.channel(caller.origin).resolve(name)?;
         Ok(self.unlocked_queue(caller.vhost, &name, Some(caller.origin))?.id)
     }
 

@@ -15,14 +15,14 @@ use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
+use crate::primary::connections::admission::stored_user;
+use crate::primary::connections::confirms::ConfirmGate;
+use crate::primary::connections::connection::HeldPublish;
+use crate::primary::connections::origin::Caller;
 use crate::primary::features::letter::mark_client_deaths;
 use crate::primary::features::streams::batch::can_batch;
 use crate::primary::methods::lookup::exchange_named;
 use crate::primary::methods::selective::{is_transient, is_unreplicated, requested_replication};
-use crate::primary::session::admission::stored_user;
-use crate::primary::session::confirms::ConfirmGate;
-use crate::primary::session::connection::HeldPublish;
-use crate::primary::session::origin::Caller;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
 use crate::routing::bcc_storage;
 use crate::routing::cc_bcc;
@@ -82,10 +82,10 @@ impl Primary {
         let persistent = Properties::from_raw(properties.clone()).is_persistent();
         let mut message =
             Message { exchange, routing_key, properties: stored.unwrap_or(properties), persistent, parts, body };
-        if self.transactions.are_in_use() && self.sessions.channel(origin).transaction().is_some() {
+        if self.transactions.are_in_use() && self.connections.channel(origin).transaction().is_some() {
             let (parts, reroute_with) =
                 (message.parts.clone(), (is_duplicate || !seen.is_empty()).then_some(more_keys));
-            let added = self.sessions.channel(origin).add_rerouting(if reroute_with.is_some() { steps } else { 0 });
+            let added = self.connections.channel(origin).add_rerouting(if reroute_with.is_some() { steps } else { 0 });
             added.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
             self.state.attached_mut().note_unlogged(&message);
             let held = HeldPublish {
@@ -94,7 +94,7 @@ impl Primary {
                 immediate,
                 reroute_with,
             };
-            let result = self.transactions.hold_publish(self.sessions.channel(origin), vhost, held, &self.cx);
+            let result = self.transactions.hold_publish(self.connections.channel(origin), vhost, held, &self.cx);
             return result.inspect_err(|_| self.state.write_discard(parts.as_ref(), out));
         }
         let is_unrouted = targets.is_empty();
@@ -126,7 +126,7 @@ impl Primary {
             self.state.attached_mut().note_unlogged(&message);
             self.publish_refused(message, targets, &full, out);
             self.state.write_armed_stamp(out);
-            self.sessions.nack_now(origin, out);
+            self.connections.nack_now(origin, out);
         } else if !targets.is_empty() {
             if !is_broken(Variant::NoStamps) {
                 self.arm_stamp(origin, Vec::new);
@@ -139,7 +139,7 @@ impl Primary {
                 true => self.write_unreplicated(routed, out),
                 false => self.write_publish(routed, out),
             };
-            self.sessions.confirm_after(origin, ConfirmGate { index, from_memory });
+            self.connections.confirm_after(origin, ConfirmGate { index, from_memory });
         } else {
             self.state.attached_mut().note_unlogged(&message);
             let is_from_link = origin.connection.is_link();
@@ -160,8 +160,8 @@ impl Primary {
             // Dropping a message can be repeated, but a return or a direct reply cannot.
             let in_session =
                 reaches_client && self.arm_stamp(origin, || Vec::from_iter(code.map(|code| return_outcome(0, code))));
-            self.sessions
-                .link_mut(origin.connection)
+            self.connections
+                .attachment_mut(origin.connection)
                 .into_iter()
                 .for_each(|it| it.has_unstamped_publish |= !in_session);
             self.drop_unrouted(message, code.filter(|_| !in_session), out)
@@ -171,7 +171,7 @@ impl Primary {
             self.state.write_armed_stamp(out);
             // The confirm waits while a failover could undo the reason for dropping: the topology, or a duplicate's original.
             // Rule 5: a successor may also have a queue for the message already.
-            let needs_barrier = !reaches_client && self.sessions.channel(origin).is_confirming();
+            let needs_barrier = !reaches_client && self.connections.channel(origin).is_confirming();
             let index = if needs_barrier && !ExtraVariant::ConfirmDropAtOnce.is_enabled() {
                 self.state.write_barrier(out)
             } else if is_duplicate || remembered {
@@ -180,8 +180,8 @@ impl Primary {
                 self.state.topology_index()
             };
             match index > self.cx.confirmable {
-                true => self.sessions.confirm_after(origin, ConfirmGate { index, from_memory: false }),
-                false => self.sessions.confirm_now(origin, out),
+                true => self.connections.confirm_after(origin, ConfirmGate { index, from_memory: false }),
+                false => self.connections.confirm_now(origin, out),
             }
         }
         Ok(())
@@ -201,7 +201,7 @@ impl Primary {
     /// Whether the queue's consumers have room for one more message than are ready or `promised` to them.
     pub(super) fn can_deliver_now(&self, id: QueueId, promised: usize) -> bool {
         let ahead = self.state.queue(id).filter(|queue| !queue.is_stream()).map_or(0, |queue| queue.ready() + promised);
-        self.consumers.client_credit(id, &self.sessions).is_some_and(|credit| credit > ahead)
+        self.consumers.client_credit(id, &self.connections).is_some_and(|credit| credit > ahead)
             && !self.state.is_paused(id)
     }
 
@@ -211,7 +211,7 @@ impl Primary {
         }
         let properties = Properties::from_raw(publish.properties.clone());
         if let Some(claimed) = properties.user_id()
-            && let Some(connection) = self.sessions.get(caller.origin.connection)
+            && let Some(connection) = self.connections.get(caller.origin.connection)
         {
             check_user_id(&claimed, &connection.info, &self.state)?;
         }

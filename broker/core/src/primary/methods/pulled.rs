@@ -10,8 +10,8 @@ use crate::command::Publish;
 use crate::effect::Outputs;
 use crate::error::Failure;
 use crate::primary::Primary;
-use crate::primary::session::confirms::ConfirmGate;
-use crate::primary::session::origin::Caller;
+use crate::primary::connections::confirms::ConfirmGate;
+use crate::primary::connections::origin::Caller;
 use crate::routing::batch::RoutedMessage;
 use crate::routing::cc_bcc;
 
@@ -28,7 +28,8 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(), Failure> {
         let (origin, parts) = (caller.origin, self.uploads.take(caller.origin));
-        let delivery = self.sessions.link_mut(origin.connection).and_then(|link| link.next_receipt.take());
+        let delivery =
+            self.connections.attachment_mut(origin.connection).and_then(|attachment| attachment.next_receipt.take());
         let id = self.resolve_queue(caller, ShortStr::EMPTY);
         let id = id.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
         let Publish { exchange, routing_key, mandatory: is_redelivered, properties, body, .. } = publish;
@@ -43,19 +44,19 @@ impl Primary {
         let receives = self.state.vhost(caller.vhost).role() == Some(&VhostRole::Spread);
         if !receives || self.state.queue(id).is_none_or(|queue| queue.overflows(1, message.body_bytes())) {
             self.state.write_discard(message.parts.as_ref(), out);
-            self.sessions.nack_now(origin, out);
+            self.connections.nack_now(origin, out);
             return Ok(());
         }
         // The receipt takes force with the message's record, so every log has both or neither.
-        if let Some((link, delivery)) = self.sessions.link_mut(origin.connection).zip(delivery) {
-            self.state.arm_stamp(link.receipt_stamp(delivery));
+        if let Some((attachment, delivery)) = self.connections.attachment_mut(origin.connection).zip(delivery) {
+            self.state.arm_stamp(attachment.receipt_stamp(delivery));
         }
         let index = self.write_publish(RoutedMessage { message, targets: vec![id], seen: Vec::new() }, out);
         for _ in 0..if is_redelivered { requeues(&sent) } else { 0 } {
             self.state.write_requeue(id, vec![index], out);
         }
         self.fragments.note_pulled(id, &self.cx);
-        self.sessions.confirm_after(origin, ConfirmGate { index: self.state.last_index(), from_memory: false });
+        self.connections.confirm_after(origin, ConfirmGate { index: self.state.last_index(), from_memory: false });
         Ok(())
     }
 }

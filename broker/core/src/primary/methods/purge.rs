@@ -6,8 +6,8 @@ use crate::bounds::{MAX_MESSAGES_PER_RECORD, MESSAGES_PER_SLICE};
 use crate::effect::Outputs;
 use crate::error::Failure;
 use crate::primary::Primary;
+use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::methods::lookup::amqp_count;
-use crate::primary::session::origin::{Caller, Origin};
 use crate::queue::Queue;
 use crate::spread::SpreadObject;
 
@@ -19,7 +19,7 @@ impl Primary {
         self.refuse_stream(id, "queue.purge")?;
         self.write_settled_of(id, out);
         let Some(queue) = self.state.queue(id) else { return Ok(0) };
-        let purged = std::mem::take(&mut self.sessions.channel(caller.origin).purged_ahead) + queue.ready();
+        let purged = std::mem::take(&mut self.connections.channel(caller.origin).purged_ahead) + queue.ready();
         let applied = || vec![OutcomeKind::Applied { count: amqp_count(purged) }];
         if queue.unacked() > MAX_MESSAGES_PER_RECORD {
             // The exceptions would not fit one record, so the purged messages are listed instead.
@@ -54,7 +54,7 @@ impl Primary {
         }
         self.write_settled_of(id, out);
         self.write_purge_slice(id, out);
-        self.sessions.channel(origin).purged_ahead += MESSAGES_PER_SLICE;
+        self.connections.channel(origin).purged_ahead += MESSAGES_PER_SLICE;
         true
     }
 

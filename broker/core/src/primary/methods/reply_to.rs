@@ -15,9 +15,9 @@ use crate::command::REPLY_PREFIX;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{Failure, precondition_failed};
 use crate::primary::Primary;
+use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::methods::consume::{ConsumeRequest, consumer_tag};
 use crate::primary::methods::temporary::generated_name;
-use crate::primary::session::origin::{Caller, Origin};
 
 impl Primary {
     pub(super) fn check_reply_consumer(&self, origin: Origin, request: &ConsumeRequest) -> Result<(), Failure> {
@@ -38,7 +38,7 @@ impl Primary {
     /// Does nothing unless the message is a direct reply.
     #[inline]
     pub(super) fn offer_direct_reply(&mut self, message: &Message, gate: Index) {
-        if let Err(vhost) = self.direct_replies.offer(message, gate, &self.sessions, &self.cx)
+        if let Err(vhost) = self.direct_replies.offer(message, gate, &self.connections, &self.cx)
             && let Some(vhost) = self.state.vhosts().get(vhost)
         {
             let warning: &str = "direct replies are lost because too many are unread; read them, or use a reply queue";
@@ -73,7 +73,7 @@ impl Primary {
                 arguments: arguments::encode(&reply_queue_arguments()),
             };
             let id = QueueId(self.state.write(Record::QueueDeclare(spec).within(vhost), out));
-            self.sessions.set_owner(id, origin.connection);
+            self.connections.set_owner(id, origin.connection);
         }
         self.direct_replies.add_stored(origin, tag.clone(), name.clone());
         Ok(ConsumeRequest { queue: name, tag, exclusive: false, arguments: Bytes::new(), ..request })
@@ -81,7 +81,7 @@ impl Primary {
 
     /// The name of a new reply queue in a spread virtual host.
     pub(super) fn reply_fragment_name(&self, origin: Origin, tag: &ShortStr, random: u128) -> ShortStr {
-        let session = self.sessions.get(origin.connection).and_then(|it| Some(it.link.as_ref()?.session));
+        let session = self.connections.get(origin.connection).and_then(|it| Some(it.attachment.as_ref()?.session));
         let prefix = session.map(|session| self.reply_queue_stem(session, origin, &reply_tag(tag, random)) + ".");
         generated_name(prefix.as_deref().unwrap_or(REPLY_PREFIX), random)
     }

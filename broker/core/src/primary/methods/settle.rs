@@ -5,9 +5,9 @@ use understudy_record::QueueId;
 
 use crate::error::{self, Failure};
 use crate::primary::Primary;
-use crate::primary::session::deliveries::Settlement;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::transactions::hold_settlement;
+use crate::primary::connections::deliveries::Settlement;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::transactions::hold_settlement;
 
 impl Primary {
     /// `multiple`: all deliveries up to the tag, where tag 0 means all.
@@ -18,7 +18,7 @@ impl Primary {
         multiple: bool,
         settlement: Settlement,
     ) -> Result<(), Failure> {
-        match self.sessions.channel(origin) {
+        match self.connections.channel(origin) {
             channel if channel.transaction().is_some() => hold_settlement(channel, tag, multiple, settlement),
             _ => self.settle_now(origin, tag, multiple, settlement),
         }
@@ -34,12 +34,12 @@ impl Primary {
 
     /// A session's client has received the channel's no-ack deliveries up to the tag. The channel may have failed since.
     pub(in crate::primary) fn dequeue_taken(&mut self, origin: Origin, up_to: DeliveryTag) {
-        let Some(was_full) = self.sessions.find_channel(origin).map(|channel| channel.is_full()) else { return };
-        while let Some(taken) = self.sessions.channel(origin).deliveries.pop_reported(up_to) {
+        let Some(was_full) = self.connections.find_channel(origin).map(|channel| channel.is_full()) else { return };
+        while let Some(taken) = self.connections.channel(origin).deliveries.pop_reported(up_to) {
             self.note_settled(taken.queue, taken.index, Settlement::Dequeue);
         }
         if was_full {
-            self.consumers.resume_channel(origin, true, &mut self.sessions);
+            self.consumers.resume_channel(origin, true, &mut self.connections);
         }
     }
 
@@ -57,7 +57,7 @@ impl Primary {
         multiple: bool,
         settlement: Settlement,
     ) -> Result<(), Failure> {
-        let channel = self.sessions.channel(origin);
+        let channel = self.connections.channel(origin);
         // If all consumers waited for the channel's limit, all get a chance, not only those whose deliveries are settled.
         let was_at_limit = channel.is_at_limit();
         let (one, many) = match multiple {
@@ -69,10 +69,10 @@ impl Primary {
             self.note_settled(unacked.queue, unacked.index, settlement);
             self.note_read(unacked, settlement);
             let now = self.cx.time.steady;
-            self.consumers.note_settled(origin, unacked, settlement, was_at_limit, now, &mut self.sessions);
+            self.consumers.note_settled(origin, unacked, settlement, was_at_limit, now, &mut self.connections);
         }
         if was_at_limit {
-            self.consumers.resume_channel(origin, false, &mut self.sessions);
+            self.consumers.resume_channel(origin, false, &mut self.connections);
         }
         if settlement != Settlement::Dequeue {
             // Acknowledgements never count as expensive: they cost less than the deliveries did, and they free resources.

@@ -13,6 +13,9 @@ use crate::definitions::BindingDefinition;
 use crate::error::{self, Failure, precondition_failed};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
+use crate::primary::connections::admission;
+use crate::primary::connections::origin::{Caller, Origin};
+use crate::primary::connections::spread_request::SpreadRequest;
 use crate::primary::features::unused::SERVER_NAMED;
 use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
 use crate::primary::methods::declare::refuse_reserved_name;
@@ -22,9 +25,6 @@ use crate::primary::methods::lookup::refuse_default_exchange;
 use crate::primary::methods::reply_to::reply_queue_arguments;
 use crate::primary::methods::selective::replication;
 use crate::primary::methods::temporary::generated_name;
-use crate::primary::session::admission;
-use crate::primary::session::origin::{Caller, Origin};
-use crate::primary::session::spread_request::SpreadRequest;
 use crate::queue::Queue;
 use crate::routing::delay::routing_kind;
 use crate::routing::exchange::FAILOVER;
@@ -41,7 +41,7 @@ impl Primary {
         command: &Command,
         last_queue: Option<&ShortStr>,
     ) -> Option<AdminCommand> {
-        let connection = self.sessions.get(origin.connection).filter(|it| !it.failed)?;
+        let connection = self.connections.get(origin.connection).filter(|it| !it.failed)?;
         let caller = Caller { origin, vhost: connection.vhost };
         self.state.vhost(caller.vhost).is_spread().then(|| self.missing(caller, command, last_queue).ok())??
     }
@@ -49,13 +49,16 @@ impl Primary {
     /// Records the connection's request, and returns what the group must do for it. `None` if there is nothing, or the command
     /// will fail. The connection's earlier commands must have been carried out.
     pub(crate) fn spread_step(&self, origin: Origin, command: &Command, random: u128) -> Option<SpreadStep> {
-        let connection = self.sessions.get(origin.connection).filter(|it| !it.failed)?;
+        let connection = self.connections.get(origin.connection).filter(|it| !it.failed)?;
         let (caller, here) = (Caller { origin, vhost: connection.vhost }, self.state.vhost(connection.vhost));
         let channel = connection.working_channel(origin.channel).filter(|_| here.is_spread())?;
         let queue = match command {
             Command::QueueDeclare { name, .. } if name.is_empty() => {
                 // A session may choose `random`. Its key keeps the name apart from those of all other clients.
-                let key = connection.link.as_ref().and_then(|link| link.native_key.0.first_chunk().copied());
+                let key = connection
+                    .attachment
+                    .as_ref()
+                    .and_then(|attachment| attachment.native_key.0.first_chunk().copied());
                 Some(generated_name(SERVER_NAMED, random ^ key.map_or(0, u128::from_be_bytes)))
             }
             Command::BasicConsume { queue, consumer_tag, .. } if is_pseudo_queue(queue) => {
@@ -105,7 +108,7 @@ impl Primary {
 
     /// The request of the command that is being prepared or carried out.
     pub(super) fn spread_request(&self, origin: Origin) -> Option<SpreadRequest> {
-        self.sessions.get(origin.connection)?.spread.current()
+        self.connections.get(origin.connection)?.spread.current()
     }
 
     pub(super) fn requested_queue(&self, origin: Origin) -> Option<ShortStr> {
@@ -214,7 +217,7 @@ impl Primary {
             // Each set announces its own replicas, and the catalog has no such bindings.
             Command::QueueBind { exchange, .. } if exchange.as_bytes() == FAILOVER.as_bytes() => None,
             Command::QueueBind { queue, exchange, routing_key, arguments, .. } => {
-                let channel = self.sessions.get(origin.connection).and_then(|it| it.channels().get(&origin.channel));
+                let channel = self.connections.get(origin.connection).and_then(|it| it.channels().get(&origin.channel));
                 let last_queue = last_queue.or(channel.map(|channel| &channel.last_queue)).filter(|it| !it.is_empty());
                 let named =
                     Some(queue).filter(|it| !it.is_empty()).or(last_queue).ok_or_else(error::no_previous_queue)?;
@@ -243,7 +246,7 @@ impl Primary {
             }
             _ => None,
         };
-        let Some((change, connection)) = change.zip(self.sessions.get(origin.connection)) else { return Ok(None) };
+        let Some((change, connection)) = change.zip(self.connections.get(origin.connection)) else { return Ok(None) };
         admission::check_command(&connection.info, vhost, resolved.as_ref().unwrap_or(command), &self.state)?;
         self.shares.check_topology(vhost, &self.state)?;
         Ok(Some(change))

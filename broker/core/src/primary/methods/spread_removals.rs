@@ -9,9 +9,9 @@ use crate::definitions::BindingDefinition;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::primary::Primary;
+use crate::primary::connections::admission;
+use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::methods::lookup::refuse_default_exchange;
-use crate::primary::session::admission;
-use crate::primary::session::origin::{Caller, Origin};
 use crate::queue::Queue;
 use crate::routing::exchange::FAILOVER;
 use crate::spread::{SpreadObject, SpreadStep};
@@ -20,7 +20,7 @@ impl Primary {
     /// The step that removes what the command names. `None` if the command removes nothing.
     pub(super) fn removal(&self, caller: Caller, command: &Command) -> Result<Option<SpreadStep>, Failure> {
         let (Caller { origin, vhost: id }, mut resolved) = (caller, command.clone());
-        let connection = self.sessions.get(origin.connection);
+        let connection = self.connections.get(origin.connection);
         let Some((connection, channel)) = connection.zip(connection.and_then(|it| it.working_channel(origin.channel)))
         else {
             return Ok(None);

@@ -14,10 +14,10 @@ use crate::bounds::{MAX_STORED_OFFSETS, STREAMS_SINCE};
 use crate::effect::Outputs;
 use crate::error::{self, Failure, not_implemented, precondition_failed};
 use crate::primary::Primary;
+use crate::primary::connections::origin::{ConsumerId, Origin};
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::consumers::reader::Reader;
 use crate::primary::features::unused::SERVER_NAMED;
-use crate::primary::session::origin::{ConsumerId, Origin};
 use crate::queue::stream::Stream;
 
 impl Primary {
@@ -45,7 +45,7 @@ impl Primary {
 
     /// Fails if the channel's transaction cannot store the offsets that it acknowledges. Its work would be done twice.
     pub(super) fn check_offsets_storable(&mut self, origin: Origin) -> Result<(), Failure> {
-        let settled = self.sessions.channel(origin).transaction().into_iter().flat_map(|it| &it.settled);
+        let settled = self.connections.channel(origin).transaction().into_iter().flat_map(|it| &it.settled);
         let named = settled.map(|(_, unacked, _)| unacked).filter(|it| is_named_delivery(it.index));
         let mut offsets = named.map(|it| it.consumer.zip(offset_of_index(it.index)));
         match offsets.all(|it| it.is_some_and(|(consumer, offset)| self.offsets.can_store(consumer, offset))) {
@@ -76,7 +76,7 @@ impl Primary {
         check_flow_control(
             &spec,
             credit,
-            !is_restored && self.sessions.channel(origin).prefetch.shared() > 0,
+            !is_restored && self.connections.channel(origin).prefetch.shared() > 0,
             &object,
         )?;
 
@@ -114,7 +114,7 @@ impl Primary {
 
         spec.in_session = self.note_taker(origin, id, out)?;
         let (tag, (consumer, _)) = (spec.tag.clone(), self.consumers.add(spec, None, &rules));
-        self.sessions.channel(origin).consumers.insert(tag, consumer);
+        self.connections.channel(origin).consumers.insert(tag, consumer);
         self.consumers.set_reader(consumer, reader);
         credit.into_iter().for_each(|credit| self.consumers.set_credit(consumer, credit, self.state.last_index()));
         let stored =

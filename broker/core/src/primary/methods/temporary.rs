@@ -16,8 +16,8 @@ use understudy_record::{Index, SessionId, ShortStr};
 use crate::arguments::{self, OWNER};
 use crate::command::{Command, ConnectionId, is_pseudo_queue};
 use crate::primary::Primary;
-use crate::primary::session::admission;
-use crate::primary::session::origin::{Caller, Origin};
+use crate::primary::connections::admission;
+use crate::primary::connections::origin::{Caller, Origin};
 use crate::queue::Queue;
 use crate::spread::{FragmentUse, SpreadObject, SpreadStep};
 
@@ -31,7 +31,7 @@ impl Primary {
             return Vec::new();
         }
         let mut requested = BTreeMap::<_, bool>::new();
-        for (_, connection) in self.sessions.iter() {
+        for (_, connection) in self.connections.iter() {
             let Some(request) = connection.spread.current() else { continue };
             if let Some(queue) = request.queue.and_then(|name| self.state.queue_named(connection.vhost, &name)) {
                 *requested.entry(queue.id).or_default() |= request.consumes;
@@ -46,7 +46,7 @@ impl Primary {
     pub(crate) fn owner_of_fragment(&self, queue: &Queue) -> Option<ConnectionId> {
         let (number, token) = owner_of(queue)?;
         let mut candidates =
-            self.links.connection_of(SessionId(Index(number))).into_iter().chain([ConnectionId(number)]);
+            self.sessions.connection_of(SessionId(Index(number))).into_iter().chain([ConnectionId(number)]);
         candidates.find(|id| self.owner_token(*id).as_ref() == Some(&token))
     }
 
@@ -54,7 +54,7 @@ impl Primary {
     /// links may use every fragment.
     pub(super) fn is_locked(&self, queue: &Queue, by: Option<Origin>) -> bool {
         if !(queue.rules.has_owner && self.state.vhost(queue.vhost).is_spread()) {
-            return self.sessions.is_locked(queue.id, by);
+            return self.connections.is_locked(queue.id, by);
         }
         by.is_some_and(|by| !by.connection.is_pull() && self.owner_of_fragment(queue) != Some(by.connection))
     }
@@ -76,14 +76,14 @@ impl Primary {
             Command::BasicConsume { queue, .. } if is_pseudo_queue(queue) => return None,
             _ => self.claim_of(self.state.queue_named(vhost, &self.requested_queue(origin)?)?, origin, command)?,
         };
-        admission::check_command(&self.sessions.get(origin.connection)?.info, vhost, command, &self.state).ok()?;
+        admission::check_command(&self.connections.get(origin.connection)?.info, vhost, command, &self.state).ok()?;
         Some(step)
     }
 
     /// Follows every command that [concerns the group](Command::concerns_group).
     pub(super) fn end_spread_request(&mut self, Caller { origin, vhost }: Caller, has_succeeded: bool) {
         let name =
-            self.sessions.get(origin.connection).and_then(|it| it.spread.take()?.queue).filter(|_| has_succeeded);
+            self.connections.get(origin.connection).and_then(|it| it.spread.take()?.queue).filter(|_| has_succeeded);
         if let Some(queue) =
             name.and_then(|name| self.state.queue_named(vhost, &name)).filter(|it| it.rules.declares_expiry)
         {
@@ -131,7 +131,7 @@ impl Primary {
     /// A session counts until its end is logged, also while it has no connection.
     fn has_living_owner(&self, queue: &Queue) -> bool {
         let is_session = |(number, token)| self.session_token(SessionId(Index(number))) == Some(token);
-        let is_open = |id| self.sessions.get(id).is_some_and(|connection| !connection.failed);
+        let is_open = |id| self.connections.get(id).is_some_and(|connection| !connection.failed);
         owner_of(queue).is_some_and(is_session) || self.owner_of_fragment(queue).is_some_and(is_open)
     }
 
@@ -141,9 +141,9 @@ impl Primary {
 
     /// The value of [`OWNER`]: the number of the session or connection, and a text that no other set has for that number.
     fn owner_token(&self, id: ConnectionId) -> Option<String> {
-        let connection = self.sessions.get(id)?;
-        match &connection.link {
-            Some(link) => self.session_token(link.session),
+        let connection = self.connections.get(id)?;
+        match &connection.attachment {
+            Some(attachment) => self.session_token(attachment.session),
             None => Some(format!("{}.{:x}", id.0, connection.spread.nonce())),
         }
     }

@@ -21,12 +21,12 @@ use crate::command::is_reply_queue;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
+use crate::primary::connections::connection::{HeldPublish, Transaction};
+use crate::primary::connections::deliveries::{Settlement, Unacked};
+use crate::primary::connections::origin::{Caller, Origin};
+use crate::primary::connections::reply::{Answer, Reply};
 use crate::primary::features::settlements::{Fate, Settlements};
 use crate::primary::methods::publish::return_outcome;
-use crate::primary::session::connection::{HeldPublish, Transaction};
-use crate::primary::session::deliveries::{Settlement, Unacked};
-use crate::primary::session::origin::{Caller, Origin};
-use crate::primary::session::reply::{Answer, Reply};
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
 use crate::routing::exchange::Routed;
 use crate::state::State;
@@ -53,7 +53,7 @@ impl Primary {
                 "transactions need cluster version {TRANSACTIONS_SINCE}; upgrade all replicas first"
             )));
         }
-        self.transactions.select(self.sessions.channel(origin))?;
+        self.transactions.select(self.connections.channel(origin))?;
         self.reply_after(Index(0), origin, EffectKind::TxSelectOk, out);
         Ok(())
     }
@@ -61,7 +61,7 @@ impl Primary {
     pub(super) fn commit_transaction(&mut self, caller: Caller, out: &mut Outputs) -> Result<(), Failure> {
         self.refuse_missing_queues(caller)?;
         self.check_offsets_storable(caller.origin)?;
-        let (origin, channel) = (caller.origin, self.sessions.channel(caller.origin));
+        let (origin, channel) = (caller.origin, self.connections.channel(caller.origin));
         // The channel closes, so nothing of the transaction takes effect.
         if let Some(queue) = channel.transaction().and_then(|transaction| full_queue(transaction, &self.state)) {
             return Err(precondition_failed(format!("tx.commit: {queue} is full")));
@@ -139,7 +139,7 @@ impl Primary {
     }
 
     pub(super) fn roll_back_transaction(&mut self, origin: Origin, out: &mut Outputs) -> Result<(), Failure> {
-        let channel = self.sessions.channel(origin);
+        let channel = self.connections.channel(origin);
         let Transaction { published, settled, .. } = self.transactions.take(channel)?;
         settled.into_iter().for_each(|(tag, unacked, _)| channel.deliveries.put_back(tag, unacked));
         published.iter().for_each(|held| self.state.write_discard(held.routed.message.parts.as_ref(), out));
@@ -149,7 +149,7 @@ impl Primary {
 
     /// An AMQP 1.0 commit cannot return a message, so it fails if the queue that a mandatory one names is gone.
     fn refuse_missing_queues(&mut self, Caller { origin, vhost }: Caller) -> Result<(), Failure> {
-        let transaction = self.sessions.channel(origin).transaction().filter(|_| origin.connection.is_translator());
+        let transaction = self.connections.channel(origin).transaction().filter(|_| origin.connection.is_translator());
         let lost =
             transaction.into_iter().flat_map(|it| &it.published).find(|HeldPublish { routed, mandatory, .. }| {
                 *mandatory
@@ -201,11 +201,11 @@ impl Primary {
     ) {
         for (unacked, settlement) in deliveries {
             let now = self.cx.time.steady;
-            self.consumers.note_settled(origin, unacked, settlement, was_at_limit, now, &mut self.sessions);
+            self.consumers.note_settled(origin, unacked, settlement, was_at_limit, now, &mut self.connections);
             self.note_read(unacked, settlement);
         }
         if was_at_limit {
-            self.consumers.resume_channel(origin, false, &mut self.sessions);
+            self.consumers.resume_channel(origin, false, &mut self.connections);
         }
     }
 

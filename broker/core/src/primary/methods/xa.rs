@@ -22,16 +22,17 @@ use crate::effect::{EffectKind, Outputs};
 use crate::error::{Failure, precondition_failed};
 use crate::memory::is_within_share;
 use crate::primary::Primary;
-use crate::primary::session::connection::{HeldPublish, Transaction};
-use crate::primary::session::deliveries::{Settlement, Unacked};
-use crate::primary::session::origin::{Caller, Origin};
-use crate::primary::session::reply::{Answer, Reply};
+use crate::primary::connections::connection::{HeldPublish, Transaction};
+use crate::primary::connections::deliveries::{Settlement, Unacked};
+use crate::primary::connections::origin::{Caller, Origin};
+use crate::primary::connections::reply::{Answer, Reply};
 use crate::state::branches::Branch;
 
 impl Primary {
     pub(super) fn handle_xa(&mut self, caller: Caller, request: XaRequest, out: &mut Outputs) -> Result<(), Failure> {
         let (origin, is_prepare) = (caller.origin, request == XaRequest::Prepare);
-        let user = self.sessions.get(origin.connection).and_then(|it| ShortStr::try_from(it.info.user.as_str()).ok());
+        let user =
+            self.connections.get(origin.connection).and_then(|it| ShortStr::try_from(it.info.user.as_str()).ok());
         let user = user.filter(|_| origin.connection.is_application());
         let user = user.ok_or_else(|| precondition_failed("XA needs a user whose name has at most 255 bytes"))?;
         let answer = match request {
@@ -39,7 +40,7 @@ impl Primary {
                 let timeout =
                     if timeout_s == 0 { DEFAULT_BRANCH_TIMEOUT } else { Duration::from_secs(timeout_s.into()) };
                 let deadline = self.cx.time.steady + timeout;
-                return self.transactions.start_branch(self.sessions.channel(origin), origin, xid, deadline);
+                return self.transactions.start_branch(self.connections.channel(origin), origin, xid, deadline);
             }
             XaRequest::Commit(xid) => self.complete_branch(caller, &user, &xid, Some(Decision::Commit), out),
             XaRequest::Rollback(xid) => self.complete_branch(caller, &user, &xid, Some(Decision::Rollback), out),
@@ -64,7 +65,7 @@ impl Primary {
         request: &XaRequest,
         out: &mut Outputs,
     ) -> Result<XaAnswer, Failure> {
-        let channel = self.sessions.channel(origin);
+        let channel = self.connections.channel(origin);
         let open = channel.transaction().and_then(|it| it.branch.clone());
         let open = open.ok_or_else(|| precondition_failed("the channel has no XA branch; start one first"))?;
         let was_at_limit = channel.is_at_limit();

@@ -14,8 +14,8 @@ use crate::primary::Primary;
 use crate::primary::features::transfers::{Import, ImportedQueue};
 use crate::primary::resume::commands::MAX_NUMBER;
 use crate::primary::resume::lifetime::NOBODY;
-use crate::primary::session::keys::{PortableKey, Provenance};
-use crate::primary::session::passports::Passport;
+use crate::primary::sessions::keys::{PortableKey, Provenance};
+use crate::primary::sessions::passports::Passport;
 use crate::state::sessions::weight;
 use crate::transfer::TransferRecord;
 
@@ -89,8 +89,9 @@ impl Primary {
             let failure = error::connection_forced(format!("the session cannot move with its virtual host: {cause}"));
             self.evict_session(session, failure, out);
         }
-        let is_ownerless =
-            |id: &QueueId| self.state.queue(*id).is_some_and(|it| it.spec.exclusive) && !self.sessions.has_owner(*id);
+        let is_ownerless = |id: &QueueId| {
+            self.state.queue(*id).is_some_and(|it| it.spec.exclusive) && !self.connections.has_owner(*id)
+        };
         let ownerless: BTreeSet<_> = self.state.vhost(vhost).queue_ids().filter(is_ownerless).collect();
         ownerless.into_iter().for_each(|id| self.delete_queue(id, out));
         Ok(())
@@ -106,7 +107,7 @@ impl Primary {
         let Passport { vhost, key, provenance, .. } = passport;
         if let Some((stale, _)) = self.state.session_table().find_in(key.stored_range(vhost)) {
             // Those whose virtual host is known were ended with the earlier copy.
-            if self.links.connection_of(stale).is_some() || self.vhost_of(stale).is_some() {
+            if self.sessions.connection_of(stale).is_some() || self.vhost_of(stale).is_some() {
                 return Err("a session that is here already");
             }
             self.end_session(stale, out);

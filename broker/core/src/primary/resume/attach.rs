@@ -11,20 +11,20 @@ use crate::command::{Attach, ConnectionId, ConnectionInfo};
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error::{self, Failure, not_allowed};
 use crate::primary::Primary;
+use crate::primary::connections::admission::check_connection_limits;
+use crate::primary::connections::attachment::Attachment;
+use crate::primary::connections::connection::Connection;
+use crate::primary::connections::origin::Origin;
 use crate::primary::resume::commands::UNKNOWN_CHANNELS;
-use crate::primary::session::admission::check_connection_limits;
-use crate::primary::session::connection::Connection;
-use crate::primary::session::keys::{PortableKey, Provenance, native_key};
-use crate::primary::session::links::Link;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::passports::Passport;
+use crate::primary::sessions::keys::{PortableKey, Provenance, native_key};
+use crate::primary::sessions::passports::Passport;
 use crate::state::sessions::StoredSession;
 
 const SECRET_BYTES: usize = 32;
 
 impl Primary {
     pub(super) fn attach(&mut self, id: ConnectionId, attach: &Attach, out: &mut Outputs) -> Result<(), Failure> {
-        let Some(connection) = self.sessions.get(id) else { return Ok(()) };
+        let Some(connection) = self.connections.get(id) else { return Ok(()) };
         let pull = id.is_pull().then(|| self.attach_of_pull(connection.vhost, attach)).transpose()?;
         let attach = pull.as_ref().map_or(attach, |(_, attach)| attach);
         self.check_attach(connection, attach)?;
@@ -62,10 +62,10 @@ impl Primary {
                 return Ok(());
             }
         };
-        let earlier = self.links.connection_of(session);
-        let channel_allowance = match (&change, earlier.and_then(|earlier| self.sessions.link_mut(earlier))) {
+        let earlier = self.sessions.connection_of(session);
+        let channel_allowance = match (&change, earlier.and_then(|earlier| self.connections.attachment_mut(earlier))) {
             (SessionChange::Open { .. }, _) => 0,
-            (_, earlier) => earlier.map_or(UNKNOWN_CHANNELS, |link| link.channel_allowance),
+            (_, earlier) => earlier.map_or(UNKNOWN_CHANNELS, |attachment| attachment.channel_allowance),
         };
         let deliveries = matches!(change, SessionChange::Open { .. }).then(Vec::new);
         let attached_at = self.state.write(Record::Session(change), out);
@@ -81,15 +81,16 @@ impl Primary {
         if let Some(earlier) = earlier.or_else(|| self.passports.get_mut(session)?.paused_connection.take()) {
             self.dead_letters.transfer_rejections(earlier, id);
         }
-        self.links.note_attached(session, id, attached_at, &self.cx);
+        self.sessions.note_attached(session, id, attached_at, &self.cx);
         self.own_exclusive_queues(session, id);
-        let Some((stored, connection)) = self.state.session_table().get(session).zip(self.sessions.get_mut(id)) else {
+        let Some((stored, connection)) = self.state.session_table().get(session).zip(self.connections.get_mut(id))
+        else {
             return Ok(());
         };
         let announced = if is_broken(Variant::NoOutcomes) { stored.outcome_count() } else { received };
         // A link uses its destination's answer as the generation of its session at the source.
         let (sequence, gate) = (if id.is_pull() { attached_at.0 } else { stored.sequence }, attached_at);
-        connection.link = Some(Box::new(Link {
+        connection.attachment = Some(Box::new(Attachment {
             session,
             native_key: key,
             outcome_base: provenance.outcome_base,
@@ -109,7 +110,7 @@ impl Primary {
             has_receipts: false,
         }));
         self.announce_outcomes(id);
-        self.links.notify_after(self.state.last_index(), id, SessionEffect::Attached { session, sequence });
+        self.sessions.notify_after(self.state.last_index(), id, SessionEffect::Attached { session, sequence });
         Ok(())
     }
 
@@ -136,7 +137,7 @@ impl Primary {
     }
 
     fn check_session_limits(&self, id: ConnectionId, connection: &Connection) -> Result<(), Failure> {
-        let others = || self.sessions.iter().filter(|(other, _)| *other != id).map(|(_, other)| other);
+        let others = || self.connections.iter().filter(|(other, _)| *other != id).map(|(_, other)| other);
         check_connection_limits(&connection.info, connection.vhost, others, &self.state)?;
         match self.state.session_table().clients() < MAX_SESSIONS {
             true => Ok(()),
@@ -150,7 +151,7 @@ impl Primary {
                 "sessions need cluster version {SESSIONS_SINCE}; upgrade all replicas first"
             )));
         }
-        if connection.link.is_some() || !connection.channels().is_empty() {
+        if connection.attachment.is_some() || !connection.channels().is_empty() {
             return Err(not_allowed("session.attach must be the first method after connection.open"));
         }
         if attach.secret.len() != SECRET_BYTES {
@@ -164,7 +165,7 @@ impl Primary {
 
     /// The refusal is final for the client, and a deposed primary does not know newer sessions. So it waits for a commit.
     fn refuse_resume(&mut self, id: ConnectionId, out: &mut Outputs) {
-        self.sessions.get_mut(id).into_iter().for_each(|connection| connection.failed = true);
+        self.connections.get_mut(id).into_iter().for_each(|connection| connection.failed = true);
         let gate = self.state.write(Record::Session(SessionChange::Barrier), out);
         let failure = not_allowed(
             "the session has ended: it was closed, it was not resumed in time, or messages that it depends on were lost",
@@ -186,13 +187,16 @@ impl Primary {
         if had_started {
             self.passports.set_deliveries(session, Some(withdrawn));
         }
-        self.sessions.remove(id);
+        self.connections.remove(id);
         let error = failure.of(MethodId::NONE);
         Origin { connection: id, channel: ChannelId::CONNECTION }.emit(EffectKind::CloseConnection { error }, out);
     }
 
     /// Whether the connection's session has claimed all its deliveries.
     pub(super) fn has_started(&self, id: ConnectionId) -> bool {
-        self.sessions.get(id).and_then(|it| it.link.as_ref()).is_some_and(|link| link.sequence.is_some())
+        self.connections
+            .get(id)
+            .and_then(|it| it.attachment.as_ref())
+            .is_some_and(|attachment| attachment.sequence.is_some())
     }
 }

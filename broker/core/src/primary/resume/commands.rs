@@ -8,7 +8,7 @@ use crate::command::{Command, ConnectionId, Restore, SessionCommand, is_reply_qu
 use crate::effect::{Outputs, SessionEffect};
 use crate::error::{self, Failure, method_id, not_allowed};
 use crate::primary::Primary;
-use crate::primary::session::origin::{Caller, Origin};
+use crate::primary::connections::origin::{Caller, Origin};
 
 /// Far more than a session can reach, and far from overflowing.
 pub(super) const MAX_NUMBER: u64 = 1 << 62;
@@ -18,12 +18,15 @@ pub(super) const UNKNOWN_CHANNELS: usize = usize::MAX;
 
 impl Primary {
     pub(crate) fn handle(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
-        let Some(connection) = self.sessions.get(origin.connection).filter(|it| !it.failed) else { return };
-        if connection.link.is_none() && !matches!(command, Command::Session(_)) && !origin.connection.is_resuming() {
+        let Some(connection) = self.connections.get(origin.connection).filter(|it| !it.failed) else { return };
+        if connection.attachment.is_none()
+            && !matches!(command, Command::Session(_))
+            && !origin.connection.is_resuming()
+        {
             return self.execute(origin, command, out);
         }
         let (caller, method) = (Caller { origin, vhost: connection.vhost }, method_id(&command));
-        let sequence = connection.link.as_ref().map(|link| link.sequence);
+        let sequence = connection.attachment.as_ref().map(|attachment| attachment.sequence);
         if let Err(failure) = self.handle_in_session(caller, sequence, command, out) {
             self.fail(origin, failure.of(method), out);
         }
@@ -32,19 +35,19 @@ impl Primary {
     /// Tells each session that has sent commands in this step when they will be committed. Its settlements must have been
     /// written. A session whose rejections are not dead-lettered yet is told later.
     pub(crate) fn report_progress(&mut self, out: &mut Outputs) {
-        for id in self.links.take_active() {
+        for id in self.sessions.take_active() {
             self.mark_progress(id, out);
-            let Some(link) = self.sessions.link_mut(id) else { continue };
+            let Some(attachment) = self.connections.attachment_mut(id) else { continue };
             let origin = Origin { connection: id, channel: ChannelId::CONNECTION };
-            match self.dead_letters.gate_of(origin, &self.state).zip(link.sequence) {
+            match self.dead_letters.gate_of(origin, &self.state).zip(attachment.sequence) {
                 Some((gate, committed)) => {
-                    link.is_active = false;
-                    self.links.notify_after(gate, id, SessionEffect::Done { committed, confirmed: 0 });
+                    attachment.is_active = false;
+                    self.sessions.notify_after(gate, id, SessionEffect::Done { committed, confirmed: 0 });
                 }
-                None => self.links.note_active(id),
+                None => self.sessions.note_active(id),
             }
         }
-        self.links.release(&self.cx, out);
+        self.sessions.release(&self.cx, out);
     }
 
     /// `sequence` is `None` without a session, and `Some(None)` while it is being restored. All failures are hard.
@@ -72,9 +75,10 @@ impl Primary {
                 Err(error::connection_forced("the session has ended, because one of its commands was malformed"))
             }
             (_, Command::Session(SessionCommand::Received { number })) => {
-                let Some(link) = self.sessions.link_mut(origin.connection) else { return Ok(()) };
-                let number = number.checked_sub(link.outcome_base).filter(|number| *number <= link.announced);
-                link.received = number.ok_or_else(|| not_allowed("no such outcome has been sent"))?;
+                let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return Ok(()) };
+                let number =
+                    number.checked_sub(attachment.outcome_base).filter(|number| *number <= attachment.announced);
+                attachment.received = number.ok_or_else(|| not_allowed("no such outcome has been sent"))?;
                 self.trim_outcomes(origin, out);
                 Ok(())
             }
@@ -105,18 +109,24 @@ impl Primary {
     }
 
     fn start_session(&mut self, origin: Origin, sequence: u64, out: &mut Outputs) -> Result<(), Failure> {
-        let Some(session) = self.sessions.link_mut(origin.connection).map(|link| link.session) else { return Ok(()) };
+        let Some(session) = self.connections.attachment_mut(origin.connection).map(|attachment| attachment.session)
+        else {
+            return Ok(());
+        };
         let stamped = self.state.session_table().get(session).map_or(0, |stored| stored.sequence);
         if !(stamped..MAX_NUMBER).contains(&sequence) {
             return Err(not_allowed(format!("the session has reached command {stamped}, not {sequence}")));
         }
-        let channels = self.sessions.get(origin.connection).map_or(0, |connection| connection.channels().len());
-        let link = self.sessions.link_mut(origin.connection).filter(|link| link.channel_allowance == UNKNOWN_CHANNELS);
-        link.into_iter().for_each(|link| link.channel_allowance = channels);
+        let channels = self.connections.get(origin.connection).map_or(0, |connection| connection.channels().len());
+        let attachment = self
+            .connections
+            .attachment_mut(origin.connection)
+            .filter(|attachment| attachment.channel_allowance == UNKNOWN_CHANNELS);
+        attachment.into_iter().for_each(|attachment| attachment.channel_allowance = channels);
         // Claimed no-ack deliveries have arrived, and their `session.taken` may come behind a blocked publish.
         self.dequeue_sent(origin.connection);
         self.passports.set_deliveries(session, None);
-        let held = self.links.note_present(session, &self.cx);
+        let held = self.sessions.note_present(session, &self.cx);
         let is_left_over = |id: &QueueId| {
             !self.consumers.has_any(*id) && self.state.queue(*id).is_some_and(|queue| is_reply_queue(&queue.spec.name))
         };
@@ -125,7 +135,10 @@ impl Primary {
             held.iter().copied().filter(|id| !origin.connection.is_pull() && is_left_over(id)).collect();
         left_over.into_iter().for_each(|id| self.delete_queue(id, out));
         self.lift_holds(held, out);
-        let readers = self.sessions.link_mut(origin.connection).map(|link| std::mem::take(&mut link.restored_readers));
+        let readers = self
+            .connections
+            .attachment_mut(origin.connection)
+            .map(|attachment| std::mem::take(&mut attachment.restored_readers));
         readers.into_iter().flatten().for_each(|reader| self.consumers.start(reader));
         self.note_handled(origin.connection, sequence, out)
     }
@@ -134,7 +147,7 @@ impl Primary {
     fn execute_stamped(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
         let applied = || vec![OutcomeKind::Applied { count: 0 }];
         let ends_consumers = matches!(command, Command::BasicCancel { .. } | Command::ChannelClose)
-            && self.sessions.find_channel(origin).is_some_and(|channel| !channel.consumers.is_empty());
+            && self.connections.find_channel(origin).is_some_and(|channel| !channel.consumers.is_empty());
         if matches!(
             command,
             Command::ExchangeDeclare { .. }
@@ -157,16 +170,16 @@ impl Primary {
     }
 
     fn note_handled(&mut self, id: ConnectionId, sequence: u64, out: &mut Outputs) -> Result<(), Failure> {
-        let Some(link) = self.sessions.link_mut(id) else { return Ok(()) };
-        link.has_commands = link.sequence.replace(sequence).is_some();
-        if !std::mem::replace(&mut link.is_active, true) {
-            self.links.note_active(id);
+        let Some(attachment) = self.connections.attachment_mut(id) else { return Ok(()) };
+        attachment.has_commands = attachment.sequence.replace(sequence).is_some();
+        if !std::mem::replace(&mut attachment.is_active, true) {
+            self.sessions.note_active(id);
         }
-        if !std::mem::take(&mut link.has_outcomes) {
+        if !std::mem::take(&mut attachment.has_outcomes) {
             return Ok(());
         }
         let table = self.state.session_table();
-        if table.get(link.session).is_some_and(|stored| stored.outcome_weight > MAX_SESSION_OUTCOMES) {
+        if table.get(attachment.session).is_some_and(|stored| stored.outcome_weight > MAX_SESSION_OUTCOMES) {
             return Err(error::too_many_outcomes());
         }
         let all = (table.outcome_weight() > MAX_OUTCOMES).then(|| table.iter()).into_iter().flatten();

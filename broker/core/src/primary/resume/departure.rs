@@ -20,7 +20,7 @@ use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
 use crate::primary::resume::lifetime::NOBODY;
-use crate::primary::session::passports::Passport;
+use crate::primary::sessions::passports::Passport;
 use crate::state::sessions::StoredSession;
 use crate::transfer::{TransferItem, TransferRecord};
 
@@ -30,8 +30,8 @@ const OUTCOMES_PER_RECORD: usize = 256;
 impl Primary {
     /// Whether a session that may belong to the virtual host could move only after its resume, and is expected to resume.
     pub(in crate::primary) fn awaits_sessions(&self, vhost: VhostId) -> bool {
-        self.links.in_grace(&self.cx).any(|session| {
-            match (self.passports.get(session), self.links.connection_of(session)) {
+        self.sessions.in_grace(&self.cx).any(|session| {
+            match (self.passports.get(session), self.sessions.connection_of(session)) {
                 (Some(passport), connection) => {
                     passport.vhost == vhost
                         && passport.deliveries.is_none()
@@ -53,13 +53,13 @@ impl Primary {
         out: &mut Outputs,
     ) {
         for session in self.state.session_table().ids().into_iter().filter(|_| carries) {
-            let Some(id) = self.links.connection_of(session).filter(|_| self.may_leave(session, vhost)) else {
+            let Some(id) = self.sessions.connection_of(session).filter(|_| self.may_leave(session, vhost)) else {
                 continue;
             };
             self.hold_queues(session);
             self.withdraw_connection(session, id, failure.clone(), out);
             self.activity.connections_closed += 1;
-            self.links.note_paused(session);
+            self.sessions.note_paused(session);
             self.own_exclusive_queues(session, NOBODY);
             self.passports.get_mut(session).into_iter().for_each(|passport| passport.paused_connection = Some(id));
         }
@@ -111,7 +111,7 @@ impl Primary {
 
     /// Whether a session with a connection belongs to the virtual host, and could resume elsewhere.
     fn may_leave(&self, session: SessionId, vhost: VhostId) -> bool {
-        let connection = self.links.connection_of(session).and_then(|id| self.sessions.get(id));
+        let connection = self.sessions.connection_of(session).and_then(|id| self.connections.get(id));
         let Some((connection, stored)) = connection.zip(self.state.session_table().get(session)) else { return false };
         connection.vhost == vhost
             && self.passports.get(session).is_some()

@@ -9,7 +9,7 @@ use understudy_record::{QueueId, SessionId, ShortStr};
 use crate::command::{Command, Restore, SessionCommand};
 use crate::effect::Outputs;
 use crate::primary::Primary;
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::origin::Origin;
 use crate::queue::Queue;
 use crate::routing::batch::RoutingBatch;
 use crate::routing::cc_bcc;
@@ -18,15 +18,15 @@ use crate::routing::exchange::Routed;
 impl Primary {
     /// Whether the command's result would depend on messages that a session may still claim.
     pub(crate) fn must_wait(&self, origin: Origin, command: &Command) -> bool {
-        if !self.links.has_holds() {
+        if !self.sessions.has_holds() {
             return false;
         }
-        let Some(connection) = self.sessions.get(origin.connection).filter(|it| !it.failed) else { return false };
+        let Some(connection) = self.connections.get(origin.connection).filter(|it| !it.failed) else { return false };
         let Some(channel) = connection.channels().get(&origin.channel) else { return false };
         let is_held = |name: &ShortStr| {
             let queue =
                 self.state.queue_named(connection.vhost, if name.is_empty() { &channel.last_queue } else { name });
-            queue.is_some_and(|queue| !self.sessions.is_locked(queue.id, Some(origin)) && queue.delays_request())
+            queue.is_some_and(|queue| !self.connections.is_locked(queue.id, Some(origin)) && queue.delays_request())
         };
         let may_refuse = |id: &QueueId, messages: usize, bytes: u64| {
             self.state
@@ -38,9 +38,9 @@ impl Primary {
         let has_held =
             |targets: &[QueueId]| targets.iter().filter_map(|id| self.state.queue(*id)).any(Queue::delays_request);
         match command {
-            _ if connection.link.as_ref().is_some_and(|link| link.sequence.is_none()) => false,
+            _ if connection.attachment.as_ref().is_some_and(|attachment| attachment.sequence.is_none()) => false,
             Command::QueueDeclare { name, passive, .. } => {
-                !name.is_empty() && (*passive || connection.link.is_some()) && is_held(name)
+                !name.is_empty() && (*passive || connection.attachment.is_some()) && is_held(name)
             }
             Command::BasicGet { queue, .. }
             | Command::BasicConsume { queue, .. }
@@ -78,7 +78,7 @@ impl Primary {
             |id: &QueueId| self.state.queue(*id).is_some_and(|it| !it.is_exclusive() || it.rejects_publishes());
         let holds_shared = queues.iter().any(is_shared);
         self.note_absent(session);
-        if self.links.hold(session, &queues, holds_shared) {
+        if self.sessions.hold(session, &queues, holds_shared) {
             self.state.work().add(queues.len());
             queues.into_iter().for_each(|id| self.state.queue_mut(id).into_iter().for_each(Queue::hold));
         }

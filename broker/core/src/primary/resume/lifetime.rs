@@ -12,7 +12,7 @@ use crate::command::ConnectionId;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::origin::Origin;
 use crate::queue::Queue;
 
 /// Owns the exclusive queues of sessions that have not resumed on this primary. No caller's connection has this ID.
@@ -34,7 +34,7 @@ impl Primary {
             let has_lost = has_lost_queue || stored.attached_at < self.cx.marks_trusted_from;
             let ends = stored.timeout_ms == 0 || has_lost && !is_broken(Variant::ResumeAfterLoss);
             self.hold_queues(session);
-            self.links.note_inherited(session);
+            self.sessions.note_inherited(session);
             if has_lost {
                 let cause =
                     "the log may have lost committed records, or it depends on an unreplicated queue or exchange";
@@ -47,8 +47,8 @@ impl Primary {
 
     /// The connection's socket is gone. Returns `false` if it has no session to keep; the caller then closes it.
     pub(crate) fn detach(&mut self, id: ConnectionId) -> bool {
-        let Some(connection) = self.sessions.get_mut(id) else { return false };
-        let Some(session) = connection.link.as_ref().map(|link| link.session) else { return false };
+        let Some(connection) = self.connections.get_mut(id) else { return false };
+        let Some(session) = connection.attachment.as_ref().map(|attachment| attachment.session) else { return false };
         if self.state.session_table().get(session).is_none_or(|stored| stored.timeout_ms == 0) {
             return false;
         }
@@ -63,9 +63,10 @@ impl Primary {
     /// Unless the client has said which no-ack deliveries have arrived, all that were sent count, as on any other connection.
     /// Its reports may be stuck behind a blocked publish, so a requeue could repeat any number of messages.
     pub(crate) fn end_session_of(&mut self, id: ConnectionId, out: &mut Outputs) {
-        let Some(connection) = self.sessions.get_mut(id) else { return };
-        if let (Some(link), is_closed_by_client) = (connection.link.take(), connection.is_closed_by_client) {
-            self.end_session(link.session, out);
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        if let (Some(attachment), is_closed_by_client) = (connection.attachment.take(), connection.is_closed_by_client)
+        {
+            self.end_session(attachment.session, out);
             if !is_closed_by_client {
                 self.dequeue_sent(id);
             }
@@ -73,12 +74,12 @@ impl Primary {
     }
 
     pub(crate) fn note_closed_by_client(&mut self, id: ConnectionId) {
-        self.sessions.get_mut(id).into_iter().for_each(|connection| connection.is_closed_by_client = true);
+        self.connections.get_mut(id).into_iter().for_each(|connection| connection.is_closed_by_client = true);
     }
 
     /// Dequeues the no-ack deliveries that the connection has been sent or has claimed.
     pub(super) fn dequeue_sent(&mut self, connection: ConnectionId) {
-        let channels = self.sessions.get(connection).into_iter().flat_map(|it| it.channels());
+        let channels = self.connections.get(connection).into_iter().flat_map(|it| it.channels());
         let sent: Vec<_> = channels.map(|(number, channel)| (*number, channel.sent_up_to())).collect();
         sent.into_iter().for_each(|(channel, up_to)| self.dequeue_taken(Origin { connection, channel }, up_to));
     }
@@ -92,9 +93,9 @@ impl Primary {
             }
             let is_wanted =
                 |id, own| self.state.queue(id).is_some_and(Queue::is_hold_harmful) || self.consumers.has_other(id, own);
-            let Some(session) = self.links.pop_expired(is_wanted, &self.cx) else { return expired > 0 };
+            let Some(session) = self.sessions.pop_expired(is_wanted, &self.cx) else { return expired > 0 };
             match self.is_in_transit(session) {
-                true => self.links.restart_timer(session, &self.cx),
+                true => self.sessions.restart_timer(session, &self.cx),
                 false => {
                     self.evict_session(session, error::connection_forced("the session was not resumed in time"), out)
                 }
@@ -104,7 +105,7 @@ impl Primary {
     }
 
     pub(crate) fn note_stall(&mut self, stall: Duration) {
-        self.links.note_stall(stall, &self.cx);
+        self.sessions.note_stall(stall, &self.cx);
         self.ack_timeouts.note_stall(&self.cx);
     }
 
@@ -113,8 +114,8 @@ impl Primary {
         if !self.is_obsolete_pull(session) {
             self.warnings.warn(&format!("session {} has ended", session.0), &failure.text(), &self.cx);
         }
-        match self.links.connection_of(session) {
-            Some(id) if self.sessions.get(id).is_some_and(|connection| connection.is_detached) => {
+        match self.sessions.connection_of(session) {
+            Some(id) if self.connections.get(id).is_some_and(|connection| connection.is_detached) => {
                 let reason = self.reason_at_end(id);
                 if !self.defer_release(id, reason, out) {
                     self.connection_closed(id, reason, out);
@@ -134,11 +135,11 @@ impl Primary {
     pub(super) fn note_absent(&mut self, session: SessionId) {
         let stored = self.state.session_table().get(session).filter(|_| !self.is_obsolete_pull(session));
         let timeout_ms = stored.map_or(0, |stored| stored.timeout_ms);
-        self.links.note_absent(session, Duration::from_millis(timeout_ms.into()), &self.cx);
+        self.sessions.note_absent(session, Duration::from_millis(timeout_ms.into()), &self.cx);
     }
 
     pub(super) fn own_exclusive_queues(&mut self, session: SessionId, id: ConnectionId) {
-        self.exclusive_queues(session).into_iter().for_each(|queue| self.sessions.set_owner(queue, id));
+        self.exclusive_queues(session).into_iter().for_each(|queue| self.connections.set_owner(queue, id));
     }
 
     fn exclusive_queues(&self, session: SessionId) -> Vec<QueueId> {
@@ -149,8 +150,8 @@ impl Primary {
 
     pub(super) fn end_session(&mut self, session: SessionId, out: &mut Outputs) {
         self.passports.forget(session);
-        let connection = self.links.connection_of(session);
-        let held = self.links.forget(session);
+        let connection = self.sessions.connection_of(session);
+        let held = self.sessions.forget(session);
         let has_claimed_all = connection.filter(|_| held.is_empty());
         let tracking = has_claimed_all.map(|id| self.tracking_after(session, id, out)).unwrap_or_default();
         let Some(queues) = self.state.session_table().get(session).map(|stored| stored.queues.clone()) else { return };

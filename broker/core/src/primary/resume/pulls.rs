@@ -14,7 +14,7 @@ use crate::command::{Attach, Restore, SessionCommand};
 use crate::effect::Outputs;
 use crate::error::{Failure, not_allowed};
 use crate::primary::Primary;
-use crate::primary::session::origin::Caller;
+use crate::primary::connections::origin::Caller;
 use crate::state::pull_key::PullKey;
 
 /// Fewer obsolete receipts than this are dropped with the next one, instead of by a record of their own.
@@ -23,7 +23,7 @@ const RECEIPTS_PER_RECORD: u64 = 64;
 impl Primary {
     /// The fragments whose link has lost its connection or its primary. Messages wait at the source until a link starts again.
     pub(crate) fn interrupted_pulls(&self) -> Vec<QueueId> {
-        let absent = self.state.session_table().pulls().filter(|(session, _)| self.links.has_deadline(*session));
+        let absent = self.state.session_table().pulls().filter(|(session, _)| self.sessions.has_deadline(*session));
         absent.filter(|(_, key)| key.is_destination).map(|(_, key)| key.queue).collect()
     }
 
@@ -60,14 +60,16 @@ impl Primary {
         mut command: SessionCommand,
         out: &mut Outputs,
     ) -> Option<SessionCommand> {
-        let Some(link) = self.sessions.link_mut(origin.connection) else { return Some(command) };
-        let stored = self.state.session_table().get(link.session)?;
+        let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return Some(command) };
+        let stored = self.state.session_table().get(attachment.session)?;
         let key = PullKey::of(&stored.key)?;
         match &mut command {
             SessionCommand::Restore(Restore::Claims { claims, .. }) if key.is_destination => {
-                link.next_receipt = claims.first().map(|claim| claim.delivery);
-                if let Some(early) = link.next_receipt.take_if(|_| ExtraVariant::ReceiptBeforeMessage.is_enabled()) {
-                    self.state.arm_stamp(link.receipt_stamp(early));
+                attachment.next_receipt = claims.first().map(|claim| claim.delivery);
+                if let Some(early) =
+                    attachment.next_receipt.take_if(|_| ExtraVariant::ReceiptBeforeMessage.is_enabled())
+                {
+                    self.state.arm_stamp(attachment.receipt_stamp(early));
                     self.state.write_armed_stamp(out);
                 }
                 None
@@ -85,11 +87,11 @@ impl Primary {
                 Some(command)
             }
             SessionCommand::Received { number } => {
-                link.received = link.received.saturating_add(*number).min(link.announced);
+                attachment.received = attachment.received.saturating_add(*number).min(attachment.announced);
                 // Receipts from before the attach must not outlive the first delivery, which may come from a new session.
-                let is_due = link.received >= stored.received + RECEIPTS_PER_RECORD || !link.has_receipts;
-                if is_due && link.received > stored.received {
-                    self.state.arm_stamp(link.pull_stamp(Vec::new()));
+                let is_due = attachment.received >= stored.received + RECEIPTS_PER_RECORD || !attachment.has_receipts;
+                if is_due && attachment.received > stored.received {
+                    self.state.arm_stamp(attachment.pull_stamp(Vec::new()));
                     self.state.write_armed_stamp(out);
                 }
                 None

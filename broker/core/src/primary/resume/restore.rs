@@ -12,17 +12,17 @@ use crate::command::{Restore, is_pseudo_queue, is_reply_queue};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, not_allowed};
 use crate::primary::Primary;
+use crate::primary::connections::access::{Kind, Need};
+use crate::primary::connections::deliveries::Unacked;
+use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::methods::consume::ConsumeRequest;
 use crate::primary::resume::commands::MAX_NUMBER;
-use crate::primary::session::access::{Kind, Need};
-use crate::primary::session::deliveries::Unacked;
-use crate::primary::session::origin::{Caller, Origin};
 
 impl Primary {
     pub(super) fn restore(&mut self, caller: Caller, restore: Restore, out: &mut Outputs) -> Result<(), Failure> {
         let origin = caller.origin;
-        let session = self.sessions.link_mut(origin.connection).map(|link| link.session);
-        let Some((session, channel)) = session.zip(self.sessions.find_channel(origin)) else {
+        let session = self.connections.attachment_mut(origin.connection).map(|attachment| attachment.session);
+        let Some((session, channel)) = session.zip(self.connections.find_channel(origin)) else {
             return Err(not_allowed("the channel to restore is not open"));
         };
         match restore {
@@ -39,10 +39,10 @@ impl Primary {
                 self.restore_consumer(caller, session, request, prefetch, paused, out)
             }
             Restore::Claims { consumer_tag, no_ack, claims } => {
-                let Some(link) = self.sessions.link_mut(origin.connection) else { return Ok(()) };
-                link.claims += claims.len();
+                let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return Ok(()) };
+                attachment.claims += claims.len();
                 self.unacked_limits.note_delivered(claims.len());
-                if link.claims > MAX_CLAIMS {
+                if attachment.claims > MAX_CLAIMS {
                     return Err(cannot_resume(&format!("it has more than {MAX_CLAIMS} unsettled deliveries")));
                 }
                 claims.into_iter().try_for_each(|claim| self.claim(origin, session, &consumer_tag, no_ack, claim))
@@ -53,8 +53,9 @@ impl Primary {
     /// A selector's deliveries can lie behind millions of ready messages. Passes one slice of those, and returns whether more
     /// may be left.
     pub(in crate::primary) fn approach_claims(&mut self, origin: Origin, claims: &[Claim]) -> bool {
-        let link = self.sessions.link_mut(origin.connection).filter(|link| link.sequence.is_none());
-        let Some(session) = link.map(|link| link.session) else { return false };
+        let attachment =
+            self.connections.attachment_mut(origin.connection).filter(|attachment| attachment.sequence.is_none());
+        let Some(session) = attachment.map(|attachment| attachment.session) else { return false };
         let mut total = 0;
         for DeliveryId { queue: id, index, .. } in claims.iter().map(|claim| claim.delivery) {
             let queue = self
@@ -109,9 +110,11 @@ impl Primary {
         if takes_replies {
             self.direct_replies.add_stored(origin, tag, name);
         }
-        match self.sessions.link_mut(origin.connection) {
+        match self.connections.attachment_mut(origin.connection) {
             _ if paused => {}
-            Some(link) if self.consumers.reader_mut(consumer).is_some() => link.restored_readers.push(consumer),
+            Some(attachment) if self.consumers.reader_mut(consumer).is_some() => {
+                attachment.restored_readers.push(consumer)
+            }
             _ => self.consumers.start(consumer),
         }
         Ok(())
@@ -125,14 +128,14 @@ impl Primary {
         no_ack: bool,
         Claim { tag, delivery }: Claim,
     ) -> Result<(), Failure> {
-        if !self.sessions.channel(origin).deliveries.may_claim(tag) {
+        if !self.connections.channel(origin).deliveries.may_claim(tag) {
             return Err(not_allowed("claims must ascend, up to the channel's last tag"));
         }
         let mut unacked = Unacked::VOID;
         if let Some(offset) = offset_of_index(delivery.index) {
             unacked.index = delivery.index;
             // The consumer identifies the stream, whose ID changes in a move.
-            let consumer = self.sessions.channel(origin).consumers.get(consumer_tag).copied();
+            let consumer = self.connections.channel(origin).consumers.get(consumer_tag).copied();
             if let Some(reader) = consumer.filter(|it| self.consumers.reader_mut(*it).is_some())
                 && let Some(queue) = self.consumers.queue_of(reader)
             {
@@ -148,7 +151,7 @@ impl Primary {
                 unacked = Unacked { queue: delivery.queue, index: delivery.index, consumer: None };
             }
         }
-        let channel = self.sessions.channel(origin);
+        let channel = self.connections.channel(origin);
         unacked.consumer = match channel.consumers.get(consumer_tag).copied() {
             _ if no_ack || consumer_tag.is_empty() => None,
             Some(id) => self.consumers.note_claimed(id, unacked.queue, self.cx.time.steady).then_some(id),
@@ -181,7 +184,7 @@ impl Primary {
     /// Direct replies need no permission.
     fn check_read(&mut self, origin: Origin, id: QueueId) -> Result<(), Failure> {
         let name = self.state.queue(id).map(|queue| &queue.spec.name).filter(|name| !is_reply_queue(name));
-        let Some((name, connection)) = name.zip(self.sessions.get_mut(origin.connection)) else { return Ok(()) };
+        let Some((name, connection)) = name.zip(self.connections.get_mut(origin.connection)) else { return Ok(()) };
         connection
             .check_name(&self.state, Need::Read, Kind::Queue, name)
             .map_err(|failure| cannot_resume(&failure.text()))

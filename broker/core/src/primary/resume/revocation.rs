@@ -11,7 +11,7 @@ use crate::command::{Account, ConnectionInfo};
 use crate::effect::Outputs;
 use crate::error;
 use crate::primary::Primary;
-use crate::primary::session::keys::UserTag;
+use crate::primary::sessions::keys::UserTag;
 use crate::state::sessions::StoredSession;
 
 /// A user of the users file and a stored user of the same name are different users.
@@ -76,7 +76,7 @@ impl Primary {
     }
 
     fn has_unattached(&self) -> bool {
-        self.state.session_table().iter().any(|(session, _)| self.links.connection_of(session).is_none())
+        self.state.session_table().iter().any(|(session, _)| self.sessions.connection_of(session).is_none())
     }
 
     /// A revocation does not travel with a virtual host, and does not apply to a session that arrives later. So this ends the
@@ -84,7 +84,7 @@ impl Primary {
     fn revoke_moving(&mut self, user: &ShortStr, account: Account, out: &mut Outputs) {
         let user = UserTag::of(user.as_bytes(), account);
         self.transfers.note_revoked(user);
-        for session in self.links.unconnected() {
+        for session in self.sessions.unconnected() {
             let Some(vhost) = self.passports.get(session).filter(|it| it.key.user() == user).map(|it| it.vhost) else {
                 continue;
             };

@@ -6,8 +6,8 @@ use understudy_record::variant::ExtraVariant;
 
 use super::{Consumers, SingleActive, Turn};
 use crate::effect::{EffectKind, Outputs};
-use crate::primary::session::origin::ConsumerId;
-use crate::primary::session::sessions::Sessions;
+use crate::primary::connections::origin::ConsumerId;
+use crate::primary::connections::table::Connections;
 use crate::state::State;
 
 impl Consumers {
@@ -22,7 +22,7 @@ impl Consumers {
     }
 
     /// Ends the drains for which no message is available. The message of a held or loading queue counts as available.
-    pub(crate) fn end_drains(&mut self, state: &State, sessions: &Sessions, committed: Index, out: &mut Outputs) {
+    pub(crate) fn end_drains(&mut self, state: &State, connections: &Connections, committed: Index, out: &mut Outputs) {
         if self.credit_drains.is_empty() {
             return;
         }
@@ -31,7 +31,7 @@ impl Consumers {
             let (spec, credit) = (&consumer.spec, consumer.link_credit.as_ref());
             let Some(credit) = credit.filter(|credit| credit.remaining() > 0) else { return false };
             let Some((drain, queue)) = credit.drain().zip(state.queue(spec.queue)) else { return false };
-            let Some(channel) = sessions.writable_channel(spec.origin) else { return true };
+            let Some(channel) = connections.writable_channel(spec.origin) else { return true };
             let single_active = self.queues.get(&spec.queue).and_then(|queue| queue.single_active);
             let is_active = single_active.is_none_or(|it| it == SingleActive::Active(*id)) || consumer.is_browser();
             let may_take = is_active && !channel.is_at_limit() && !state.is_paused(queue.id);

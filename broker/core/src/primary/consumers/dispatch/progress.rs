@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{Consumer, Consumers};
-use crate::primary::session::connection::{Channel, Connection};
-use crate::primary::session::origin::ConsumerId;
+use crate::primary::connections::connection::{Channel, Connection};
+use crate::primary::connections::origin::ConsumerId;
 use crate::state::State;
 
 /// The result of [`Core::consumer_progress`](crate::Core::consumer_progress).

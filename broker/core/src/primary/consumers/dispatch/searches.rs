@@ -7,9 +7,9 @@ use understudy_protocol::ConsumerTicket;
 use understudy_record::Index;
 
 use super::{Consumer, Consumers, Subscription, Turn};
+use crate::primary::connections::origin::ConsumerId;
 use crate::primary::consumers::reader::Reader;
 use crate::primary::consumers::search::Search;
-use crate::primary::session::origin::ConsumerId;
 use crate::queue::Queue;
 
 impl Consumer {

@@ -12,7 +12,7 @@ use understudy_protocol::ConsumerTicket;
 use understudy_record::QueueId;
 
 use super::{Consumer, Consumers, QueueConsumers, Turn};
-use crate::primary::session::origin::{ConsumerId, Origin};
+use crate::primary::connections::origin::{ConsumerId, Origin};
 use crate::queue::Queue;
 use crate::queue::rules::QueueRules;
 

@@ -6,7 +6,7 @@ use understudy_record::stream::{StreamBlock, pack_chunk};
 use understudy_record::{Index, Message, QueueId, SessionId, Stamp};
 
 use super::packing::{CHUNK_MESSAGES, NewBlock, is_worth_packing};
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::origin::Origin;
 use crate::queue::entry::message_bytes;
 use crate::routing::batch::RoutedMessage;
 use crate::state::State;

@@ -9,7 +9,7 @@ use understudy_record::variant::ExtraVariant;
 use understudy_record::{QueueId, Record, ShortStr};
 
 use crate::effect::Outputs;
-use crate::primary::session::origin::ConsumerId;
+use crate::primary::connections::origin::ConsumerId;
 use crate::state::State;
 
 #[derive(Debug, Default)]

@@ -13,10 +13,10 @@ use crate::bounds::{
 use crate::context::Context;
 use crate::error::{self, Failure, precondition_failed};
 use crate::memory::{ENTRY_BYTES, SHARE_FACTOR, is_within_share};
-use crate::primary::session::connection::{Channel, Charge, HeldPublish, OpenBranch, Transaction};
-use crate::primary::session::deliveries::{Settlement, Unacked};
-use crate::primary::session::origin::Origin;
-use crate::primary::session::sessions::Sessions;
+use crate::primary::connections::connection::{Channel, Charge, HeldPublish, OpenBranch, Transaction};
+use crate::primary::connections::deliveries::{Settlement, Unacked};
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::table::Connections;
 use crate::queue::entry::message_bytes;
 use crate::routing::batch::RoutedMessage;
 use crate::state::parameters::QuotaTable;
@@ -205,8 +205,8 @@ impl Transactions {
         self.uncommitted.front().map_or(committed, |(first, _)| committed.min(first.previous()))
     }
 
-    pub(crate) fn assert_consistent(&self, sessions: &Sessions) {
-        let open = || sessions.channels().filter_map(Channel::transaction);
+    pub(crate) fn assert_consistent(&self, connections: &Connections) {
+        let open = || connections.channels().filter_map(Channel::transaction);
         assert_eq!(self.channels, open().count(), "channels in transactional mode");
         let charged: u64 = open().filter_map(|transaction| transaction.charge).map(|(_, it)| it.memory).sum();
         assert_eq!(

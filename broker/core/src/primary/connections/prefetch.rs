@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use crate::primary::session::origin::ConsumerId;
+use crate::primary::connections::origin::ConsumerId;
 
 /// The smallest batch. Consumer priorities are exact among the consumers of one batch.
 const MIN_BATCH: usize = 16;

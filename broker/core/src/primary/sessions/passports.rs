@@ -9,7 +9,7 @@ use understudy_record::{Index, QueueId, SessionId, VhostId};
 
 use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS};
 use crate::command::ConnectionId;
-use crate::primary::session::keys::{PortableKey, Provenance};
+use crate::primary::sessions::keys::{PortableKey, Provenance};
 
 #[derive(Debug)]
 pub(crate) struct Passport {

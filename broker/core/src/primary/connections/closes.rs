@@ -15,7 +15,7 @@ use crate::command::ConnectionId;
 use crate::context::Context;
 use crate::effect::{AmqpError, CloseOutcome, EffectKind, Outputs};
 use crate::error::Failure;
-use crate::primary::session::origin::Origin;
+use crate::primary::connections::origin::Origin;
 
 /// At most one entry for each channel and connection. The two queues are ordered by deadline.
 #[derive(Debug, Default)]

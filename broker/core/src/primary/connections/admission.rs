@@ -7,10 +7,10 @@ use understudy_record::{Index, ShortStr, UNLIMITED, VhostId};
 use crate::command::{Account, Command, ConnectionId, ConnectionInfo};
 use crate::context::Context;
 use crate::error::{self, Failure};
-use crate::primary::session::access::{Access, Kind, Need};
-use crate::primary::session::connection::Connection;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::sessions::Sessions;
+use crate::primary::connections::access::{Access, Kind, Need};
+use crate::primary::connections::connection::Connection;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::table::Connections;
 use crate::state::State;
 use crate::state::accounts::User;
 
@@ -31,14 +31,14 @@ impl Admission {
         &self,
         id: ConnectionId,
         info: ConnectionInfo,
-        sessions: &mut Sessions,
+        connections: &mut Connections,
         state: &State,
         cx: &Context,
     ) -> Result<(), Failure> {
         let vhost = state.vhosts().named(&info.vhost).filter(|vhost| vhost.id.0 <= self.promoted_at.max(cx.committed));
         let vhost = vhost.ok_or_else(|| error::no_vhost(&info.vhost))?;
         // A connection whose socket is gone does not count here, because an older client does not say that it will resume.
-        let others = || sessions.of_clients().map(|(_, it)| it).filter(|it| !it.is_detached);
+        let others = || connections.of_clients().map(|(_, it)| it).filter(|it| !it.is_detached);
         if !id.is_internal() && !id.is_resuming() {
             check_connection_limits(&info, vhost.id, others, state)?;
         }
@@ -47,7 +47,7 @@ impl Admission {
             return Err(error::vhost_refused(vhost.name(), &info.user, ""));
         }
         let access = access_of(&info, vhost.id, state);
-        sessions.insert(id, Connection::new(info, vhost.id, access));
+        connections.insert(id, Connection::new(info, vhost.id, access));
         Ok(())
     }
 
@@ -66,10 +66,10 @@ impl Admission {
 }
 
 /// Applies a change of the user's permissions to its connections, in one virtual host or in all.
-pub(crate) fn renew_access(user: &ShortStr, vhost: Option<VhostId>, sessions: &mut Sessions, state: &State) {
+pub(crate) fn renew_access(user: &ShortStr, vhost: Option<VhostId>, connections: &mut Connections, state: &State) {
     let is_changed =
         |it: &Connection| it.info.user.as_bytes() == user.as_bytes() && vhost.is_none_or(|vhost| vhost == it.vhost);
-    for connection in sessions.values_mut().filter(|it| !it.failed && is_changed(it)) {
+    for connection in connections.values_mut().filter(|it| !it.failed && is_changed(it)) {
         connection.access = access_of(&connection.info, connection.vhost, state);
     }
 }
@@ -124,18 +124,21 @@ pub(crate) fn check_connection_limits<'a, I: Iterator<Item = &'a Connection>>(
 }
 
 /// Fails if the connection's user has reached the limit of channels. A resuming session keeps the channels that it had.
-pub(crate) fn check_channel_limit(id: ConnectionId, sessions: &Sessions, state: &State) -> Result<(), Failure> {
-    let Some(connection) = sessions.get(id).filter(|_| state.accounts().has_users() && !id.is_internal()) else {
+pub(crate) fn check_channel_limit(id: ConnectionId, connections: &Connections, state: &State) -> Result<(), Failure> {
+    let Some(connection) = connections.get(id).filter(|_| state.accounts().has_users() && !id.is_internal()) else {
         return Ok(());
     };
-    let Connection { info, link, channels, .. } = connection;
-    if link.as_ref().is_some_and(|link| link.sequence.is_none() && channels.len() < link.channel_allowance) {
+    let Connection { info, attachment, channels, .. } = connection;
+    if attachment
+        .as_ref()
+        .is_some_and(|attachment| attachment.sequence.is_none() && channels.len() < attachment.channel_allowance)
+    {
         return Ok(());
     }
     let Some(limit) = stored_user(state, info).and_then(|user| effective(user.limits.max_channels)) else {
         return Ok(());
     };
-    let of_user = sessions.of_clients().filter(|(_, other)| other.info.is_same_user(info));
+    let of_user = connections.of_clients().filter(|(_, other)| other.info.is_same_user(info));
     let open: usize = of_user.map(|(_, other)| other.channels.len()).sum();
     if open as u64 >= limit { Err(error::too_many_channels(&info.user, limit)) } else { Ok(()) }
 }

@@ -22,7 +22,7 @@ use understudy_protocol::DeliveryTag;
 use understudy_record::{Index, Message, QueueId};
 
 use crate::effect::EffectKind;
-use crate::primary::session::origin::{ConsumerId, Origin};
+use crate::primary::connections::origin::{ConsumerId, Origin};
 
 /// A reply to send once `gate` is committed or, if `confirmable`, may be confirmed.
 #[derive(Debug)]

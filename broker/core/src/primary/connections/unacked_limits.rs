@@ -11,9 +11,9 @@ use understudy_record::VhostId;
 use crate::bounds::{MAX_CLAIMS, MAX_UNACKED_PER_CHANNEL};
 use crate::context::Context;
 use crate::memory::{DELIVERY_BYTES, SHARE_FACTOR};
-use crate::primary::session::connection::Connection;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::sessions::Sessions;
+use crate::primary::connections::connection::Connection;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::table::Connections;
 
 /// Deliveries take up to this fraction of the state's allowance, which is about what a blocked virtual host leaves free.
 const ALLOWANCE_FRACTION: u64 = 6;
@@ -78,10 +78,10 @@ impl UnackedLimits {
     }
 
     /// Counts the deliveries of all channels, and sets their limits.
-    pub(crate) fn review(&mut self, sessions: &mut Sessions, cx: &Context) -> Review {
-        self.count(sessions, cx);
+    pub(crate) fn review(&mut self, connections: &mut Connections, cx: &Context) -> Review {
+        self.count(connections, cx);
         let (mut raised, mut exhausted) = (Vec::new(), BTreeSet::new());
-        for (id, connection) in sessions.iter_mut() {
+        for (id, connection) in connections.iter_mut() {
             let limit: usize = self.limit_of(connection, cx);
             for (number, channel) in &mut connection.channels {
                 if channel.is_full() && limit > channel.deliveries.limit() {
@@ -102,10 +102,10 @@ impl UnackedLimits {
         Review { raised, newly_exhausted }
     }
 
-    fn count(&mut self, sessions: &Sessions, cx: &Context) {
+    fn count(&mut self, connections: &Connections, cx: &Context) {
         self.by_vhost.clear();
         let mut channels: usize = 0;
-        for (_, connection) in sessions.iter() {
+        for (_, connection) in connections.iter() {
             let held: usize = connection.channels.values().map(|channel| channel.unsettled()).sum();
             *self.by_vhost.entry(connection.vhost).or_default() += held;
             channels += connection.channels.len();
@@ -113,7 +113,7 @@ impl UnackedLimits {
         (self.total, self.capacity) = (self.by_vhost.values().sum(), capacity(cx));
         let least_room: usize = self.room(self.by_vhost.values().copied().max().unwrap_or(0), cx);
         // The second term keeps the cost of reviews per delivery constant.
-        self.until_review = (least_room / REVIEW_FRACTION).max(sessions.iter().len() + channels + 1);
+        self.until_review = (least_room / REVIEW_FRACTION).max(connections.iter().len() + channels + 1);
     }
 
     /// What a virtual host that has `held` deliveries may add.

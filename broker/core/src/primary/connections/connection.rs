@@ -13,15 +13,15 @@ use crate::command::{Command, ConnectionId, ConnectionInfo};
 use crate::effect::EffectKind;
 use crate::error::{self, Failure, precondition_failed};
 use crate::inspection::{ChannelDescription, ConnectionDescription};
-use crate::primary::session::access::{Access, Kind, Need};
-use crate::primary::session::confirms::Confirms;
-use crate::primary::session::deliveries::{Deliveries, Settlement, Unacked};
-use crate::primary::session::links::Link;
-use crate::primary::session::origin::ConsumerId;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::prefetch::Prefetch;
-use crate::primary::session::reply::{Answer, Get, Reply};
-use crate::primary::session::spread_request::SpreadRequests;
+use crate::primary::connections::access::{Access, Kind, Need};
+use crate::primary::connections::attachment::Attachment;
+use crate::primary::connections::confirms::Confirms;
+use crate::primary::connections::deliveries::{Deliveries, Settlement, Unacked};
+use crate::primary::connections::origin::ConsumerId;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::prefetch::Prefetch;
+use crate::primary::connections::reply::{Answer, Get, Reply};
+use crate::primary::connections::spread_request::SpreadRequests;
 use crate::routing::batch::RoutedMessage;
 use crate::state::State;
 use crate::state::apply_topology::TOPOLOGY_WORK;
@@ -35,7 +35,7 @@ pub(crate) struct Connection {
     /// The broker is closing it, and ignores its further commands.
     pub(crate) failed: bool,
     /// Set while it carries a resumable session.
-    pub(crate) link: Option<Box<Link>>,
+    pub(crate) attachment: Option<Box<Attachment>>,
     /// Its socket is gone, and it only keeps its session's state.
     pub(crate) is_detached: bool,
     /// The client has sent `connection.close`. A session has reported all no-ack deliveries that it has received before that.
@@ -133,7 +133,7 @@ impl Connection {
             access,
             writable: true,
             failed: false,
-            link: None,
+            attachment: None,
             is_detached: false,
             is_closed_by_client: false,
             is_forwarder: false,
@@ -178,14 +178,16 @@ impl Connection {
             id,
             user: self.info.user.clone(),
             vhost: self.info.vhost.clone(),
-            session: self.link.as_ref().map(|link| link.session),
+            session: self.attachment.as_ref().map(|attachment| attachment.session),
             channels: open.map(|(number, channel)| channel.describe(*number)).collect(),
         }
     }
 
     pub(crate) fn open_channel(&mut self, channel: ChannelId, max_unacked: usize) {
         self.channels.entry(channel).or_default().deliveries.set_limit(max_unacked);
-        self.link.iter_mut().for_each(|link| link.channel_allowance = link.channel_allowance.max(self.channels.len()));
+        self.attachment.iter_mut().for_each(|attachment| {
+            attachment.channel_allowance = attachment.channel_allowance.max(self.channels.len())
+        });
     }
 
     /// Checks a command's permissions. `None` if its channel is closed or closing, so that the command is to be ignored.

@@ -11,8 +11,8 @@ use understudy_record::{Index, QueueId};
 
 use crate::collections::slots::Slots;
 use crate::error::{self, Failure};
-use crate::primary::session::origin::{ConsumerId, Origin};
-use crate::primary::session::requeue::RequeueReason;
+use crate::primary::connections::origin::{ConsumerId, Origin};
+use crate::primary::connections::requeue::RequeueReason;
 
 /// The resolution of delivery times.
 pub(crate) const TIME_RESOLUTION: Duration = Duration::from_secs(1);

@@ -17,8 +17,8 @@ use crate::context::Context;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{Failure, precondition_failed};
 use crate::memory::is_within_share;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::sessions::Sessions;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::table::Connections;
 
 /// Approximate memory of a waiting reply beside its body and properties, in bytes.
 const REPLY_OVERHEAD_BYTES: u64 = 256;
@@ -100,12 +100,13 @@ impl DirectReplies {
         &mut self,
         message: &Message,
         gate: Index,
-        sessions: &Sessions,
+        connections: &Connections,
         cx: &Context,
     ) -> Result<(), VhostId> {
         let Some(origin) = self.recipient(message) else { return Ok(()) };
         let (more, total): (u64, u64) = (reply_bytes(message), self.bytes());
-        let Some((consumer, connection)) = self.consumers.get_mut(&origin).zip(sessions.get(origin.connection)) else {
+        let Some((consumer, connection)) = self.consumers.get_mut(&origin).zip(connections.get(origin.connection))
+        else {
             return Ok(());
         };
         let (bytes, of_vhost) =
@@ -128,15 +129,15 @@ impl DirectReplies {
         self.bytes_by_vhost.values().sum()
     }
 
-    pub(crate) fn deliver(&mut self, sessions: &mut Sessions, cx: &Context, out: &mut Outputs) {
+    pub(crate) fn deliver(&mut self, connections: &mut Connections, cx: &Context, out: &mut Outputs) {
         if self.bytes_by_vhost.is_empty() {
             return;
         }
         self.bytes_by_vhost.clear();
         self.pending.retain(|origin| {
             let Some(consumer) = self.consumers.get_mut(origin) else { return false };
-            let waits: bool = consumer.deliver(*origin, sessions, cx, out);
-            if let Some(connection) = sessions.get(origin.connection).filter(|_| waits) {
+            let waits: bool = consumer.deliver(*origin, connections, cx, out);
+            if let Some(connection) = connections.get(origin.connection).filter(|_| waits) {
                 *self.bytes_by_vhost.entry(connection.vhost).or_default() += consumer.waiting_bytes;
             }
             waits
@@ -146,9 +147,9 @@ impl DirectReplies {
 
 impl ReplyConsumer {
     /// Returns whether replies still wait.
-    fn deliver(&mut self, origin: Origin, sessions: &mut Sessions, cx: &Context, out: &mut Outputs) -> bool {
-        let writable = sessions.writable_channel(origin).is_some();
-        let Some(channel) = sessions.find_channel(origin) else { return false };
+    fn deliver(&mut self, origin: Origin, connections: &mut Connections, cx: &Context, out: &mut Outputs) -> bool {
+        let writable = connections.writable_channel(origin).is_some();
+        let Some(channel) = connections.find_channel(origin) else { return false };
         self.started |= channel.replies.is_empty();
         if !writable || !self.started || channel.has_waiting_get() {
             return true;

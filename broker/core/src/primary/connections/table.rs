@@ -6,16 +6,16 @@ use understudy_record::{Index, QueueId};
 use crate::command::ConnectionId;
 use crate::context::Context;
 use crate::effect::{Effect, EffectKind, Outputs};
-use crate::primary::session::confirms::{ConfirmGate, Confirms};
-use crate::primary::session::connection::{Channel, Connection};
-use crate::primary::session::links::Link;
-use crate::primary::session::origin::{ConsumerId, Origin};
-use crate::primary::session::reply::{Answer, Gates, Reply};
+use crate::primary::connections::attachment::Attachment;
+use crate::primary::connections::confirms::{ConfirmGate, Confirms};
+use crate::primary::connections::connection::{Channel, Connection};
+use crate::primary::connections::origin::{ConsumerId, Origin};
+use crate::primary::connections::reply::{Answer, Gates, Reply};
 use crate::state::State;
 
 #[derive(Debug, Default)]
-pub(crate) struct Sessions {
-    connections: HashMap<ConnectionId, Connection>,
+pub(crate) struct Connections {
+    by_id: HashMap<ConnectionId, Connection>,
     /// The connection of each exclusive queue.
     owners: HashMap<QueueId, ConnectionId>,
     commit_gates: Gates,
@@ -28,23 +28,23 @@ pub(crate) struct Sessions {
     confirmed: u64,
 }
 
-impl Sessions {
+impl Connections {
     pub(crate) fn get(&self, id: ConnectionId) -> Option<&Connection> {
-        self.connections.get(&id)
+        self.by_id.get(&id)
     }
 
     pub(crate) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
-        self.connections.get_mut(&id)
+        self.by_id.get_mut(&id)
     }
 
     /// `None` unless the connection carries a resumable session.
-    pub(crate) fn link_mut(&mut self, id: ConnectionId) -> Option<&mut Link> {
-        self.get_mut(id)?.link.as_deref_mut()
+    pub(crate) fn attachment_mut(&mut self, id: ConnectionId) -> Option<&mut Attachment> {
+        self.get_mut(id)?.attachment.as_deref_mut()
     }
 
     /// In no particular order, like the other iterators.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (ConnectionId, &Connection)> {
-        self.connections.iter().map(|(id, connection)| (*id, connection))
+        self.by_id.iter().map(|(id, connection)| (*id, connection))
     }
 
     /// Without the broker's internal connections.
@@ -53,20 +53,20 @@ impl Sessions {
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (ConnectionId, &mut Connection)> {
-        self.connections.iter_mut().map(|(id, connection)| (*id, connection))
+        self.by_id.iter_mut().map(|(id, connection)| (*id, connection))
     }
 
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
-        self.connections.values_mut()
+        self.by_id.values_mut()
     }
 
     pub(crate) fn channels(&self) -> impl Iterator<Item = &Channel> {
-        self.connections.values().flat_map(|connection| connection.channels.values().map(Box::as_ref))
+        self.by_id.values().flat_map(|connection| connection.channels.values().map(Box::as_ref))
     }
 
     /// Without those of detached sessions.
     pub(crate) fn attached_channels_mut(&mut self) -> impl Iterator<Item = (Origin, &mut Channel)> {
-        self.connections.iter_mut().filter(|(_, connection)| !connection.is_detached).flat_map(|(id, connection)| {
+        self.by_id.iter_mut().filter(|(_, connection)| !connection.is_detached).flat_map(|(id, connection)| {
             connection
                 .channels
                 .iter_mut()
@@ -94,16 +94,16 @@ impl Sessions {
     }
 
     pub(super) fn insert(&mut self, id: ConnectionId, connection: Connection) {
-        self.connections.insert(id, connection);
+        self.by_id.insert(id, connection);
     }
 
     pub(crate) fn remove(&mut self, id: ConnectionId) {
-        self.connections.remove(&id);
+        self.by_id.remove(&id);
     }
 
     /// Removes a channel. Its waiting replies and confirms are never sent.
     pub(crate) fn remove_channel(&mut self, origin: Origin) -> Option<Channel> {
-        let connection = self.connections.get_mut(&origin.connection)?;
+        let connection = self.by_id.get_mut(&origin.connection)?;
         let channel = connection.channels.remove(&origin.channel)?;
         connection.waiting_bytes -= channel.replies.iter().map(Reply::bytes).sum::<usize>();
         self.unconfirmed -= channel.confirms.as_ref().map_or(0, Confirms::waiting);
@@ -148,7 +148,7 @@ impl Sessions {
     }
 
     pub(crate) fn forget_queue(&mut self, queue: QueueId) {
-        if let Some(owner) = self.owners.remove(&queue).and_then(|owner| self.connections.get_mut(&owner)) {
+        if let Some(owner) = self.owners.remove(&queue).and_then(|owner| self.by_id.get_mut(&owner)) {
             owner.exclusive_queues.remove(&queue);
         }
     }
@@ -159,7 +159,8 @@ impl Sessions {
     pub(crate) fn push_reply(&mut self, origin: Origin, mut reply: Reply) -> bool {
         if let Some(connection) = self.get_mut(origin.connection) {
             connection.waiting_bytes += reply.bytes();
-            reply.gate = connection.link.as_ref().map_or(reply.gate, |link| reply.gate.max(link.gate));
+            reply.gate =
+                connection.attachment.as_ref().map_or(reply.gate, |attachment| reply.gate.max(attachment.gate));
         }
         let channel = self.channel(origin);
         channel.waiting_gets += usize::from(reply.tag.is_some());
@@ -175,7 +176,7 @@ impl Sessions {
         cx: &Context,
         commit_gate: impl FnOnce() -> Option<Index>,
     ) -> Option<(EffectKind, Option<ConsumerId>)> {
-        let connection = self.connections.get_mut(&origin.connection)?;
+        let connection = self.by_id.get_mut(&origin.connection)?;
         let Channel { replies, waiting_gets, .. } = &mut **connection.channels.get_mut(&origin.channel)?;
         let reply = replies.front_mut()?;
         if matches!(reply.answer, Answer::CommitAfterDeadLetters) {
@@ -280,7 +281,7 @@ impl Sessions {
         let waiting: usize =
             self.channels().filter_map(|channel| channel.confirms.as_ref()).map(Confirms::waiting).sum();
         assert_eq!(self.unconfirmed, waiting, "unconfirmed publishes");
-        for (id, connection) in &self.connections {
+        for (id, connection) in &self.by_id {
             let replies = connection.channels.values().flat_map(|channel| &channel.replies);
             assert_eq!(connection.waiting_bytes, replies.map(Reply::bytes).sum(), "waiting replies of {id:?}");
             for channel in connection.channels.values() {

@@ -5,67 +5,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use understudy_protocol::{ChannelId, DeliveryId, pull};
-use understudy_record::{Index, Outcome, QueueId, SessionId, SessionKey, Stamp};
+use understudy_protocol::ChannelId;
+use understudy_record::{Index, QueueId, SessionId};
 
 use crate::bounds::RESUME_GRACE;
 use crate::collections::timers::Timers;
 use crate::command::ConnectionId;
 use crate::context::Context;
 use crate::effect::{EffectKind, Outputs, SessionEffect};
-use crate::primary::session::origin::{ConsumerId, Origin};
-
-/// What a connection keeps while it carries a session.
-#[derive(Debug)]
-pub(crate) struct Link {
-    pub(crate) session: SessionId,
-    /// The key under which the session was opened, in this set or another.
-    pub(crate) native_key: SessionKey,
-    /// The client's number of an outcome is higher by this than the log's.
-    pub(crate) outcome_base: u64,
-    /// The number of the last command that has been handled. `None` until the client has restored its state.
-    pub(crate) sequence: Option<u64>,
-    /// The outcomes that the client has reported, and those that it has been or will be sent.
-    pub(crate) received: u64,
-    pub(crate) announced: u64,
-    /// No reply is sent before this record is committed, so none overtakes an outcome.
-    pub(crate) gate: Index,
-    pub(crate) claims: usize,
-    /// They start after all claims. No hold keeps a stream from delivering before that.
-    pub(crate) restored_readers: Vec<ConsumerId>,
-    /// The current command may have an outcome.
-    pub(crate) has_outcomes: bool,
-    /// Its progress has to be reported.
-    pub(crate) is_active: bool,
-    /// When a command next causes a marker.
-    pub(crate) marker_due: Duration,
-    /// A command has been handled since the last report of progress.
-    pub(crate) has_commands: bool,
-    /// One of those is a publish that has no stamp.
-    pub(crate) has_unstamped_publish: bool,
-    /// The channels that it may restore whatever the user's limit is: the most that it has had.
-    pub(crate) channel_allowance: usize,
-    /// On a pull connection: which of the source's deliveries the next message is.
-    pub(crate) next_receipt: Option<DeliveryId>,
-    /// This connection has logged a receipt.
-    pub(crate) has_receipts: bool,
-}
-
-impl Link {
-    /// The stamp that logs a pulled message's receipt. Only a later attach is sent that outcome.
-    pub(crate) fn receipt_stamp(&mut self, delivery: DeliveryId) -> Stamp {
-        (self.announced, self.has_receipts, self.has_outcomes) = (self.announced + 1, true, true);
-        self.pull_stamp(vec![pull::receipt(delivery)])
-    }
-
-    /// The commands of a pull connection are never repeated, so its stamps carry no sequence number.
-    pub(crate) fn pull_stamp(&self, outcomes: Vec<Outcome>) -> Stamp {
-        Stamp { session: self.session, sequence: 0, commands: 1, received: self.received, outcomes }
-    }
-}
+use crate::primary::connections::origin::Origin;
 
 #[derive(Debug, Default)]
-pub(crate) struct Links {
+pub(crate) struct Sessions {
     /// Includes connections whose socket is gone.
     connections: HashMap<SessionId, ConnectionId>,
     absent: HashMap<SessionId, Absence>,
@@ -83,7 +34,7 @@ pub(crate) struct Links {
     active: Vec<ConnectionId>,
 }
 
-/// A session that has no link, or has not restored its state on it yet.
+/// A session that has no connection, or has not restored its state on it yet.
 #[derive(Debug)]
 struct Absence {
     timeout: Duration,
@@ -124,7 +75,7 @@ impl Absence {
     }
 }
 
-impl Links {
+impl Sessions {
     pub(crate) fn connection_of(&self, session: SessionId) -> Option<ConnectionId> {
         self.connections.get(&session).copied()
     }

@@ -12,9 +12,9 @@ use understudy_record::{Body, PartRef, Record};
 use crate::bounds::MAX_UNCLAIMED_BYTES_PER_CONNECTION;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
-use crate::primary::session::connection::Channel;
-use crate::primary::session::origin::Origin;
-use crate::primary::session::sessions::Sessions;
+use crate::primary::connections::connection::Channel;
+use crate::primary::connections::origin::Origin;
+use crate::primary::connections::table::Connections;
 use crate::state::State;
 use crate::state::parts::part_bytes;
 
@@ -34,7 +34,7 @@ impl Uploads {
         &mut self,
         origin: Origin,
         framing: Body,
-        sessions: &Sessions,
+        connections: &Connections,
         state: &mut State,
         out: &mut Outputs,
     ) -> Result<(), Failure> {
@@ -43,7 +43,7 @@ impl Uploads {
         }
         state.write_discard(self.take(origin).as_ref(), out);
         if !framing.is_empty() {
-            self.add(origin, framing, sessions, state, out)?;
+            self.add(origin, framing, connections, state, out)?;
             self.0.entry(origin).or_default().has_framing = true;
         }
         Ok(())
@@ -77,13 +77,14 @@ impl Uploads {
         &mut self,
         origin: Origin,
         body: Body,
-        sessions: &Sessions,
+        connections: &Connections,
         state: &mut State,
         out: &mut Outputs,
     ) -> Result<(), Failure> {
         let others = self.0.range(Origin::all_of(origin.connection)).filter(|(other, _)| **other != origin);
         let unfinished: u64 = others.map(|(_, upload)| part_bytes(&upload.parts)).sum();
-        let channels = sessions.get(origin.connection).into_iter().flat_map(|connection| connection.channels.values());
+        let channels =
+            connections.get(origin.connection).into_iter().flat_map(|connection| connection.channels.values());
         let uncommitted: u64 =
             channels.map(Box::as_ref).filter_map(Channel::transaction).map(|transaction| transaction.part_bytes).sum();
         if unfinished + uncommitted >= MAX_UNCLAIMED_BYTES_PER_CONNECTION {
