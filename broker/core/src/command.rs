@@ -40,29 +40,8 @@ impl ConnectionId {
     /// Internal IDs from this one on are for the links that pull messages between the fragments of a queue.
     pub const FIRST_PULL: Self = Self(3 << 62);
 
-    /// Whether its consumers process messages, as opposed to forwarding or showing them.
-    pub(crate) fn is_application(self) -> bool {
-        !self.is_link() && !self.is_internal()
-    }
-
-    pub(crate) fn is_link(self) -> bool {
-        !self.is_internal() && self.0 & (Self::FIRST_LINK.0 | Self::FIRST_LINK_SESSION.0) != 0
-    }
-
-    pub(crate) fn is_gateway(self) -> bool {
-        self.is_application() && self.0 & Self::FIRST_GATEWAY.0 != 0
-    }
-
-    pub(crate) fn is_translator(self) -> bool {
-        self.0 & Self::FIRST_TRANSLATOR.0 != 0
-    }
-
     pub(crate) fn is_movable(self) -> bool {
         self.0 & Self::FIRST_MOVABLE.0 != 0
-    }
-
-    pub(crate) fn is_pull(self) -> bool {
-        self >= Self::FIRST_PULL
     }
 
     pub(crate) fn is_resuming(self) -> bool {

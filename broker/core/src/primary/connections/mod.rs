@@ -12,6 +12,7 @@ pub(crate) mod origin;
 pub(crate) mod prefetch;
 pub(crate) mod reply;
 pub(crate) mod requeue;
+pub(crate) mod rules;
 pub(crate) mod spread_request;
 pub(crate) mod table;
 pub(crate) mod transactions;

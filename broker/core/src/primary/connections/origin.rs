@@ -42,9 +42,9 @@ impl Origin {
         | EffectKind::BasicGetOk { message, .. }
         | EffectKind::BasicReturn { message, .. } = &mut kind
         {
-            match self.connection {
-                id if id.is_pull() => cc_bcc::restore_header(message),
-                id if id.is_translator() || id.is_link() => bcc_storage::hide(message),
+            match self.connection.rules() {
+                rules if rules.keeps_bcc => cc_bcc::restore_header(message),
+                rules if rules.keeps_envelope => bcc_storage::hide(message),
                 _ => hide_private_properties(message),
             }
         }

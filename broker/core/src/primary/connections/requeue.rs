@@ -17,7 +17,7 @@ pub(crate) enum RequeueReason {
 impl RequeueReason {
     /// The reason that applies to the deliveries of this connection.
     pub(crate) fn on(self, connection: ConnectionId) -> Self {
-        if connection.is_application() { self } else { Self::Unprocessed }
+        if connection.rules().processes_messages { self } else { Self::Unprocessed }
     }
 
     /// Whether the requeue raises the delivery count, and can reach the delivery limit.

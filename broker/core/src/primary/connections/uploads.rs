@@ -38,7 +38,7 @@ impl Uploads {
         state: &mut State,
         out: &mut Outputs,
     ) -> Result<(), Failure> {
-        if !origin.connection.is_translator() {
+        if !origin.connection.rules().abandons_uploads {
             return Ok(());
         }
         state.write_discard(self.take(origin).as_ref(), out);

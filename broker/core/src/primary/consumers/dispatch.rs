@@ -129,7 +129,7 @@ impl Consumers {
     }
 
     pub(crate) fn is_pull(&self, id: ConsumerId) -> bool {
-        self.by_id.get(&id).is_some_and(|consumer| consumer.spec.origin.connection.is_pull())
+        self.by_id.get(&id).is_some_and(|consumer| !consumer.spec.origin.connection.rules().counts_as_use)
     }
 
     pub(crate) fn queue_of(&self, id: ConsumerId) -> Option<QueueId> {
@@ -249,7 +249,7 @@ impl Consumers {
         queue.all.insert(id, spec.priority, ticket.number());
         queue.exclusive = spec.exclusive;
         queue.ordinary += usize::from(!spec.in_session);
-        queue.pulls += usize::from(spec.origin.connection.is_pull());
+        queue.pulls += usize::from(!spec.origin.connection.rules().counts_as_use);
         self.by_id.insert(id, Consumer::new(spec, ticket));
         let has_displaced = rules.single_active_consumer && self.join_line(id, queue_id, rules);
         if rules.single_active_consumer && restored.is_none() {
@@ -270,7 +270,7 @@ impl Consumers {
         }
         queue.all.remove(id, consumer.spec.priority, consumer.ticket.number());
         queue.ordinary -= usize::from(!consumer.spec.in_session);
-        queue.pulls -= usize::from(consumer.spec.origin.connection.is_pull());
+        queue.pulls -= usize::from(!consumer.spec.origin.connection.rules().counts_as_use);
         let (was_last, was_active) = (queue.all.is_empty(), queue.single_active == Some(SingleActive::Active(id)));
         queue.exclusive &= !was_last;
         if was_last || was_active {

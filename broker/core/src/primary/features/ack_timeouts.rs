@@ -40,7 +40,7 @@ impl AckTimeouts {
         };
         let check = |(origin, channel): (Origin, &mut Channel)| {
             // Also for a link, because the check drops the delivery times that are no longer needed.
-            let applies = origin.connection.is_application();
+            let applies = origin.connection.rules().processes_messages;
             Some((origin, channel.deliveries.check_timeout(now, |id| timeout_of(id).filter(|_| applies))?))
         };
         let mut overdue: Vec<_> = connections.attached_channels_mut().filter_map(check).collect();

@@ -22,7 +22,9 @@ impl Primary {
     /// A publish writes the batch itself, if it cannot join it.
     #[inline]
     pub(crate) fn write_batch_before(&mut self, origin: Origin, command: &Command, out: &mut Outputs) {
-        if self.has_batch() && (!matches!(command, Command::BasicPublish(_)) || origin.connection.is_pull()) {
+        if self.has_batch()
+            && (!matches!(command, Command::BasicPublish(_)) || origin.connection.rules().bypasses_routing)
+        {
             self.write_batch(out);
         }
     }

@@ -33,7 +33,9 @@ impl Primary {
 
     /// For a connection that the broker has not ended. A gateway or a proxy closes it properly if its own client is gone.
     pub(crate) fn reason_at_end(&self, id: ConnectionId) -> RequeueReason {
-        match id.is_gateway() && self.connections.get(id).is_some_and(|connection| !connection.is_closed_by_client) {
+        match id.rules().is_indirect
+            && self.connections.get(id).is_some_and(|connection| !connection.is_closed_by_client)
+        {
             true => RequeueReason::Interrupted,
             false => RequeueReason::ConsumerFailed,
         }

@@ -255,8 +255,7 @@ impl Primary {
         // A pulled message keeps its count, and AMQP 1.0 has a field for it.
         let is_reported = self.cx.reports_all_counts
             || queue.rules.counts_deliveries()
-            || origin.connection.is_pull()
-            || origin.connection.is_translator();
+            || origin.connection.rules().gets_delivery_counts;
         let delivery_count = if is_reported { delivery_count } else { 0 };
         self.state.hand_out(id, index);
         let channel = self.connections.channel(*origin);

@@ -86,7 +86,7 @@ impl Primary {
 
     /// `ahead` is 1 for the current command, and 0 for the last one that was completed.
     fn arm_stamp_at(&mut self, origin: Origin, ahead: u64, kinds: impl FnOnce() -> Vec<OutcomeKind>) -> bool {
-        if self.state.session_table().len() == 0 || origin.connection.is_pull() {
+        if self.state.session_table().len() == 0 || origin.connection.rules().uses_receipts {
             return false;
         }
         let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return false };

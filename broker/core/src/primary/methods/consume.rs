@@ -105,7 +105,8 @@ impl Primary {
         let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
         arguments::check_consumer(&table, &error::queue(vhost_name, &name))?;
         // A link gets only the messages that no client here can take.
-        let priority = if origin.connection.is_pull() { i64::MIN } else { arguments::consumer_priority(&table) };
+        let priority =
+            if origin.connection.rules().counts_as_use { arguments::consumer_priority(&table) } else { i64::MIN };
         let id = queue.id;
         if queue.is_stream() {
             // Readers do not compete, so neither exclusiveness nor priority applies.
@@ -123,7 +124,7 @@ impl Primary {
             let (before, consumer) = (self.state.last_index(), self.add_reader(spec, &table, ticket.is_some(), out)?);
             return Ok((consumer, if self.state.last_index() > before { self.state.last_index() } else { id.0 }));
         }
-        let credit = Credit::of_arguments(&table).filter(|_| origin.connection.is_translator());
+        let credit = Credit::of_arguments(&table).filter(|_| origin.connection.rules().uses_credit);
         let search = credit.map_or(Ok(None), |credit| self.new_search(vhost, credit, &table))?;
         let is_browser = search.as_ref().is_some_and(Search::is_browser);
         if self.consumers.has_exclusive(id) && !is_browser
@@ -146,7 +147,7 @@ impl Primary {
         }
         if self.state.vhost(vhost).is_spread() {
             self.fragments.note_consumer(id);
-            if !origin.connection.is_pull() {
+            if origin.connection.rules().counts_as_use {
                 self.unused.note_returned(id);
             }
         }
@@ -157,7 +158,7 @@ impl Primary {
             self.consumers.set_search(consumer, search);
             self.state.queue_mut(id).filter(|_| !is_browser).into_iter().for_each(|queue| queue.remember_returns());
         }
-        if !origin.connection.is_pull() && !is_browser {
+        if origin.connection.rules().counts_as_use && !is_browser {
             self.state.write_consumed(id, &self.cx, out);
         }
         Ok((consumer, id.0))

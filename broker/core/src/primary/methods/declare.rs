@@ -119,9 +119,9 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(Index, EffectKind), Failure> {
         let Caller { origin, vhost } = caller;
-        let is_pull = origin.connection.is_pull();
-        let is_stored =
-            !is_pull && is_reply_queue(&request.name) && self.state.queue_named(vhost, &request.name).is_some();
+        let is_stored = !origin.connection.rules().reaches_private_queues
+            && is_reply_queue(&request.name)
+            && self.state.queue_named(vhost, &request.name).is_some();
         if is_stored || self.direct_replies.is_reply_name(&request.name) {
             // RabbitMQ reports these counts for a name that direct replies may be published to.
             return Ok((
@@ -146,7 +146,7 @@ impl Primary {
             let id = self.ensure_queue(vhost, Some(origin), request, out)?;
             (id, id.0.max(self.last_purges.get(&id).copied().unwrap_or_default()))
         };
-        if !is_pull {
+        if origin.connection.rules().counts_as_use {
             self.note_use(id);
         }
         let queue = self.state.queue(id).expect("the queue has just been found or created");

@@ -42,7 +42,7 @@ impl Primary {
             command => {
                 let allowed = connection.check_command(&self.state, origin.channel, &command);
                 let concerns_group = command.concerns_group();
-                let attaches_link = origin.connection.is_translator() && attaches_link(&command);
+                let attaches_link = origin.connection.rules().uses_credit && attaches_link(&command);
                 let outcome = allowed.map(|allowed| allowed.and_then(|()| self.carry_out(caller, command, out)));
                 if concerns_group {
                     self.end_spread_request(caller, matches!(outcome, Some(Ok(()))));
@@ -155,8 +155,8 @@ impl Primary {
             Command::BasicCancel { consumer_tag, no_wait } => {
                 (self.cancel(origin, &consumer_tag, out), no_wait, EffectKind::BasicCancelOk { consumer_tag })
             }
-            Command::PublishBegin(_) if origin.connection.is_pull() => return Ok(()),
-            Command::BasicPublish(publish) if origin.connection.is_pull() => {
+            Command::PublishBegin(_) if origin.connection.rules().bypasses_routing => return Ok(()),
+            Command::BasicPublish(publish) if origin.connection.rules().bypasses_routing => {
                 return self.publish_pulled(caller, publish, out);
             }
             Command::PublishBegin(head) => {

@@ -25,6 +25,7 @@ impl Primary {
         // A message that does not fit into the empty queue would wait for ever.
         let would_displace = |queue: &Queue| is_direct && queue.ready() > 0 && is_federated(queue);
         let is_full = |queue: &Queue| queue.overflows(1, bytes) && (queue.rejects_publishes() || would_displace(queue));
-        origin.connection.is_link() && targets.iter().filter_map(|id| self.state.queue(*id)).any(is_full)
+        origin.connection.rules().forwards_messages
+            && targets.iter().filter_map(|id| self.state.queue(*id)).any(is_full)
     }
 }

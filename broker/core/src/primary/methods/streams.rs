@@ -72,7 +72,7 @@ impl Primary {
         if table.contains(arguments::PRIORITY) {
             return Err(arguments::not_for_streams(arguments::PRIORITY, &object));
         }
-        let credit = Credit::of_arguments(table).filter(|_| origin.connection.is_translator());
+        let credit = Credit::of_arguments(table).filter(|_| origin.connection.rules().uses_credit);
         check_flow_control(
             &spec,
             credit,

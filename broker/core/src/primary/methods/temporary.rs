@@ -56,7 +56,9 @@ impl Primary {
         if !(queue.rules.has_owner && self.state.vhost(queue.vhost).is_spread()) {
             return self.connections.is_locked(queue.id, by);
         }
-        by.is_some_and(|by| !by.connection.is_pull() && self.owner_of_fragment(queue) != Some(by.connection))
+        by.is_some_and(|by| {
+            !by.connection.rules().reaches_private_queues && self.owner_of_fragment(queue) != Some(by.connection)
+        })
     }
 
     /// The arguments of the fragments of this connection's exclusive queue.

@@ -26,7 +26,7 @@ use crate::primary::connections::deliveries::{Settlement, Unacked};
 use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::connections::reply::{Answer, Reply};
 use crate::primary::features::settlements::{Fate, Settlements};
-use crate::primary::methods::publish::return_outcome;
+use crate::primary::methods::publish::unrouted::return_outcome;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
 use crate::routing::exchange::Routed;
 use crate::state::State;
@@ -149,7 +149,11 @@ impl Primary {
 
     /// An AMQP 1.0 commit cannot return a message, so it fails if the queue that a mandatory one names is gone.
     fn refuse_missing_queues(&mut self, Caller { origin, vhost }: Caller) -> Result<(), Failure> {
-        let transaction = self.connections.channel(origin).transaction().filter(|_| origin.connection.is_translator());
+        let transaction = self
+            .connections
+            .channel(origin)
+            .transaction()
+            .filter(|_| !origin.connection.rules().gets_returns_at_commit);
         let lost =
             transaction.into_iter().flat_map(|it| &it.published).find(|HeldPublish { routed, mandatory, .. }| {
                 *mandatory

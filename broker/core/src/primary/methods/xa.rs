@@ -33,7 +33,7 @@ impl Primary {
         let (origin, is_prepare) = (caller.origin, request == XaRequest::Prepare);
         let user =
             self.connections.get(origin.connection).and_then(|it| ShortStr::try_from(it.info.user.as_str()).ok());
-        let user = user.filter(|_| origin.connection.is_application());
+        let user = user.filter(|_| origin.connection.rules().processes_messages);
         let user = user.ok_or_else(|| precondition_failed("XA needs a user whose name has at most 255 bytes"))?;
         let answer = match request {
             XaRequest::Start { xid, timeout_s } => {

@@ -25,7 +25,7 @@ const SECRET_BYTES: usize = 32;
 impl Primary {
     pub(super) fn attach(&mut self, id: ConnectionId, attach: &Attach, out: &mut Outputs) -> Result<(), Failure> {
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
-        let pull = id.is_pull().then(|| self.attach_of_pull(connection.vhost, attach)).transpose()?;
+        let pull = id.rules().uses_receipts.then(|| self.attach_of_pull(connection.vhost, attach)).transpose()?;
         let attach = pull.as_ref().map_or(attach, |(_, attach)| attach);
         self.check_attach(connection, attach)?;
         let (info, vhost) = (&connection.info, connection.vhost);
@@ -52,7 +52,7 @@ impl Primary {
                 && !id.is_resuming()
                 && self.state.session_table().find(&key).is_none() =>
             {
-                if !id.is_pull() {
+                if !id.rules().uses_receipts {
                     self.check_session_limits(id, connection)?;
                 }
                 (SessionId(self.state.last_index().next()), SessionChange::Open { key, timeout_ms, generation })
@@ -89,7 +89,7 @@ impl Primary {
         };
         let announced = if is_broken(Variant::NoOutcomes) { stored.outcome_count() } else { received };
         // A link uses its destination's answer as the generation of its session at the source.
-        let (sequence, gate) = (if id.is_pull() { attached_at.0 } else { stored.sequence }, attached_at);
+        let (sequence, gate) = (if id.rules().uses_receipts { attached_at.0 } else { stored.sequence }, attached_at);
         connection.attachment = Some(Box::new(Attachment {
             session,
             native_key: key,

@@ -60,7 +60,7 @@ impl Primary {
     ) -> Result<(), Failure> {
         let Caller { origin, .. } = caller;
         let command = match command {
-            Command::Session(command) if origin.connection.is_pull() => {
+            Command::Session(command) if origin.connection.rules().uses_receipts => {
                 let Some(command) = self.intercept_pull(caller, command, out) else { return Ok(()) };
                 Command::Session(command)
             }
@@ -131,8 +131,11 @@ impl Primary {
             !self.consumers.has_any(*id) && self.state.queue(*id).is_some_and(|queue| is_reply_queue(&queue.spec.name))
         };
         // A link takes from the fragment of another session's reply queue.
-        let left_over: Vec<_> =
-            held.iter().copied().filter(|id| !origin.connection.is_pull() && is_left_over(id)).collect();
+        let left_over: Vec<_> = held
+            .iter()
+            .copied()
+            .filter(|id| !origin.connection.rules().reaches_private_queues && is_left_over(id))
+            .collect();
         left_over.into_iter().for_each(|id| self.delete_queue(id, out));
         self.lift_holds(held, out);
         let readers = self
