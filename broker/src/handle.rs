@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
-use understudy_core::{AdminCommand, Core};
-use understudy_node::{AdminOutcomes, AdminReply, ClientRoute, ControlEvent, Event, Flow, Inspection, Shared};
+use understudy_core::{AdminCommand, AdminRequest, Core};
+use understudy_node::{
+    AdminOutcomes, AdminReply, ClientRoute, ControlEvent, ControlRequest, Event, Flow, Inspection, Shared,
+};
 
 #[derive(Clone)]
 pub(crate) struct CoreHandle {
@@ -66,12 +68,17 @@ impl CoreHandle {
 
     /// Succeeds only if no later primary had changed anything when it was called (rule 5).
     pub(crate) async fn commit_barrier(&self) -> Result<(), RequestError> {
-        self.ask(|reply| ControlEvent::Inspect(Inspection::barrier(reply))).await.map(drop)
+        self.ask(|reply| ControlRequest::Barrier(reply).into()).await.map(drop)
     }
 
     /// Applies the commands without validation or an audit entry, and waits for their commit.
     pub(crate) async fn administer(&self, commands: Vec<AdminCommand>) -> Result<AdminOutcomes, RequestError> {
-        self.ask(|reply| ControlEvent::Administer(commands, reply)).await
+        self.request(commands.into_iter().map(Into::into).collect()).await
+    }
+
+    /// The same for any administrative request.
+    pub(crate) async fn request(&self, requests: Vec<AdminRequest>) -> Result<AdminOutcomes, RequestError> {
+        self.ask(|reply| ControlRequest::Administer(requests, reply).into()).await
     }
 }
 

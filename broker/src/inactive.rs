@@ -11,7 +11,7 @@ use understudy_proto::control_server::ControlServer;
 
 use crate::control::ControlService;
 use crate::peers::{Tls, server_builder};
-use understudy_node::{ControlEvent, Event};
+use understudy_node::{ControlEvent, ControlRequest, Event};
 
 /// How often the heartbeat is updated. The liveness probe fails after 30 s without an update.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -59,11 +59,15 @@ pub(crate) async fn stay_inactive(
             event = inbox.recv() => match event {
                 Some(Event::Control(ControlEvent::HandOver { reply, .. })) => _ = reply.send(Err(reason.clone())),
                 Some(Event::Control(ControlEvent::Move(_, reply))) => _ = reply.send(Err(reason.clone())),
-                Some(Event::Control(ControlEvent::Administer(_, reply))) => _ = reply.send(Err(reason.clone())),
                 Some(Event::Control(ControlEvent::ReadDefinitions { reply, .. })) => {
                     _ = reply.send(Err(reason.clone()));
                 }
                 Some(Event::Control(ControlEvent::Shutdown)) | None => break,
+                Some(Event::Control(event)) => {
+                    if let Ok(ControlRequest::Administer(_, reply)) = event.try_into() {
+                        _ = reply.send(Err(reason.clone()));
+                    }
+                }
                 Some(_) => {}
             },
         }

@@ -2,17 +2,18 @@
 
 use bytes::Bytes;
 use understudy_record::{
-    ExchangeKind, LogId, ParameterSpec, PasswordHash, Permission, PolicySpec, QueueType, ShortStr, TopicPermission,
-    UserSpec, VhostSpec,
+    ExchangeKind, ParameterSpec, PasswordHash, Permission, PolicySpec, QueueType, ShortStr, TopicPermission, UserSpec,
+    VhostSpec,
 };
 
 use crate::arguments;
-use crate::command::{ConnectionId, DEFAULT_VHOST};
+use crate::command::ConnectionId;
 use crate::definitions::BindingDefinition;
 use crate::policy::keys::{check_max_age, keys_without_effect};
 use crate::transfer::Assignment;
 use crate::unenforced::{exchange_arguments_without_effect, queue_arguments_without_effect, without_effect};
 
+/// This released type cannot gain a variant. [`AdminRequest`](crate::AdminRequest) has the later operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminCommand {
     /// An existing virtual host is left unchanged. It counts as a match if its description and tags equal these, or if
@@ -169,18 +170,7 @@ pub enum Refusal {
     Unsupported(String),
 }
 
-/// Marks the command of [`AdminCommand::disconnect_user`]. No parameter of this component is stored.
-pub(crate) const DISCONNECT_USER: &str = "understudy.disconnect-user";
-
 impl AdminCommand {
-    /// Closes all of a user's connections with code 320 and this text. None of its sessions can resume, even if it has not reached
-    /// this primary yet.
-    pub fn disconnect_user(user: ShortStr, reason: String) -> Self {
-        let (component, owner, origin) = (ShortStr::from_static(DISCONNECT_USER), LogId(0), LogId(0));
-        let parameter = ParameterSpec { component, name: user, value: reason, owner, origin };
-        Self::SetParameter { vhost: ShortStr::from_static(DEFAULT_VHOST), parameter }
-    }
-
     /// The policy keys in this command that the broker stores but does not act on.
     pub fn keys_without_effect(&self) -> Vec<&'static str> {
         let Self::SetPolicy { policy, .. } = self else { return Vec::new() };

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use understudy_protocol::extension::Answer;
 use understudy_protocol::{ChannelId, DeliveryId, DeliveryTag, ReplyCode};
 use understudy_record::{Index, Message, Outcome, PartRef, QueueId, SessionId, ShortStr};
 
@@ -95,21 +94,6 @@ pub enum EffectKind {
         error: AmqpError,
     },
     Session(SessionEffect),
-}
-
-impl EffectKind {
-    /// The `basic.return` that carries the answer to an extension.
-    pub(crate) fn answer(answer: Answer) -> Self {
-        let message = Message {
-            exchange: ShortStr::EMPTY,
-            routing_key: ShortStr::EMPTY,
-            properties: understudy_protocol::Properties::EMPTY.as_bytes().clone(),
-            persistent: false,
-            parts: None,
-            body: answer.encode().into(),
-        };
-        Self::BasicReturn { code: Answer::CODE, text: String::new(), message: Arc::new(message) }
-    }
 }
 
 /// What a resumable session gets in place of confirms, returns and channel errors. All but the last use channel 0.

@@ -52,11 +52,13 @@
 //! | `unenforced` | Warnings about arguments and policy keys without effect |
 //! | `transfer`, `group_repair` | The placement of virtual hosts in a group, the steps of a move, and recovery |
 //! | `admin_command` | Administrative commands and their refusals |
+//! | `request` | The successors of the released command types |
+//! | `compat` | Released encodings, and their conversion into requests |
 //! | `move_command` | Requests to move messages, their results and cursors |
 //! | `routing` | Exchanges, bindings and deduplication keys |
 //! | `queue` | Queues and their messages |
 //! | `state` | The replicated state: applying records, snapshots and scrubs |
-//! | `primary` | Sessions, consumers and everything else that only a primary has |
+//! | `primary` | Connections, sessions, consumers and everything else that only a primary has |
 //! | `core` | [`Core`], the public interface |
 //!
 //! # Virtual hosts and users
@@ -91,9 +93,10 @@
 mod admin_command;
 mod arguments;
 mod bounds;
-mod branch_command;
+mod branch_description;
 mod collections;
 mod command;
+mod compat;
 mod context;
 mod core;
 mod definitions;
@@ -104,10 +107,11 @@ mod inspection;
 mod key_horizon;
 mod memory;
 mod move_command;
-mod pause_command;
 mod policy;
 mod primary;
 mod queue;
+mod queue_pause;
+mod request;
 mod routing;
 mod spread;
 mod state;
@@ -118,7 +122,7 @@ mod work;
 pub use admin_command::{AdminCommand, Limit, LimitOf, Refusal};
 pub use arguments::decode as decode_arguments;
 pub use bounds::*;
-pub use branch_command::{BranchDescription, BranchFigures};
+pub use branch_description::{BranchDescription, BranchFigures};
 pub use command::{
     Account, Attach, BRIDGE_ID, Command, ConnectionId, ConnectionInfo, DEFAULT_VHOST, LINK_USER, Publish, Restore,
     SessionCommand, bridge_name, bridged_name,
@@ -150,6 +154,7 @@ pub use primary::admin::trace::{RouteStep, RouteTrace};
 pub use primary::consumers::dispatch::progress::ConsumerProgress;
 pub use primary::flows::announcement::Membership;
 pub use queue::image::SnapshotScope;
+pub use request::admin::AdminRequest;
 pub use spread::{FragmentCounts, FragmentUse, QueueLifetime, SpreadObject, SpreadStep};
 pub use state::accounts::GUEST;
 pub use state::backlog::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk};

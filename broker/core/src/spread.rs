@@ -3,16 +3,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use understudy_record::{LogId, ParameterSpec, QueueSpec, ShortStr};
+use understudy_record::{QueueSpec, ShortStr};
 
 use crate::admin_command::AdminCommand;
 use crate::arguments::{self, AUTO_DELETE, EXPIRES, OWNER};
 use crate::command::Command;
 use crate::definitions::BindingDefinition;
-
-/// These mark the [`AdminCommand::SetParameter`] that carries a removal or a purge. No such parameter is stored.
-const REMOVAL: &str = "understudy.spread-removal";
-const PURGE: &str = "understudy.spread-purge";
 
 /// What the group must do before a client's command goes to the core.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,34 +174,5 @@ impl SpreadObject {
             }
             _ => return None,
         })
-    }
-
-    /// The command that removes the object from one set, if that has it.
-    pub fn removal(&self) -> AdminCommand {
-        self.carried_as(REMOVAL)
-    }
-
-    /// The command that purges up to [`MESSAGES_PER_SLICE`](crate::bounds::MESSAGES_PER_SLICE) messages from one set's fragment.
-    pub fn purge(&self) -> AdminCommand {
-        self.carried_as(PURGE)
-    }
-
-    pub(crate) fn removed_by(command: &AdminCommand) -> Option<Self> {
-        Self::carried_by(command, REMOVAL)
-    }
-
-    pub(crate) fn purged_by(command: &AdminCommand) -> Option<Self> {
-        Self::carried_by(command, PURGE)
-    }
-
-    fn carried_as(&self, component: &'static str) -> AdminCommand {
-        let (component, name) = (ShortStr::from_static(component), ShortStr::EMPTY);
-        let parameter = ParameterSpec { component, name, value: self.key(), owner: LogId(0), origin: LogId(0) };
-        AdminCommand::SetParameter { vhost: self.vhost().clone(), parameter }
-    }
-
-    fn carried_by(command: &AdminCommand, component: &str) -> Option<Self> {
-        let AdminCommand::SetParameter { parameter, .. } = command else { return None };
-        (parameter.component.as_bytes() == component.as_bytes()).then(|| Self::from_key(&parameter.value))?
     }
 }

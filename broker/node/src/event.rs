@@ -17,7 +17,7 @@ use understudy_replication::{
     Acknowledge, Backlog, Hello, LeaseAnswer, LogReadError, PrimaryMessage, Session, StreamId, SyncId,
 };
 
-use crate::{CheckpointId, ChunkPlans, ChunkToSend, Recovered, Settings, Writer};
+use crate::{CheckpointId, ChunkPlans, ChunkToSend, ControlRequest, Recovered, Settings, Writer};
 
 /// For each command: whether it changed anything, or why it was refused.
 pub type AdminOutcomes = Vec<Result<bool, Refusal>>;
@@ -387,7 +387,7 @@ pub struct Inspection(pub(crate) Question);
 
 pub(crate) enum Question {
     Read(Box<dyn FnOnce(&Core) + Send>),
-    IsStillPrimary(AdminReply<AdminOutcomes>),
+    Request(ControlRequest),
 }
 
 impl Inspection {
@@ -395,11 +395,6 @@ impl Inspection {
     pub fn new<T: Send + 'static>(read: impl FnOnce(&Core) -> T + Send + 'static) -> (Self, oneshot::Receiver<T>) {
         let (reply, answer) = oneshot::channel();
         (Self(Question::Read(Box::new(|core| _ = reply.send(read(core))))), answer)
-    }
-
-    /// Asks whether this replica is still the only primary. The answer waits for the commit of a record without effect (rule 5).
-    pub fn barrier(reply: AdminReply<AdminOutcomes>) -> Self {
-        Self(Question::IsStillPrimary(reply))
     }
 }
 
@@ -418,7 +413,7 @@ pub enum ControlEvent {
         goes_away: bool,
         reply: oneshot::Sender<Result<(), String>>,
     },
-    /// The primary runs all commands, and answers when a publish would be confirmed.
+    /// The older form of [`ControlRequest::Administer`].
     Administer(Vec<AdminCommand>, AdminReply<AdminOutcomes>),
     /// `topology`: with exchanges, queues and bindings.
     ReadDefinitions { topology: bool, reply: AdminReply<Definitions> },

@@ -8,6 +8,7 @@
 //! borrows the `context` that all roles share. `storage` holds the blocking work that other threads do for the node.
 
 mod checkpoint;
+mod compat;
 mod config;
 mod context;
 mod divergence;
@@ -19,6 +20,7 @@ mod lease_view;
 mod memory;
 mod node;
 mod primary;
+mod request;
 mod restart;
 mod role;
 mod shutdown;
@@ -41,6 +43,7 @@ pub use io::{NodeIo, Target};
 pub use memory::{MemoryPlan, MemoryReport, SharedMemory};
 pub use node::Node;
 pub use primary::{SEAL_SINCE, cost as effect_cost};
+pub use request::ControlRequest;
 pub use standby::StandbyStatus;
 pub use status::{CheckpointCounts, ClientRoute, Flow, NodeStatus, RemoteStatus, RoleStatus, Shared, Usage};
 pub use storage::checkpoint_worker::{CheckpointCommand, CheckpointId, CheckpointWorker, Throttles};

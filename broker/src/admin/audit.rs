@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
-use understudy_core::{AdminCommand, LimitOf};
+use understudy_core::{AdminCommand, AdminRequest, LimitOf};
 use understudy_net::listen::canonical;
 use understudy_node::AdminOutcomes;
+use understudy_record::branch::Decision;
 
 /// The documented target by which log pipelines select audit entries. It differs from the module's path.
 const LOG_TARGET: &str = "understudy_broker::peers::audit";
@@ -18,9 +19,13 @@ pub(super) struct Audit {
 }
 
 impl Audit {
-    pub(super) fn new(user: String, client: Option<SocketAddr>, commands: &[AdminCommand]) -> Self {
+    pub(super) fn new(
+        user: String,
+        client: Option<SocketAddr>,
+        requests: impl IntoIterator<Item = AdminRequest>,
+    ) -> Self {
         let client = client.map_or_else(|| "gRPC".to_owned(), |address| canonical(address).to_string());
-        Self { user, client, changes: commands.iter().map(describe).collect() }
+        Self { user, client, changes: requests.into_iter().map(|request| describe(&request)).collect() }
     }
 
     /// Logs the commands that changed something. Without `outcomes`, logs all of them with an unknown outcome.
@@ -44,7 +49,25 @@ impl Audit {
     }
 }
 
-fn describe(command: &AdminCommand) -> Option<String> {
+fn describe(request: &AdminRequest) -> Option<String> {
+    Some(match request {
+        AdminRequest::Command { command, .. } => describe_command(command)?,
+        AdminRequest::PauseQueue { vhost, queue, pauses } => {
+            format!("{} queue '{queue}' in '{vhost}'", if *pauses { "pause" } else { "resume" })
+        }
+        AdminRequest::ResolveBranch { vhost, user, xid, decision } => {
+            let verb = match decision {
+                Some(Decision::Commit) => "commit",
+                Some(Decision::Rollback) => "rollback",
+                None => "forget",
+            };
+            format!("XA branch of '{user}' in '{vhost}': {verb} {xid}")
+        }
+        _ => "an internal change".to_owned(),
+    })
+}
+
+fn describe_command(command: &AdminCommand) -> Option<String> {
     use AdminCommand::*;
     let policy_kind = |operator: &bool| if *operator { "operator policy" } else { "policy" };
     Some(match command {
@@ -68,13 +91,6 @@ fn describe(command: &AdminCommand) -> Option<String> {
         ClearPolicy { vhost, operator, name } => format!("clear {} '{name}' in '{vhost}'", policy_kind(operator)),
         SetDefaultQueueType { vhost, .. } => format!("set the default queue type of '{vhost}'"),
         SetGlobalParameter { name, .. } => format!("change global parameter '{name}'"),
-        SetParameter { vhost, parameter } if command.as_queue_pause().is_some() => {
-            let verb = if parameter.value.is_empty() { "resume" } else { "pause" };
-            format!("{verb} queue '{}' in '{vhost}'", parameter.name)
-        }
-        SetParameter { vhost, parameter } if command.resolves_branch() => {
-            format!("XA branch of '{}' in '{vhost}': {}", parameter.name, parameter.value)
-        }
         SetParameter { vhost, parameter } if parameter.is_quota() && !parameter.value.is_empty() => {
             format!("set {} of vhost '{vhost}' to {}", parameter.name, parameter.value)
         }

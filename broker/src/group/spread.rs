@@ -2,7 +2,7 @@
 //! (rule 15). A client's set asks the first set, and for counts and purges every set.
 
 use tonic::{Code, Status};
-use understudy_core::{MESSAGES_PER_SLICE, SpreadObject};
+use understudy_core::{AdminRequest, MESSAGES_PER_SLICE, SpreadObject};
 use understudy_group::{Coordinator, SetState};
 use understudy_proto::spread_commands_client::SpreadCommandsClient;
 use understudy_proto::spread_request::Action;
@@ -97,7 +97,7 @@ impl Group {
     }
 
     async fn read_fragment(&self, queue: SpreadObject, purges: bool) -> Result<SpreadReply, Status> {
-        let purge = queue.purge();
+        let purge = AdminRequest::PurgeFragment(queue.clone());
         let counts = self.node.inspect(move |core| core.fragment_counts(&queue)).await?.unwrap_or_default();
         let (messages, consumers, unconsumed) = (counts.ready, counts.consumers, counts.is_unconsumed);
         if purges {

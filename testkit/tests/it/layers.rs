@@ -6,8 +6,8 @@ use crate::imports::{imported_modules, violations};
 
 // Each list has all modules of one folder. A module may import only those listed before it.
 const CORE: &str = "bounds work memory context command effect error arguments definitions inspection collections policy \
-                    routing unenforced transfer admin_command group_repair spread move_command branch_command \
-                    pause_command key_horizon queue state primary core";
+                    routing unenforced transfer admin_command group_repair spread request compat move_command \
+                    branch_description queue_pause key_horizon queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.
 const PRIMARY: &str = "records connections sessions consumers features Primary flows methods resume group admin";
 const BROKER: &str = "parent process_memory inspect config resources shared_store seal_mark open_log kubernetes metrics handle \

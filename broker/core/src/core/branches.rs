@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use understudy_record::branch::Xid;
 use understudy_record::{QueueId, ShortStr};
 
-use crate::branch_command::{BranchDescription, BranchFigures};
+use crate::branch_description::{BranchDescription, BranchFigures};
 use crate::core::Core;
 use crate::state::branches::Branch;
 

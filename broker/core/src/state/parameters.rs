@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use understudy_record::{ParameterSpec, QueueId, Quota, ShortStr, VhostId};
 
 use crate::key_horizon::KeyHorizon;
-use crate::pause_command::QueuePause;
+use crate::queue_pause::QueuePause;
 
 /// Whether parameters of this component are internal.
 pub fn is_internal_component(component: &ShortStr) -> bool {

@@ -26,8 +26,8 @@ use crate::shutdown::{Hibernation, Shutdown};
 use crate::standby::Standby;
 use crate::terms::Terms;
 use crate::{
-    ClientEvent, ControlEvent, Event, JournalCommand, JournalEvent, LeaseEvent, MemoryPlan, NodeConfig, NodeIo,
-    Outgoing, RecordedSets, Recovered, Shared, TransientOptions, Writer,
+    ClientEvent, ControlEvent, ControlRequest, Event, Inspection, JournalCommand, JournalEvent, LeaseEvent, MemoryPlan,
+    NodeConfig, NodeIo, Outgoing, RecordedSets, Recovered, Shared, TransientOptions, Writer,
 };
 
 /// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
@@ -181,7 +181,10 @@ impl Node {
             Event::Upstream(link, event) => self.handle_upstream(link, event),
             Event::Lease(LeaseEvent::Seen(seen)) => self.handle_lease_seen(seen),
             Event::Lease(LeaseEvent::Answer(epoch, answer)) => self.handle_lease_answer(epoch, answer),
-            Event::Control(event) => self.handle_control(event),
+            Event::Control(event) => match ControlRequest::try_from(event) {
+                Ok(request) => self.handle_request(request),
+                Err(event) => self.handle_control(event),
+            },
             // A primary acts on them at the end of this batch; a backup sends them with its next acknowledgement.
             Event::Alarms(alarms) => self.cx.alarms = alarms,
             Event::Settings(settings) => {
@@ -247,23 +250,29 @@ impl Node {
         }
     }
 
+    fn handle_request(&mut self, request: ControlRequest) {
+        let cx = &mut self.cx;
+        match (request, &mut self.role) {
+            (ControlRequest::Administer(requests, reply), Role::Primary(role)) => role.administer(requests, reply, cx),
+            (ControlRequest::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlRequest::Barrier(reply), Role::Primary(role)) => role.commit_barrier(reply, cx),
+            (ControlRequest::Barrier(_), _) => {}
+        }
+    }
+
     fn handle_control(&mut self, event: ControlEvent) {
         let cx = &mut self.cx;
         match (event, &mut self.role) {
             (ControlEvent::HandOver { epoch, to, goes_away, reply }, Role::Primary(role)) => {
                 role.request_switchover(epoch, to, goes_away, reply, cx);
             }
-            (ControlEvent::Administer(commands, reply), Role::Primary(role)) => role.administer(commands, reply, cx),
             (ControlEvent::ReadDefinitions { topology, reply }, Role::Primary(_)) => {
                 _ = reply.send(Ok(cx.core.definitions(topology)));
             }
-            (ControlEvent::Inspect(inspection), Role::Primary(role)) => match inspection.0 {
-                Question::Read(read) => read(&cx.core),
-                Question::IsStillPrimary(reply) => role.commit_barrier(reply, cx),
-            },
-            (ControlEvent::Inspect(_), _) => {}
+            (ControlEvent::Inspect(Inspection(Question::Read(read))), Role::Primary(_)) => read(&cx.core),
+            // Only a primary is inspected, and the others have become a `ControlRequest`.
+            (ControlEvent::Inspect(_) | ControlEvent::Administer(..), _) => {}
             (ControlEvent::HandOver { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
-            (ControlEvent::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::ReadDefinitions { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Move(request, reply), Role::Primary(role)) => role.request_move(*request, reply),
             (ControlEvent::Move(_, reply), _) => _ = reply.send(Err(cx.not_primary())),

@@ -24,7 +24,7 @@ mod transfers;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use understudy_core::{AdminCommand, Core, LONG_WAIT, Outputs, PartLoad};
+use understudy_core::{AdminRequest, Core, LONG_WAIT, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
@@ -307,7 +307,7 @@ impl PrimaryRole {
     /// Runs the commands in order, even if some fail, and answers them together.
     pub(crate) fn administer(
         &mut self,
-        commands: Vec<AdminCommand>,
+        commands: Vec<AdminRequest>,
         reply: AdminReply<AdminOutcomes>,
         cx: &mut Context,
     ) {

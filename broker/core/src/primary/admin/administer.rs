@@ -7,17 +7,15 @@
 
 use std::collections::BTreeSet;
 
-use understudy_record::branch::Decision;
+use understudy_record::branch::{Decision, Xid};
 use understudy_record::{Admin, QueueId, Record, ShortStr, UserSpec, VhostId};
 
-use crate::admin_command::{AdminCommand, DISCONNECT_USER, Refusal, refused};
+use crate::admin_command::{AdminCommand, Refusal, refused};
 use crate::arguments;
-use crate::branch_command::Resolution;
 use crate::command::Account;
 use crate::definitions::BindingDefinition;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
-use crate::group_repair::GroupRepair;
 use crate::policy::keys::keys_without_effect;
 use crate::primary::Primary;
 use crate::primary::admin::plan::{Planner, policy_kind};
@@ -25,30 +23,34 @@ use crate::primary::connections::admission::renew_access;
 use crate::primary::connections::connection::Connection;
 use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
-use crate::spread::SpreadObject;
+use crate::request::admin::AdminRequest;
 use crate::unenforced::without_effect;
 
 impl Primary {
-    pub(crate) fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<(), Refusal> {
-        if let Some(repair) = GroupRepair::of(&command) {
-            return self.repair(repair, out);
+    pub(crate) fn administer(&mut self, request: AdminRequest, out: &mut Outputs) -> Result<(), Refusal> {
+        match request {
+            AdminRequest::Command { command } => self.run_command(command, out)?,
+            AdminRequest::PauseQueue { vhost, queue, pauses } => {
+                let vhost = self.served(self.planner().writable_vhost(&vhost)?)?;
+                self.pause_queue(vhost, &queue, pauses, out).map_err(Refusal::Refused)?;
+            }
+            AdminRequest::ResolveBranch { vhost, user, xid, decision } => {
+                self.resolve_branch(&vhost, &user, &xid, decision, out)?
+            }
+            AdminRequest::DisconnectUser { user, reason } => self.disconnect_user(&user, reason, out),
+            AdminRequest::RepairGroup(repair) => self.repair(repair, out)?,
+            AdminRequest::RemoveSpreadObject(object) => self.remove_spread_object(object, out),
+            AdminRequest::PurgeFragment(queue) => self.purge_fragment(&queue, out),
         }
-        if let Some(resolution) = Resolution::of(&command) {
-            return self.resolve_branch(resolution, out);
-        }
-        if let Some(object) = SpreadObject::removed_by(&command) {
-            self.remove_spread_object(object, out);
-            return Ok(());
-        }
-        if let Some(queue) = SpreadObject::purged_by(&command) {
-            self.purge_fragment(&queue, out);
-            return Ok(());
-        }
-        let planner = Planner { state: &self.state, cluster_version: self.cx.cluster_version };
-        if let Some((vhost, queue, pauses)) = command.as_queue_pause() {
-            let vhost = self.served(planner.writable_vhost(vhost)?)?;
-            return self.pause_queue(vhost, queue, pauses, out).map_err(Refusal::Refused);
-        }
+        Ok(())
+    }
+
+    fn planner(&self) -> Planner<'_> {
+        Planner { state: &self.state, cluster_version: self.cx.cluster_version }
+    }
+
+    fn run_command(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<(), Refusal> {
+        let planner = self.planner();
         match command {
             AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments } => {
                 let vhost = self.served(planner.writable_vhost(&vhost)?)?;
@@ -80,11 +82,6 @@ impl Primary {
             AdminCommand::CloseConnection { id, reason } => {
                 self.close_connections(|other, _| other == id, error::connection_forced(reason), out);
             }
-            AdminCommand::SetParameter { parameter, .. }
-                if parameter.component.as_bytes() == DISCONNECT_USER.as_bytes() =>
-            {
-                self.disconnect_user(&parameter.name, parameter.value, out);
-            }
             AdminCommand::SetGroup { state } => self.set_group(state, out)?,
             AdminCommand::Assign { vhost, generation, to } => self.assign(&vhost, generation, to, out)?,
             AdminCommand::MoveVhost { vhost, to } => self.move_vhost(&vhost, to, out)?,
@@ -98,11 +95,14 @@ impl Primary {
     /// Repeating a decision changes nothing.
     fn resolve_branch(
         &mut self,
-        Resolution { vhost, xid, decision, user }: Resolution,
+        vhost: &ShortStr,
+        user: &ShortStr,
+        xid: &Xid,
+        decision: Option<Decision>,
         out: &mut Outputs,
     ) -> Result<(), Refusal> {
-        let branch = self.state.vhosts().named(&vhost).and_then(|vhost| self.state.branches().get(vhost.id, &xid));
-        let Some(branch) = branch.filter(|branch| branch.spec.user == user).cloned() else {
+        let branch = self.state.vhosts().named(vhost).and_then(|vhost| self.state.branches().get(vhost.id, xid));
+        let Some(branch) = branch.filter(|branch| branch.spec.user == *user).cloned() else {
             return refused(format!("virtual host '{vhost}' has no branch {xid}; it may just have been decided"));
         };
         self.served(branch.spec.vhost)?;

@@ -4,8 +4,8 @@ use understudy_record::{QueueId, ShortStr, VhostId};
 
 use crate::bounds::{MAX_PAUSED_QUEUES, PAUSES_SINCE};
 use crate::effect::Outputs;
-use crate::pause_command::QueuePause;
 use crate::primary::Primary;
+use crate::queue_pause::QueuePause;
 
 impl Primary {
     pub(super) fn pause_queue(

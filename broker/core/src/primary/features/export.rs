@@ -20,9 +20,9 @@ use crate::bounds::{
     MARKS_PER_RECORD, MAX_MESSAGES_PER_RECORD, MAX_MOVED_DELIVERY_COUNT, SEEN_PER_RECORD, TRANSFER_BATCH_BYTES,
     TRANSFER_BATCH_MESSAGES,
 };
-use crate::pause_command::QueuePause;
 use crate::queue::Queue;
 use crate::queue::copied::CopiedChanges;
+use crate::queue_pause::QueuePause;
 use crate::state::State;
 use crate::state::vhost::Vhost;
 use crate::transfer::{TransferItem, TransferRecord};

@@ -12,11 +12,11 @@ use understudy_record::{
 use crate::arguments;
 use crate::bounds::STREAMS_SINCE;
 use crate::effect::Outputs;
-use crate::pause_command::QueuePause;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Import, ImportedQueue};
 use crate::primary::group::deadlines::Deadlines;
 use crate::queue::Queue;
+use crate::queue_pause::QueuePause;
 use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
 
 const RESTARTED: &str = "the target no longer has this attempt's copy; its primary may have changed";

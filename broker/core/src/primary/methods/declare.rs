@@ -10,6 +10,7 @@ use understudy_record::{
 
 use crate::arguments::{self, ALTERNATE_EXCHANGE, AUTO_DELETE, DEAD_LETTER_EXCHANGE, OWNER, QUEUE_TYPE};
 use crate::command::{RESERVED_PREFIX, bridged_name, is_reply_queue};
+use crate::compat::stream_probe::stream_marker;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::policy::selection::Target;
@@ -24,10 +25,6 @@ use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default
 use crate::primary::methods::selective::{replication, replication_of_exclusive};
 use crate::routing::delay::routing_kind;
 use crate::unenforced::exchange_arguments_without_effect;
-
-/// A passive declaration with this argument reports `u32::MAX` consumers for a stream. Links use it, because the reply has no
-/// field for the queue's type.
-const REVEAL_STREAM: &str = "x-understudy-reveal-stream";
 
 #[derive(Debug)]
 pub(crate) struct ExchangeRequest {
@@ -129,8 +126,7 @@ impl Primary {
                 EffectKind::QueueDeclareOk { name: request.name, message_count: 0, consumer_count: 1 },
             ));
         }
-        let asks_type: bool =
-            passive && arguments::decode(&request.arguments).is_some_and(|it| it.contains(REVEAL_STREAM));
+        let marker: Option<u32> = if passive { stream_marker(&request.arguments) } else { None };
         let (id, gate) = if passive {
             // Clients use a passive declare to read the message count.
             (self.unlocked_queue(vhost, &request.name, Some(origin))?.id, self.state.last_index())
@@ -152,7 +148,7 @@ impl Primary {
         let queue = self.state.queue(id).expect("the queue has just been found or created");
         let message_count: u32 = amqp_count(queue.available());
         let consumer_count: u32 =
-            if asks_type && queue.is_stream() { u32::MAX } else { amqp_count(self.consumers.count(id)) };
+            marker.filter(|_| queue.is_stream()).unwrap_or_else(|| amqp_count(self.consumers.count(id)));
         self.connections.channel(origin).last_queue = queue.spec.name.clone();
         Ok((gate, EffectKind::QueueDeclareOk { name: queue.spec.name.clone(), message_count, consumer_count }))
     }

@@ -17,6 +17,7 @@ use crate::primary::methods::consume::ConsumeRequest;
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
 use crate::primary::methods::extensions::attaches_link;
 use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
+use crate::request::session::ChannelRequest;
 
 impl Primary {
     pub(in crate::primary) fn execute(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
@@ -38,7 +39,6 @@ impl Primary {
                 error.into_iter().for_each(|error| origin.emit(error.clone(), out));
                 self.close_channel(origin, RequeueReason::ConsumerFailed, out);
             }
-            Command::Session(SessionCommand::Taken { up_to }) => self.dequeue_taken(origin, up_to),
             command => {
                 let allowed = connection.check_command(&self.state, origin.channel, &command);
                 let concerns_group = command.concerns_group();
@@ -53,6 +53,23 @@ impl Primary {
                     _ => {}
                 }
             }
+        }
+    }
+
+    pub(in crate::primary) fn execute_request(&mut self, caller: Caller, request: ChannelRequest, out: &mut Outputs) {
+        let origin = caller.origin;
+        let is_open =
+            self.connections.get(origin.connection).and_then(|it| it.working_channel(origin.channel)).is_some();
+        let outcome = match request {
+            ChannelRequest::Taken { up_to } => return self.dequeue_taken(origin, up_to),
+            _ if !is_open => return,
+            ChannelRequest::Requeue { tags } => tags
+                .into_iter()
+                .try_for_each(|tag| self.settle_now(origin, tag, false, Settlement::returned_by(origin))),
+            ChannelRequest::Extension(extension) => self.extension(caller, extension, out),
+        };
+        if let Err(failure) = outcome {
+            self.fail(origin, failure.of(MethodId::NONE), out);
         }
     }
 
@@ -186,15 +203,7 @@ impl Primary {
                 self.connections.channel(origin).select_confirms()?;
                 (Index(0), no_wait, EffectKind::ConfirmSelectOk)
             }
-            Command::Session(SessionCommand::Requeue { tags }) => {
-                return tags
-                    .into_iter()
-                    .try_for_each(|tag| self.settle_now(origin, tag, false, Settlement::returned_by(origin)));
-            }
-            Command::Session(SessionCommand::Restore(Restore::Consumer { arguments, .. })) => {
-                return self.extension(caller, &arguments, out);
-            }
-            // The others have been handled.
+            // These have become a `SessionRequest`.
             Command::Session(_) => return Ok(()),
             Command::TxSelect => return self.select_transactions(origin, out),
             Command::TxCommit => return self.commit_transaction(caller, out),

@@ -22,9 +22,14 @@ use crate::primary::methods::lookup::exchange_named;
 const MAX_LISTED_ARGUMENT_BYTES: usize = 64 << 10;
 
 impl Primary {
-    pub(super) fn extension(&mut self, caller: Caller, encoded: &Bytes, out: &mut Outputs) -> Result<(), Failure> {
+    pub(super) fn extension(
+        &mut self,
+        caller: Caller,
+        extension: Option<Extension>,
+        out: &mut Outputs,
+    ) -> Result<(), Failure> {
         let origin = caller.origin;
-        let (gate, answer) = match arguments::decode(encoded).as_ref().and_then(Extension::decode) {
+        let (gate, answer) = match extension {
             Some(Extension::Credit { consumer_tag, credit }) => {
                 // The consumer's queue may just have been deleted.
                 if let Some(id) = self.connections.channel(origin).consumers.get(&consumer_tag) {

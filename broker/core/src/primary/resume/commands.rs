@@ -4,17 +4,22 @@ use understudy_protocol::ChannelId;
 use understudy_record::{OutcomeKind, QueueId};
 
 use crate::bounds::{MAX_OUTCOMES, MAX_SESSION_OUTCOMES};
-use crate::command::{Command, ConnectionId, Restore, SessionCommand, is_reply_queue};
+use crate::command::{Command, ConnectionId, is_reply_queue};
+use crate::compat::session::session_request;
 use crate::effect::{Outputs, SessionEffect};
 use crate::error::{self, Failure, method_id, not_allowed};
 use crate::primary::Primary;
 use crate::primary::connections::origin::{Caller, Origin};
+use crate::request::session::SessionRequest;
 
 /// Far more than a session can reach, and far from overflowing.
 pub(super) const MAX_NUMBER: u64 = 1 << 62;
 
 /// The channel allowance of a session from an earlier primary, until it has resumed.
 pub(super) const UNKNOWN_CHANNELS: usize = usize::MAX;
+
+const NOT_ATTACHED: &str = "the connection has no session: send session.attach first";
+const NOT_STARTED: &str = "a command before session.start";
 
 impl Primary {
     pub(crate) fn handle(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
@@ -59,22 +64,47 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(), Failure> {
         let Caller { origin, .. } = caller;
-        let command = match command {
-            Command::Session(command) if origin.connection.rules().uses_receipts => {
-                let Some(command) = self.intercept_pull(caller, command, out) else { return Ok(()) };
-                Command::Session(command)
-            }
-            command => command,
-        };
         match (sequence, command) {
-            (_, Command::Session(SessionCommand::Attach(attach))) => self.attach(origin.connection, &attach, out),
-            (None, _) => Err(not_allowed("the connection has no session: send session.attach first")),
-            (_, Command::Session(SessionCommand::Abort)) => {
+            (_, Command::Session(command)) => {
+                let request = session_request(command, sequence.flatten().is_some());
+                let request = match origin.connection.rules().uses_receipts {
+                    true => self.intercept_pull(caller, request, out),
+                    false => Some(request),
+                };
+                request.map_or(Ok(()), |request| self.handle_request(caller, sequence, request, out))
+            }
+            (None, _) => Err(not_allowed(NOT_ATTACHED)),
+            // Neither is numbered. A large message has its number at its end.
+            (Some(None), command @ Command::ChannelOpen)
+            | (Some(Some(_)), command @ (Command::PublishBegin(_) | Command::PublishPart { .. })) => {
+                self.execute(origin, command, out);
+                Ok(())
+            }
+            (Some(None), _) => Err(not_allowed(NOT_STARTED)),
+            (Some(Some(last)), command) => {
+                self.execute_stamped(origin, command, out);
+                self.note_handled(origin.connection, last + 1, out)
+            }
+        }
+    }
+
+    fn handle_request(
+        &mut self,
+        caller: Caller,
+        sequence: Option<Option<u64>>,
+        request: SessionRequest,
+        out: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let Caller { origin, .. } = caller;
+        match (sequence, request) {
+            (_, SessionRequest::Attach(attach)) => self.attach(origin.connection, &attach, out),
+            (None, _) => Err(not_allowed(NOT_ATTACHED)),
+            (_, SessionRequest::Abort) => {
                 // A gateway that shuts down has reported every no-ack delivery that it passed on, and discards the others.
                 self.note_closed_by_client(origin.connection);
                 Err(error::connection_forced("the session has ended, because one of its commands was malformed"))
             }
-            (_, Command::Session(SessionCommand::Received { number })) => {
+            (_, SessionRequest::Received { number }) => {
                 let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return Ok(()) };
                 let number =
                     number.checked_sub(attachment.outcome_base).filter(|number| *number <= attachment.announced);
@@ -82,27 +112,16 @@ impl Primary {
                 self.trim_outcomes(origin, out);
                 Ok(())
             }
-            (Some(None), Command::Session(SessionCommand::Start { sequence })) => {
-                self.start_session(origin, sequence, out)
-            }
-            (Some(None), Command::ChannelOpen) => {
-                self.execute(origin, Command::ChannelOpen, out);
-                Ok(())
-            }
-            (Some(None), Command::Session(SessionCommand::Restore(restore))) => self.restore(caller, restore, out),
-            (Some(None), _) => Err(not_allowed("a command before session.start")),
-            // From now on, `Restore::Consumer` carries an extension.
-            (_, Command::Session(SessionCommand::Start { .. }))
-            | (_, Command::Session(SessionCommand::Restore(Restore::Channel { .. } | Restore::Claims { .. }))) => {
+            (Some(None), SessionRequest::Start { sequence }) => self.start_session(origin, sequence, out),
+            (Some(None), SessionRequest::Restore(restore)) => self.restore(caller, restore, out),
+            (Some(None), SessionRequest::Channel(_)) => Err(not_allowed(NOT_STARTED)),
+            (_, SessionRequest::Start { .. } | SessionRequest::Restore(_)) => {
                 Err(not_allowed("the session has started already"))
             }
-            // The message that follows has the number.
-            (_, command @ (Command::PublishBegin(_) | Command::PublishPart { .. })) => {
-                self.execute(origin, command, out);
-                Ok(())
-            }
-            (Some(Some(last)), command) => {
-                self.execute_stamped(origin, command, out);
+            (Some(Some(last)), SessionRequest::Channel(request)) => {
+                self.execute_request(caller, request, out);
+                // A request without a record can be repeated.
+                self.state.take_armed_stamp();
                 self.note_handled(origin.connection, last + 1, out)
             }
         }

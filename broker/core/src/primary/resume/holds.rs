@@ -6,7 +6,8 @@ use understudy_protocol::extension::Extension;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{QueueId, SessionId, ShortStr};
 
-use crate::command::{Command, Restore, SessionCommand};
+use crate::command::Command;
+use crate::compat::session::extension_in;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::connections::origin::Origin;
@@ -100,9 +101,8 @@ impl Primary {
 }
 
 fn ends_transaction(command: &Command) -> bool {
-    let Command::Session(SessionCommand::Restore(Restore::Consumer { arguments, .. })) = command else {
-        return matches!(command, Command::TxCommit);
-    };
-    let extension = crate::arguments::decode(arguments).as_ref().and_then(Extension::decode);
-    matches!(extension, Some(Extension::Xa(request)) if request.ends_transaction())
+    match command {
+        Command::Session(command) => matches!(extension_in(command), Some(Extension::Xa(it)) if it.ends_transaction()),
+        command => matches!(command, Command::TxCommit),
+    }
 }

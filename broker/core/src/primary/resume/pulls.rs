@@ -10,11 +10,12 @@ use understudy_protocol::pull::PullSession;
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{Index, QueueId, SessionId, SessionKey, VhostId};
 
-use crate::command::{Attach, Restore, SessionCommand};
+use crate::command::{Attach, Restore};
 use crate::effect::Outputs;
 use crate::error::{Failure, not_allowed};
 use crate::primary::Primary;
 use crate::primary::connections::origin::Caller;
+use crate::request::session::SessionRequest;
 use crate::state::pull_key::PullKey;
 
 /// Fewer obsolete receipts than this are dropped with the next one, instead of by a record of their own.
@@ -57,14 +58,14 @@ impl Primary {
     pub(super) fn intercept_pull(
         &mut self,
         Caller { origin, .. }: Caller,
-        mut command: SessionCommand,
+        mut request: SessionRequest,
         out: &mut Outputs,
-    ) -> Option<SessionCommand> {
-        let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return Some(command) };
+    ) -> Option<SessionRequest> {
+        let Some(attachment) = self.connections.attachment_mut(origin.connection) else { return Some(request) };
         let stored = self.state.session_table().get(attachment.session)?;
         let key = PullKey::of(&stored.key)?;
-        match &mut command {
-            SessionCommand::Restore(Restore::Claims { claims, .. }) if key.is_destination => {
+        match &mut request {
+            SessionRequest::Restore(Restore::Claims { claims, .. }) if key.is_destination => {
                 attachment.next_receipt = claims.first().map(|claim| claim.delivery);
                 if let Some(early) =
                     attachment.next_receipt.take_if(|_| ExtraVariant::ReceiptBeforeMessage.is_enabled())
@@ -74,7 +75,7 @@ impl Primary {
                 }
                 None
             }
-            SessionCommand::Restore(Restore::Claims { claims, .. }) => {
+            SessionRequest::Restore(Restore::Claims { claims, .. }) => {
                 // A new session has delivered nothing, and a log that was rolled back reuses the indexes after its end.
                 let last = match stored.queues.contains(&key.queue) {
                     false => Index(0),
@@ -84,9 +85,9 @@ impl Primary {
                 for claim in claims {
                     claim.delivery.queue = if claim.delivery.index <= last { key.queue } else { QueueId(Index(0)) };
                 }
-                Some(command)
+                Some(request)
             }
-            SessionCommand::Received { number } => {
+            SessionRequest::Received { number } => {
                 attachment.received = attachment.received.saturating_add(*number).min(attachment.announced);
                 // Receipts from before the attach must not outlive the first delivery, which may come from a new session.
                 let is_due = attachment.received >= stored.received + RECEIPTS_PER_RECORD || !attachment.has_receipts;
@@ -96,7 +97,7 @@ impl Primary {
                 }
                 None
             }
-            _ => Some(command),
+            _ => Some(request),
         }
     }
 }

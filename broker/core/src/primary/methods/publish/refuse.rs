@@ -19,7 +19,7 @@ impl Primary {
     ) {
         self.arm_stamp(origin, || vec![OutcomeKind::Refused]);
         self.state.attached_mut().note_unlogged(&message);
-        self.write_refused(message, targets, &full, out);
+        self.write_refused(message, targets, full, out);
         self.state.write_armed_stamp(out);
         self.connections.nack_now(origin, out);
     }
