@@ -6,30 +6,27 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Request};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use understudy_core::Account;
-use understudy_journal::LogReader;
-use understudy_node::{ClientEvent, Event, Shared};
 use understudy_record::ShortStr;
 
-use crate::access::User;
-use crate::budget::{Budget, Reservation};
-use crate::call::Call;
-use crate::connections::Connections;
 use crate::error::{ApiError, Result};
-use crate::events::EventLog;
-use crate::host::{Client, Host, NodeReport};
-use crate::load::{Growth, Load};
-use crate::logins::Logins;
-use crate::primary::Primary;
-use crate::problems::Monitor;
+use crate::request::budget::Reservation;
+use crate::request::call::Call;
+use crate::request::context::{ApiContext, Options, Settings};
+use crate::request::load::{Growth, Load};
+use crate::request::logins::Logins;
+use crate::request::warnings::Warnings;
+use crate::request::{body, cross_site, sending, unread};
 use crate::response::Response;
 use crate::routes::Routes;
 use crate::sets::{Asked, Routed, Sets};
-use crate::statistics::{QueueMetrics, Statistics, Totals};
-use crate::warnings::Warnings;
-use crate::{body, cross_site, sending};
+use crate::state::access::User;
+use crate::state::connections::Connections;
+use crate::state::events::EventLog;
+use crate::state::host::{Caller, Client, Host, NodeReport};
+use crate::state::primary::Replica;
+use crate::state::statistics::{QueueMetrics, Totals};
 
 /// The largest request body, as in RabbitMQ. The caller of [`Api::handle`] enforces it while reading.
 pub const MAX_BODY_BYTES: usize = 10 << 20;
@@ -37,61 +34,17 @@ pub const MAX_BODY_BYTES: usize = 10 << 20;
 /// How long a request may wait, mostly for its commit.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The channels to this process's replica.
-pub struct Replica {
-    pub events: mpsc::Sender<Event>,
-    pub clients: mpsc::Sender<ClientEvent>,
-    pub shared: Arc<Shared>,
-    pub reader: LogReader,
-}
-
-pub struct Settings {
-    pub cluster: String,
-    /// The version of RabbitMQ that clients should assume.
-    pub compatible_version: &'static str,
-    /// There is no users file, so the built-in user `guest` can log in.
-    pub admits_guest: bool,
-    pub max_message_bytes: u64,
-    pub max_connections: usize,
-}
-
-/// Settings beyond [`Settings`].
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Options {
-    /// The bytes of memory that the process may use. The API's budget follows from it.
-    pub memory_limit: u64,
-    /// Also redact the passwords of a link for an administrator who reads its parameter.
-    pub redacts_link_passwords: bool,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { memory_limit: u64::MAX, redacts_link_passwords: false }
-    }
-}
-
-/// The sender of a request.
-#[derive(Clone, Debug)]
-pub enum Caller {
-    /// Logs in with the request's `Authorization` header.
-    Client(Client),
-    /// Has shown the cluster's gRPC certificate, and has full access. The text names it in the log.
-    Administrator(String),
-}
-
 pub struct Api {
-    host: Box<dyn Host>,
+    context: Arc<ApiContext>,
     sets: Box<dyn Sets>,
-    primary: Primary,
-    settings: Settings,
-    connections: Arc<Connections>,
-    statistics: Statistics,
-    monitor: Monitor,
     logins: Logins,
     routes: Routes,
-    options: Options,
-    budget: Budget,
+}
+
+/// A backup's progress in copying one primary's statistics.
+pub struct StatisticsPull {
+    api: Arc<Api>,
+    marks_after: u64,
 }
 
 impl Api {
@@ -114,25 +67,11 @@ impl Api {
         connections: Arc<Connections>,
         options: Options,
     ) -> Arc<Self> {
-        let (primary, statistics, logins) = (Primary::new(replica), Statistics::default(), Logins::default());
-        let api = Arc::new(Self {
-            host,
-            sets,
-            primary,
-            settings,
-            connections,
-            statistics,
-            logins,
-            monitor: Monitor::default(),
-            routes: Routes::new(),
-            options,
-            budget: Budget::new(options.memory_limit),
-        });
-        let checker: Arc<Self> = api.clone();
-        tokio::spawn(async move { checker.monitor.keep_up(&checker).await });
-        let sampler = api.clone();
-        tokio::spawn(async move { sampler.statistics.keep_up(&sampler.primary).await });
-        api
+        let context = Arc::new(ApiContext::new(host, replica, settings, connections, options));
+        let (checker, sampler) = (context.clone(), context.clone());
+        tokio::spawn(async move { checker.monitor().keep_up(checker.host(), checker.primary()).await });
+        tokio::spawn(async move { sampler.statistics().keep_up(sampler.primary()).await });
+        Arc::new(Self { context, sets, logins: Logins::default(), routes: Routes::new() })
     }
 
     /// Answers a request under `/api`. A replica that is not the primary answers 503.
@@ -155,17 +94,17 @@ impl Api {
 
     /// This process's report, in any role.
     pub fn report(&self) -> NodeReport {
-        NodeReport { failovers: self.statistics.failovers(), ..self.host.own_report() }
+        self.context.report()
     }
 
     /// The figures of at most `limit` queues, the deepest first. Empty unless this replica is the primary.
     pub async fn queue_metrics(&self, limit: usize) -> Arc<QueueMetrics> {
-        self.statistics.queue_metrics(&self.primary, limit).await
+        self.context.statistics().queue_metrics(self.context.primary(), limit).await
     }
 
     /// The cluster's totals. `None` unless this replica is the primary, and answers promptly.
     pub async fn totals(&self) -> Option<Totals> {
-        Totals::read(&self.primary, self.connections.len()).await
+        Totals::read(self.context.primary(), self.context.connections().len()).await
     }
 
     /// Waits until a user who has logged in may send a body of this size. This works in any role.
@@ -173,59 +112,42 @@ impl Api {
     /// # Errors
     /// If the user has too many requests.
     pub async fn reserve_upload(&self, user: &str, bytes: usize) -> std::result::Result<Reservation, ApiError> {
-        let _waiting = self.budget.admit(user)?;
-        Ok(self.budget.reserve_upload(user, bytes).await)
+        let _waiting = self.context.budget().admit(user)?;
+        Ok(self.context.budget().reserve_upload(user, bytes).await)
     }
 
     /// This process's problems and events, for another replica's [`Host::peer_health`].
     pub fn health(&self) -> serde_json::Value {
-        serde_json::json!(self.monitor.health(self))
+        serde_json::json!(self.context.monitor().health(self.context.primary()))
     }
 
     /// Takes the operator's report on this cluster. Returns whether it is valid.
     pub fn note_operator_report(&self, json: &[u8]) -> bool {
-        self.monitor.note_operator(self.primary.status().epoch, json)
+        self.context.monitor().note_operator(self.context.primary().status().epoch, json)
     }
 
     pub fn event_log(&self) -> Arc<EventLog> {
-        self.monitor.event_log().clone()
-    }
-
-    pub(crate) fn monitor(&self) -> &Monitor {
-        &self.monitor
-    }
-
-    pub(crate) fn budget(&self) -> &Budget {
-        &self.budget
+        self.context.monitor().event_log().clone()
     }
 
     /// The bytes of memory that requests have reserved.
     pub fn reserved_bytes(&self) -> usize {
-        self.budget.reserved_bytes()
+        self.context.budget().reserved_bytes()
     }
 
-    pub(crate) fn options(&self) -> Options {
-        self.options
+    /// Answers a [`StatisticsPull::request`]. `None` if it is malformed.
+    pub fn share_statistics(&self, request: &[u8]) -> Option<Vec<u8>> {
+        self.context.statistics().share(request)
     }
 
-    pub(crate) fn host(&self) -> &dyn Host {
-        &*self.host
+    /// The times of messages, for [`Self::restore_message_times`]. `saved` is the index up to which they were returned
+    /// last. `None` if nothing has been committed since.
+    pub fn save_message_times(&self, saved: &mut u64) -> Option<Vec<u8>> {
+        self.context.statistics().save_message_times(saved)
     }
 
-    pub(crate) fn primary(&self) -> &Primary {
-        &self.primary
-    }
-
-    pub(crate) fn settings(&self) -> &Settings {
-        &self.settings
-    }
-
-    pub(crate) fn connections(&self) -> &Connections {
-        &self.connections
-    }
-
-    pub(crate) fn statistics(&self) -> &Statistics {
-        &self.statistics
+    pub fn restore_message_times(&self, saved: &[u8]) {
+        self.context.statistics().restore_message_times(saved);
     }
 
     /// Nothing outlives a client that disconnects before its request has its reservation.
@@ -244,9 +166,9 @@ impl Api {
                     (self.log_in(client, request.headers()).await?, client.to_string())
                 }
             };
-            let admitted = self.budget.admit(user.name())?;
+            let admitted = self.context.budget().admit(user.name())?;
             let reservation =
-                self.budget.reserve(user.name(), self.load_of(&user, &request).await?, asked.is_some()).await;
+                self.context.budget().reserve(user.name(), self.load_of(&user, &request).await?, asked.is_some()).await;
             Ok::<_, ApiError>((user, client, reservation.and(admitted)))
         };
         let busy =
@@ -278,7 +200,7 @@ impl Api {
         let route = found.map(|(route, _)| route).filter(|route| user.check(route.need, None).is_ok());
         let bytes = match route.map(|route| Growth::of(request.method(), route.path, request.body().len())) {
             Some(Growth::Known(load)) => return Ok(load),
-            Some(growth) => self.primary.inspect(move |core| growth.bytes(core)).await?,
+            Some(growth) => self.context.primary().inspect(move |core| growth.bytes(core)).await?,
             None => 0,
         };
         Ok(Load { bytes, waits_for_commit: false })
@@ -298,16 +220,16 @@ impl Api {
         let _upload = request.body().clone();
         let request = if request.method().is_safe() { request } else { body::normalise(request, &warnings).await? };
         let members = self.sets.members().await.map(Arc::new);
-        let call = Call::new(self.clone(), user, caller, parameters, request, members.clone(), warnings);
+        let call = Call::new(self.context.clone(), user, caller, parameters, request, members.clone(), warnings);
         let vhost = call.optional("vhost");
         call.user().check(route.need, vhost.as_ref())?;
         if let Some(vhost) = vhost
-            && !self.primary.inspect(move |core| core.has_vhost(&vhost)).await?
+            && !self.context.primary().inspect(move |core| core.has_vhost(&vhost)).await?
         {
             return Err(ApiError::not_found());
         }
         if asked.is_none() {
-            crate::unread::warn(&call, route.path);
+            unread::warn(&call, route.path);
         }
         let Some(members) = members else { return (route.handler)(call).await };
         let routed = Routed::new(&*self.sets, &members, call, route.path, route.handler)?;
@@ -323,7 +245,7 @@ impl Api {
         let (name, password) = credentials(headers).ok_or_else(missing)?;
         let attempt = self.logins.begin(client.address.ip(), &name, &password).await?;
         let refused = || ApiError::unauthorised("Login failed");
-        let (name, account) = self.host.authenticate(client, &name, &password).await.ok_or_else(refused)?;
+        let (name, account) = self.context.host().authenticate(client, &name, &password).await.ok_or_else(refused)?;
         if attempt.succeed() {
             tracing::info!(user = ?name, %client, "logged in to the management API");
         }
@@ -332,14 +254,30 @@ impl Api {
         }
         // A name in the users file may be longer, and is not looked up.
         let stored = ShortStr::try_from(name.as_str()).unwrap_or_default();
-        let access = self.primary.inspect(move |core| core.user_access(&stored, account)).await?;
+        let access = self.context.primary().inspect(move |core| core.user_access(&stored, account)).await?;
         Ok(User::new(name, account, access.ok_or_else(refused)?))
     }
 
     fn timed_out(&self) -> ApiError {
-        let cause = self.primary.confirms_held().map(|held| format!(" ({held})")).unwrap_or_default();
+        let cause = self.context.primary().confirms_held().map(|held| format!(" ({held})")).unwrap_or_default();
         let seconds = TIMEOUT.as_secs();
         ApiError::unavailable(format!("no answer within {seconds} s{cause}; a change may still be applied"))
+    }
+}
+
+impl StatisticsPull {
+    pub fn new(api: Arc<Api>) -> Self {
+        Self { api, marks_after: 0 }
+    }
+
+    /// For the primary's [`Api::share_statistics`].
+    pub fn request(&self) -> Vec<u8> {
+        self.api.context.statistics().pull_request(self.api.context.primary(), self.marks_after)
+    }
+
+    /// Returns whether the primary may have more.
+    pub fn accept(&mut self, reply: &[u8]) -> bool {
+        self.api.context.statistics().accept(&mut self.marks_after, reply)
     }
 }
 

@@ -72,7 +72,7 @@ async fn read_group(context: &Context, namespace: &str, name: &str) -> Option<Br
     Some(group.and_then(|group| group.status).unwrap_or_default())
 }
 
-/// Read by `broker/management/src/problems/operator.rs`. Both are tested with `report.json`.
+/// Read by `broker/management/src/state/problems/operator.rs`. Both are tested with `report.json`.
 fn report(
     cluster: &BrokerClusterStatus,
     group: Option<BrokerGroupStatus>,

@@ -13,6 +13,11 @@ const PRIMARY: &str = "records connections sessions consumers features Primary f
 const BROKER: &str = "parent process_memory inspect config resources shared_store seal_mark open_log kubernetes metrics handle \
                       event_loop journal_thread checkpoint_thread core_thread lease_requests tunnel auth peers elector node_io admin group links \
                       control inactive amqp management http grpc_ports runtimes run";
+const MANAGEMENT: &str = "response error console model state request sets routes api";
+const MANAGEMENT_STATE: &str =
+    "clock access link host connections events members placement sample direct primary problems statistics";
+const MANAGEMENT_REQUEST: &str =
+    "bounds held load budget logins cross_site warnings body sending context call unread readable message list";
 const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology group controller http leader";
 const CLI: &str = "progress output prompt private_file object_storage backup_file arguments control kubernetes fake_api local summary commands";
 
@@ -26,6 +31,9 @@ fn folders_import_only_lower_layers() {
     assert_eq!(check("broker/core/src", None, CORE), [""; 0]);
     assert_eq!(check("broker/core/src", Some("primary"), PRIMARY), [""; 0]);
     assert_eq!(check("broker/src", None, BROKER), [""; 0]);
+    assert_eq!(check("broker/management/src", None, MANAGEMENT), [""; 0]);
+    assert_eq!(check("broker/management/src", Some("state"), MANAGEMENT_STATE), [""; 0]);
+    assert_eq!(check("broker/management/src", Some("request"), MANAGEMENT_REQUEST), [""; 0]);
     assert_eq!(check("operator/src", None, OPERATOR), [""; 0]);
     // The exception is in unit tests: `fake_api` exists only there, and builds the client that they test.
     assert_eq!(check("cli/src", None, CLI), ["kubernetes/mod.rs imports fake_api"]);

@@ -10,11 +10,12 @@ use understudy_record::Index;
 
 use super::source::{self, Listed, Source};
 use super::streams;
-use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
-use crate::message::{self, DEFAULT_BROWSE_COUNT, MAX_PAYLOAD_BYTES, number};
+use crate::request::bounds::MAX_PAYLOAD_BYTES;
+use crate::request::call::{Call, short};
+use crate::request::message::{self, DEFAULT_BROWSE_COUNT, number};
+use crate::request::warnings::Fields;
 use crate::response::{self, Response};
-use crate::warnings::Fields;
 
 const MAX_COUNT: usize = 500;
 const DEFAULT_TRUNCATE: usize = 50_000;

@@ -12,12 +12,12 @@ use understudy_core::{
 };
 use understudy_definitions::from_arguments;
 
-use crate::call::Call;
-use crate::connections::Registered;
 use crate::error::{ApiError, Result};
-use crate::list::{self, Row};
+use crate::model::rounded;
+use crate::request::call::Call;
+use crate::request::list::{self, Row};
 use crate::response::{self, Response};
-use crate::statistics::rounded;
+use crate::state::connections::Registered;
 
 /// Characters of a close reason. With its prefix it has to fit AMQP's 255 bytes.
 const MAX_REASON: usize = 200;

@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 use understudy_node::{Flow, NodeStatus, RoleStatus, Shared};
 use understudy_record::ReplicaName;
 
-use crate::api::Api;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::events::{BACKUP_OBSERVER, Events};
-use crate::host::NodeReport;
-use crate::problems::{Findings, Monitor, Problem, Reason, rank, unchecked};
+use crate::request::call::Call;
+use crate::request::context::ApiContext;
 use crate::response::{self, Response};
-use crate::sets::Members;
-use crate::statistics::unix_millis;
+use crate::state::clock::unix_millis;
+use crate::state::events::{BACKUP_OBSERVER, Events};
+use crate::state::host::NodeReport;
+use crate::state::members::Members;
+use crate::state::problems::{Findings, Monitor, Problem, Reason, rank, unchecked};
 
 const MAX_FAILOVERS_PER_HOUR: usize = 3;
 
@@ -137,8 +137,8 @@ struct Survey {
 
 impl Survey {
     async fn take(call: &Call) -> Result<Self> {
-        let (api, monitor): (&Api, &Monitor) = (call.api(), call.api().monitor());
-        let ask = |name: ReplicaName| async move { monitor.ask(api, &name).await.ok_or(name) };
+        let (api, monitor): (&ApiContext, &Monitor) = (call.api(), call.api().monitor());
+        let ask = |name: ReplicaName| async move { monitor.ask(api.host(), api.primary(), &name).await.ok_or(name) };
         let questions: Vec<_> = names(&call.primary().status()).into_iter().map(ask).collect();
         let (reports, answers) = join(reports(call), join_all(questions)).await;
         let (status, slow) = (call.primary().status(), call.primary().shared().slow_backups());
@@ -154,7 +154,7 @@ impl Survey {
         }
         let replicas = reports.iter().map(|(name, report)| replica(name, report.as_ref(), &status, &slow)).collect();
         monitor.event_log().merge(Events::of_failovers(reports.values().flatten().flat_map(|it| it.failovers.clone())));
-        Ok(Self { status, reports, replicas, findings, events: monitor.events(api) })
+        Ok(Self { status, reports, replicas, findings, events: monitor.events(api.primary()) })
     }
 
     /// The fields `problems`, `incomplete` and `unchecked`.

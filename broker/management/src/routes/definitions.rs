@@ -13,8 +13,8 @@ use understudy_proto::{AdminOutcome, Definitions};
 use understudy_record::ShortStr;
 
 use super::stored::{self, Section};
-use crate::call::{Call, short};
 use crate::error::Result;
+use crate::request::call::{Call, short};
 use crate::response::{self, Response};
 
 /// Changes per request to the core thread.

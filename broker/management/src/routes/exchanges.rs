@@ -8,9 +8,9 @@ use understudy_definitions::from_arguments;
 use understudy_record::{ExchangeKind, ShortStr};
 
 use super::{queues, vhosts};
-use crate::call::{Call, arguments, short};
 use crate::error::{ApiError, Result};
-use crate::list::{self, Row};
+use crate::request::call::{Call, arguments, short};
+use crate::request::list::{self, Row};
 use crate::response::{self, Response};
 use crate::sets;
 

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::list;
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
 
 const FLAGS: [(&str, &str); 2] = [

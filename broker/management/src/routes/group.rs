@@ -3,10 +3,10 @@
 use http::StatusCode;
 use serde_json::Value;
 
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::host::{GroupChange, GroupOutcome, GroupResolution};
+use crate::request::call::Call;
 use crate::response::{self, Response};
+use crate::state::host::{GroupChange, GroupOutcome, GroupResolution};
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let mut status = call.api().host().group_status().await?;

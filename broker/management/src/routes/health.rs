@@ -6,11 +6,11 @@ use serde_json::json;
 use understudy_node::RoleStatus;
 
 use super::cluster;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::host::NodeReport;
+use crate::request::call::Call;
 use crate::response::{self, Response};
-use crate::statistics::unix_millis;
+use crate::state::clock::unix_millis;
+use crate::state::host::NodeReport;
 
 const DAY_SECONDS: i64 = 86_400;
 

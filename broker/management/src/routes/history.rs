@@ -3,10 +3,11 @@
 use serde_json::{Value, json};
 
 use super::queues;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
+use crate::model::rounded;
+use crate::request::call::Call;
 use crate::response::{self, Response};
-use crate::statistics::{MAX_QUEUES, Point, SLOT_MS, rounded};
+use crate::state::statistics::{MAX_QUEUES, Point, SLOT_MS};
 
 pub(super) async fn of_cluster(call: Call) -> Result<Response> {
     Ok(respond(call.api().statistics().history(None)))

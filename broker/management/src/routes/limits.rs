@@ -8,9 +8,9 @@ use understudy_definitions::set_quota;
 use understudy_record::{Quota, UNLIMITED};
 
 use super::stored::{self, Section};
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::list;
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
 
 /// Definitions store a virtual host's limits as a parameter of this component.

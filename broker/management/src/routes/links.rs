@@ -11,11 +11,11 @@ use understudy_link::Destination;
 use understudy_record::ShortStr;
 
 use super::parameters;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::link::{LinkId, LinkKind, LinkReport, LinkState};
-use crate::list;
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
+use crate::state::link::{LinkId, LinkKind, LinkReport, LinkState};
 
 pub(super) async fn all(call: Call) -> Result<Response> {
     let describe = |link: &LinkReport| {

@@ -7,9 +7,10 @@ use understudy_definitions::{members, parse_part};
 use understudy_protocol::ServerConfig;
 use understudy_record::Body;
 
-use crate::call::{Call, MAX_OBJECT_BYTES, short};
 use crate::error::{ApiError, Result};
-use crate::message::{self, MAX_PAYLOAD_BYTES, number};
+use crate::request::bounds::{MAX_OBJECT_BYTES, MAX_PAYLOAD_BYTES};
+use crate::request::call::{Call, short};
+use crate::request::message::{self, number};
 use crate::response::{self, Response};
 
 /// Messages in one `get`. Each may wait for a commit.

@@ -38,10 +38,10 @@ use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use understudy_record::ShortStr;
 
-use crate::access::Need;
-use crate::call::{Call, Parameters, too_long};
 use crate::error::{ApiError, Result};
+use crate::request::call::{Call, Parameters, too_long};
 use crate::response::Response;
+use crate::state::access::Need;
 
 pub(crate) struct Route {
     method: Method,
@@ -294,6 +294,8 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::load::{Growth, Load};
+    use crate::sets::scope::{self, InSpread, Merge, Scope};
 
     fn find(method: &Method, path: &str) -> Result<(&'static str, Vec<Vec<u8>>)> {
         let routes = Routes::new();
@@ -309,5 +311,42 @@ mod tests {
         assert_eq!(find(&Method::GET, "/api/queues//").unwrap().0, "queues");
         assert_eq!(find(&Method::GET, "/api/nothing"), Err(ApiError::not_found()));
         assert_eq!(find(&Method::GET, &format!("/api/queues/{}", "v".repeat(256))), Err(too_long("vhost")));
+    }
+
+    /// A new list that is missing from `Growth::of` shows up here.
+    #[test]
+    fn only_single_objects_and_short_lists_are_read_without_a_reservation() {
+        let routes = route_list().into_iter().filter(|(method, _)| method.is_safe());
+        let unreserved = routes.map(|(_, path)| path["/api/".len()..].to_owned()).filter(|path| {
+            !path.starts_with("health")
+                && matches!(Growth::of(&Method::GET, path, 0), Growth::Known(Load { bytes: 0, .. }))
+        });
+        assert_eq!(
+            unreserved.collect::<Vec<_>>().join(" "),
+            "whoami queues/{vhost}/{name}/permissions exchanges/{vhost}/{name}/permissions \
+             version auth/hash_password/{password} cluster-name nodes nodes/{node} nodes/{node}/memory \
+             understudy/cluster aliveness-test/{vhost} exchanges/{vhost}/{name} users/{user} \
+             permissions/{vhost}/{user} topic-permissions/{vhost}/{user} \
+             topic-permissions/{vhost}/{user}/{exchange} policies/{vhost}/{name} \
+             operator-policies/{vhost}/{name} user-limits/{user} parameters/{component}/{vhost}/{name} \
+             global-parameters/{name} feature-flags deprecated-features deprecated-features/used extensions"
+        );
+    }
+
+    #[test]
+    fn every_route_has_a_scope_that_suits_it() {
+        for (method, path) in route_list() {
+            let scope =
+                scope::of(&method, &path["/api/".len()..]).unwrap_or_else(|| panic!("{method} {path} has no scope"));
+            if let Scope::Vhost(_) = scope {
+                assert!(path.contains("{vhost}") || path == "/api/vhosts/{name}", "{path} names no virtual host");
+            }
+            if let Scope::All(merge) | Scope::Vhost(InSpread::All(merge)) = scope {
+                assert!(method.is_safe() || matches!(merge, Merge::Find | Merge::Each), "{method} {path} is repeated");
+            }
+            let changes_one_copy = scope == Scope::Local && !method.is_safe();
+            assert!(!changes_one_copy || path.starts_with("/api/feature-flags"), "{method} {path} changes one set");
+        }
+        assert_eq!(scope::of(&Method::GET, "understudy/new"), None);
     }
 }

@@ -4,11 +4,11 @@ use http::uri::Authority;
 use serde_json::{Value, json};
 
 use super::cluster::reports;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::host::NodeReport;
-use crate::list;
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
+use crate::state::host::NodeReport;
 
 /// The plugins whose features are built in.
 const PLUGINS: [&str; 9] = [

@@ -7,11 +7,12 @@ use understudy_core::Core;
 use understudy_record::{ExchangeKind, ShortStr};
 
 use super::{clients, cluster, parameters, queues, transactions, vhosts};
-use crate::call::Call;
-use crate::error::Result;
-use crate::list;
+use crate::error::{ApiError, Result};
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
-use crate::statistics::{COUNTERS, QueueSample, Sample};
+use crate::state::sample::{COUNTERS, QueueSample};
+use crate::state::statistics::Sample;
 
 type Figure = (&'static str, fn(&Sample) -> u64);
 
@@ -140,8 +141,7 @@ fn with_history(
     figures: &[(&str, impl Fn(&Sample) -> u64)],
     prefix: &str,
 ) -> Result<Map<String, Value>> {
-    let seconds =
-        |suffix| Ok::<_, crate::ApiError>(call.number(&format!("{prefix}_{suffix}"))?.map(Duration::from_secs));
+    let seconds = |suffix| Ok::<_, ApiError>(call.number(&format!("{prefix}_{suffix}"))?.map(Duration::from_secs));
     let (statistics, step) = (call.api().statistics(), seconds("incr")?.unwrap_or_default());
     let (samples, latest) = (seconds("age")?.map(|age| statistics.samples(age, step)), statistics.latest());
     let mut object = Map::new();

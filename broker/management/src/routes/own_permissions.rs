@@ -6,9 +6,9 @@ use understudy_core::{Account, Command, Core};
 use understudy_record::ShortStr;
 
 use super::stored::{self, Section};
-use crate::call::{Call, short};
 use crate::error::Result;
-use crate::list;
+use crate::request::call::{Call, short};
+use crate::request::list;
 use crate::response::{self, Response};
 
 /// For each of the caller's virtual hosts, whether each permission covers `all` names, `some` or `none`.

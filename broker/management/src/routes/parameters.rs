@@ -11,9 +11,9 @@ use super::definitions;
 use super::limits::VHOST_LIMITS;
 use super::policies::OPERATOR_POLICY;
 use super::stored::{self, Section};
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::list;
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
 
 const LIMITS: [&str; 2] = ["max-connections", "max-queues"];

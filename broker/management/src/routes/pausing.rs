@@ -2,8 +2,8 @@
 
 use understudy_core::{AdminCommand, Command};
 
-use crate::call::Call;
 use crate::error::{ApiError, Result};
+use crate::request::call::Call;
 use crate::response::{self, Response};
 
 /// Needs the same permission as deleting the queue. Answers once the change is committed.

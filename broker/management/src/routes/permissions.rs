@@ -5,9 +5,9 @@ use understudy_core::AdminCommand;
 
 use super::definitions;
 use super::stored::{self, Section};
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::list;
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
 
 const PATTERNS: [&str; 3] = ["configure", "write", "read"];

@@ -6,9 +6,9 @@ use understudy_proto::admin_change::Change;
 
 use super::definitions;
 use super::stored::{self, Section};
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::list;
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
 
 /// Definitions store an operator policy as a parameter of this component.

@@ -10,13 +10,16 @@ use understudy_definitions::{from_arguments, from_table};
 use understudy_record::{QueueId, Replicate, ShortStr};
 
 use super::{clients, streams};
-use crate::api::Api;
-use crate::call::{Call, arguments};
 use crate::error::{ApiError, Result};
-use crate::list::{self, Row, lookup};
+use crate::model::diagnosis;
+use crate::model::rounded;
+use crate::request::call::{Call, arguments};
+use crate::request::context::ApiContext;
+use crate::request::list::{self, Row, lookup};
 use crate::response::{self, Response};
-use crate::statistics::{COUNTERS, Counts, QueueSample, Rates, rounded, unix_millis};
-use crate::{diagnosis, sets};
+use crate::sets;
+use crate::state::clock::unix_millis;
+use crate::state::sample::{COUNTERS, Counts, QueueSample, Rates};
 
 /// Of [`COUNTERS`].
 const ALWAYS_SHOWN: usize = 3;
@@ -52,7 +55,7 @@ async fn respond(call: &Call, queues: Vec<QueueSample>) -> Result<Response> {
             // Queues that have moved to another set must not look deleted.
             if is_in_group
                 && queues.len() < rows.len()
-                && sets::has_left(api.primary(), rows.into_iter().map(|row| row.figures.vhost).collect()).await?
+                && api.primary().has_left(rows.into_iter().map(|row| row.figures.vhost).collect()).await?
             {
                 return Err(ApiError::unavailable("a virtual host has moved during the request"));
             }
@@ -176,7 +179,7 @@ async fn change(call: &Call, command: Command) -> Result<Response> {
 
 /// `with_samples`: the client asks for a history of the depth. It gets the present value; `history` has the rest.
 async fn describe(
-    api: Arc<Api>,
+    api: Arc<ApiContext>,
     ids: Vec<QueueId>,
     with_samples: bool,
 ) -> Result<impl ExactSizeIterator<Item = Value>> {

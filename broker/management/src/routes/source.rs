@@ -10,9 +10,9 @@ use understudy_protocol::stream::StreamStart;
 use understudy_record::{Epoch, Index, Message, QueueId, ShortStr};
 
 use super::streams;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::{message, readable};
+use crate::request::call::Call;
+use crate::request::{message, readable};
 
 /// The messages of one read, unless a single one is larger.
 const READ_BYTES: usize = 2 << 20;

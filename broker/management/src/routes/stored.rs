@@ -6,8 +6,8 @@ use understudy_record::ShortStr;
 
 use super::limits::VHOST_LIMITS;
 use super::policies::OPERATOR_POLICY;
-use crate::call::Call;
 use crate::error::Result;
+use crate::request::call::Call;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Section {

@@ -6,11 +6,12 @@ use understudy_protocol::stream::StreamStart;
 use understudy_record::{Epoch, QueueId, ShortStr};
 
 use super::source::{Listed, Source};
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::message::{self, MAX_PAYLOAD_BYTES};
+use crate::request::bounds::MAX_PAYLOAD_BYTES;
+use crate::request::call::Call;
+use crate::request::message;
 use crate::response::Response;
-use crate::statistics::unix_millis;
+use crate::state::clock::unix_millis;
 
 /// Keeps a stream's description at about a megabyte of memory.
 const MAX_LISTED_OFFSETS: usize = 1000;

@@ -4,9 +4,9 @@ use serde_json::{Map, Value, json};
 use understudy_core::{Command, Publish, RouteStep, RouteTrace};
 use understudy_record::Body;
 
-use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
-use crate::message;
+use crate::request::call::{Call, short};
+use crate::request::message;
 use crate::response::{self, Response};
 
 /// Needs the same permissions as the publish.

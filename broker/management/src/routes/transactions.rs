@@ -10,13 +10,13 @@ use understudy_core::{AdminCommand, BranchDescription, Core};
 use understudy_record::ShortStr;
 use understudy_record::branch::{Decision, Xid};
 
-use crate::access::User;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::list::{self, Row};
-use crate::problems::{Problem, Reason};
+use crate::request::call::Call;
+use crate::request::list::{self, Row};
 use crate::response::{self, Response};
-use crate::statistics::unix_millis;
+use crate::state::access::User;
+use crate::state::clock::unix_millis;
+use crate::state::problems::{Problem, Reason};
 
 /// Leaves a restarted transaction manager time to recover. The alert `UnderstudyBranchInDoubt` uses the same age.
 const OVERDUE_MINUTES: u64 = 5;

@@ -9,11 +9,11 @@ use understudy_record::QueueId;
 
 use super::clients::{self, Connection};
 use super::queues;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::list::{self, Row};
+use crate::request::call::Call;
+use crate::request::list::{self, Row};
 use crate::response::Response;
-use crate::statistics::unix_millis;
+use crate::state::clock::unix_millis;
 
 /// `load.rs` reserves memory for this many.
 const MAX_ROWS: usize = 10_000;

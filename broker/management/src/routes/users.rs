@@ -11,9 +11,9 @@ use understudy_record::ShortStr;
 
 use super::definitions;
 use super::stored::{self, Section};
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::list;
+use crate::request::call::Call;
+use crate::request::list;
 use crate::response::{self, Response};
 
 pub(super) async fn whoami(call: Call) -> Result<Response> {

@@ -13,11 +13,11 @@ use understudy_record::{QueueType, ShortStr, VhostRole, VhostSpec};
 
 use super::queues;
 use super::stored::{self, Section};
-use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
-use crate::list::{self, Row};
+use crate::request::call::{Call, short};
+use crate::request::list::{self, Row};
 use crate::response::{self, Response};
-use crate::statistics::QueueSample;
+use crate::state::sample::QueueSample;
 
 const PROTECTED: &str = "protected_from_deletion";
 

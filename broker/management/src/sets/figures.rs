@@ -52,7 +52,7 @@ pub(super) fn add_fragment(kind: Kind, whole: &mut Value, set: &str, fragment: V
         }
         add_fields(whole, fragment, &SUMMED);
         if whole.get("diagnosis").is_some() {
-            crate::diagnosis::add(whole);
+            crate::model::diagnosis::add(whole);
         }
     }
     if kind == Kind::Queues {
@@ -152,7 +152,7 @@ mod tests {
             (json!({"consumers": 1, "consumer_details": [{}], "recent_rates": {"ack": 9}}), "Draining"),
             (json!({"state": "paused"}), "Paused"),
         ] {
-            crate::diagnosis::add(&mut fragment);
+            crate::model::diagnosis::add(&mut fragment);
             add_fragment(Kind::Queues, &mut queue, "set", fragment);
             assert_eq!(queue["diagnosis"]["reason"], reason);
         }
@@ -163,7 +163,7 @@ mod tests {
         let mut queue = Value::Null;
         for (set, state, is_partial) in [("a", "paused", false), ("b", "running", true), ("c", "paused", true)] {
             let mut fragment = json!({"state": state});
-            crate::diagnosis::add(&mut fragment);
+            crate::model::diagnosis::add(&mut fragment);
             add_fragment(Kind::Queues, &mut queue, set, fragment);
             assert_eq!(queue["diagnosis"]["message"].as_str().unwrap().ends_with("delivers in b."), is_partial);
         }

@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use understudy_group::SetState;
 
 use super::lists::{self, Part};
-use super::placement::Placements;
 use super::scope::{Kind, Merge};
 use super::{Asked, Members, Routed, SET_TIMEOUT, figures, pause_before};
 use crate::error::{ApiError, Result};
-use crate::list::{self, Query};
+use crate::request::list::{self, Query};
 use crate::response::{self, Response};
+use crate::state::placement::Placements;
 
 /// For a set that the answer can do without. A set waits up to one second for its own replicas.
 pub(super) const OPTIONAL_SET_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,53 +1,32 @@
 //! Merges the sets' parts of a list while they stream in.
 //!
-//! Each set filters and sorts its own rows, and sends those up to the end of the requested page. A part has one JSON value per
-//! line: a [`Head`], an object for each row of a spread virtual host, and `[sort key, vhost, object]` for each other row. Only the
+//! Each set filters and sorts its own rows, and sends those up to the end of the requested page. Only the
 //! spread rows are kept in memory, because their figures have to be summed before they can be sorted.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::body::{Body, BodyDataStream};
+use axum::body::BodyDataStream;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::placement::{Placements, Share};
 use super::scope::Kind;
 use super::{SET_TIMEOUT, figures};
 use crate::error::{ApiError, Result};
-use crate::list::{self, Query};
-use crate::primary::DESCRIPTIONS_PER_SLICE;
+use crate::request::list::part::{Entry, Head, entry, streamed};
+use crate::request::list::{self, Query};
 use crate::response::{self, Response};
+use crate::state::primary::DESCRIPTIONS_PER_SLICE;
 
 /// The spread rows of all sets together: about 50,000 fragments of queues.
 const MAX_SPREAD_BYTES: usize = 32 << 20;
 
 /// More than a row with the largest arguments that can be imported.
 const MAX_LINE_BYTES: usize = 32 << 20;
-
-/// The first line of a part.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Head {
-    /// The rows that only this set has, before and after filtering.
-    total: usize,
-    filtered: usize,
-    /// The rows of spread virtual hosts, before filtering.
-    spread_total: usize,
-    /// The virtual hosts by this set's [`Share`] of them.
-    whole: Vec<String>,
-    spread: Vec<String>,
-    staged: Vec<String>,
-}
-
-/// The sort key, the virtual host if that orders rows with equal keys, and the requested columns.
-#[derive(Serialize, Deserialize)]
-struct Entry(Value, String, Box<RawValue>);
 
 /// One set's part, as it arrives.
 pub(super) struct Part {
@@ -61,34 +40,6 @@ pub(super) struct Part {
 struct Source {
     next: Option<Entry>,
     rest: BoxStream<'static, Result<Entry>>,
-}
-
-impl Head {
-    pub(crate) fn new(placements: &Placements, total: usize, filtered: usize, spread_total: usize) -> Self {
-        let [whole, spread, staged] = [Share::Whole, Share::Fragment, Share::Staged].map(|it| placements.names(it));
-        Self { total, filtered, spread_total, whole, spread, staged }
-    }
-}
-
-/// Encodes this set's part. Each slice says whether its rows are spread, and the spread ones come first. `by_vhost`: rows with
-/// equal sort keys are ordered by virtual host.
-pub(crate) fn encode_part(
-    head: Head,
-    slices: BoxStream<'static, Result<(bool, Vec<Value>)>>,
-    query: Query,
-    by_vhost: bool,
-) -> Body {
-    let head = serde_json::to_string(&head).map(|head| head + "\n").map_err(ApiError::internal);
-    let lines = slices.map(move |slice| {
-        let ((is_spread, rows), mut text) = (slice?, String::new());
-        for row in rows {
-            let line =
-                if is_spread { Ok(row.to_string()) } else { serde_json::to_string(&entry(&query, row, by_vhost)?) };
-            text.extend([&line.map_err(ApiError::internal)?, "\n"]);
-        }
-        Ok(text)
-    });
-    streamed(stream::iter([head]).chain(lines))
 }
 
 /// A visible virtual host that the parts list twice or not at all, because a move ended between two sets' readings.
@@ -191,13 +142,6 @@ fn identity(kind: Kind, row: &Value) -> Vec<String> {
     fields.iter().map(|field| row[field].as_str().unwrap_or_default().to_owned()).collect()
 }
 
-fn entry(query: &Query, row: Value, by_vhost: bool) -> Result<Entry> {
-    // A virtual host's own row has only a name.
-    let vhost = row.get("vhost").or_else(|| row.get("name")).and_then(Value::as_str).filter(|_| by_vhost);
-    let (key, vhost) = (query.sort_key(&row), vhost.unwrap_or_default().to_owned());
-    Ok(Entry(key, vhost, serde_json::value::to_raw_value(&query.project(row)).map_err(ApiError::internal)?))
-}
-
 fn order(Entry(key, vhost, _): &Entry, Entry(other_key, other_vhost, _): &Entry) -> Ordering {
     list::compare(key, other_key).then_with(|| vhost.cmp(other_vhost))
 }
@@ -228,10 +172,6 @@ fn interleave(sources: Vec<Source>, is_reversed: bool) -> impl Stream<Item = Res
 
 fn join(rows: &[Box<RawValue>]) -> String {
     rows.iter().map(|row| row.get()).collect::<Vec<_>>().join(",")
-}
-
-fn streamed(text: impl Stream<Item = Result<String>> + Send + 'static) -> Body {
-    Body::from_stream(text.map_err(|error| std::io::Error::other(format!("{error:?}"))))
 }
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ use super::gather::{OPTIONAL_SET_TIMEOUT, failure};
 use super::scope::Tool;
 use super::{Asked, Routed, SET_TIMEOUT};
 use crate::error::{ApiError, Result};
-use crate::message::{DEFAULT_BROWSE_COUNT, MAX_PAYLOAD_BYTES};
+use crate::request::bounds::MAX_PAYLOAD_BYTES;
+use crate::request::message::DEFAULT_BROWSE_COUNT;
 use crate::response::{self, Response};
 
 /// A qualified ID is a set's own ID plus a multiple of this. At a million records a second, a log gets there in 31 years.

@@ -9,9 +9,8 @@ mod lists;
 mod messages;
 mod moves;
 mod owner;
-mod placement;
 mod reports;
-mod scope;
+pub(crate) mod scope;
 mod spread;
 
 use std::sync::Arc;
@@ -23,18 +22,15 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Request};
 use tokio::time::Instant;
-use understudy_group::SetState;
 
-pub(crate) use self::lists::{Head, encode_part};
-pub(crate) use self::owner::has_left;
-use self::placement::Location;
-pub(crate) use self::placement::{Placements, listed_queues};
 use self::scope::{InSpread, Scope};
 pub(crate) use self::spread::{declare, is_spread};
-use crate::api::Caller;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
+use crate::request::call::Call;
 use crate::response::Response;
+use crate::state::host::Caller;
+use crate::state::members::Members;
+use crate::state::placement::{Location, Placements};
 
 /// How long a request waits for a set's failover or a move's pause. A backup waits as long for its primary.
 const SET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,18 +64,6 @@ pub trait Sets: Send + Sync {
 
     /// On another set, has the catalog applied again soon.
     async fn request_catalog(&self);
-}
-
-#[derive(Clone, Debug)]
-pub struct Members {
-    /// The group's name.
-    pub group: String,
-    /// This set's name.
-    pub own: String,
-    /// The set that holds the catalog.
-    pub first: String,
-    /// All sets, in the group's order.
-    pub sets: Vec<(String, SetState)>,
 }
 
 /// Why a call to another set has no response.
@@ -125,12 +109,6 @@ impl Asked {
             Self::AsOwner => "as-owner",
             Self::ForPart => "for-part",
         }
-    }
-}
-
-impl Members {
-    pub(crate) fn is_first(&self) -> bool {
-        self.own == self.first
     }
 }
 

@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 
 use super::messages::{Answer, qualified, unqualified, unreadable, whole};
 use super::{Routed, SET_TIMEOUT};
-use crate::call::MAX_OBJECT_BYTES;
 use crate::error::{ApiError, Result};
+use crate::request::bounds::MAX_OBJECT_BYTES;
 use crate::response::{self, Response};
 
 /// The cursor comes back in a request's body, with the other fields.

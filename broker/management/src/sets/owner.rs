@@ -4,15 +4,13 @@
 
 use http::{HeaderValue, StatusCode};
 use tokio::time::Instant;
-use understudy_core::Core;
 use understudy_record::ShortStr;
 
-use super::placement::Location;
 use super::scope::{InSpread, Scope};
 use super::{Asked, Routed, SET_TIMEOUT, pause_before};
 use crate::error::{ApiError, Result};
-use crate::primary::Primary;
 use crate::response::Response;
+use crate::state::placement::Location;
 
 /// In a 421: the set to ask next.
 const HINT_HEADER: &str = "x-understudy-owner";
@@ -90,10 +88,4 @@ impl Routed<'_> {
     fn vhost(&self) -> Result<ShortStr> {
         self.call.optional("vhost").or_else(|| self.call.optional("name")).ok_or_else(ApiError::not_found)
     }
-}
-
-/// Whether a move has paused one of these virtual hosts, or taken it to another set.
-pub(crate) async fn has_left(primary: &Primary, vhosts: Vec<ShortStr>) -> Result<bool> {
-    let has_left = |core: &Core, vhost| matches!(Location::read(core, &vhost), Location::Paused | Location::At(_));
-    primary.inspect(move |core| vhosts.into_iter().any(|vhost| has_left(core, vhost))).await
 }

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::gather::{OPTIONAL_SET_TIMEOUT, read_json};
 use super::{Asked, Routed};
-use crate::problems::{Problem, Reason, rank};
 use crate::response::{self, Response};
+use crate::state::problems::{Problem, Reason, rank};
 
 type Lists = BTreeMap<String, Vec<Value>>;
 

@@ -3,7 +3,7 @@
 use http::Method;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     /// The set that received the request.
     Local,
     /// The set that holds the catalog. It answers a change once the other sets have applied it.
@@ -17,7 +17,7 @@ pub(super) enum Scope {
 
 /// What takes the owner's place if the virtual host is spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum InSpread {
+pub(crate) enum InSpread {
     /// The set that `?set=` names, or else the local one.
     Chosen,
     /// The same, but a draining set passes the request on, so that it gets no new messages.
@@ -31,7 +31,7 @@ pub(super) enum InSpread {
 
 /// A route that handles a queue's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tool {
+pub(crate) enum Tool {
     Get,
     Browse,
     Search,
@@ -42,7 +42,7 @@ pub(super) enum Tool {
 
 /// How the answers of all sets become one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Merge {
+pub(crate) enum Merge {
     List(Kind),
     /// One object, with the sums of its figures.
     Object(Kind),
@@ -59,7 +59,7 @@ pub(super) enum Merge {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Queues,
     Exchanges,
     Bindings,
@@ -69,7 +69,7 @@ pub(super) enum Kind {
 }
 
 /// `path` is a route's, with placeholders. The first matching row counts.
-pub(super) fn of(method: &Method, path: &str) -> Option<Scope> {
+pub(crate) fn of(method: &Method, path: &str) -> Option<Scope> {
     use InSpread::{Messages, Publish, Removal};
     use Kind::{Bindings, Clients, Exchanges, Queues, Vhosts};
     use Merge::{Check, Each, Find, List, Nodes, Object, Overview};
@@ -149,25 +149,3 @@ const CATALOG: [&str; 12] = [
     "cluster-name",
     "definitions",
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::routes::route_list;
-
-    #[test]
-    fn every_route_has_a_scope_that_suits_it() {
-        for (method, path) in route_list() {
-            let scope = of(&method, &path["/api/".len()..]).unwrap_or_else(|| panic!("{method} {path} has no scope"));
-            if let Scope::Vhost(_) = scope {
-                assert!(path.contains("{vhost}") || path == "/api/vhosts/{name}", "{path} names no virtual host");
-            }
-            if let Scope::All(merge) | Scope::Vhost(InSpread::All(merge)) = scope {
-                assert!(method.is_safe() || matches!(merge, Merge::Find | Merge::Each), "{method} {path} is repeated");
-            }
-            let changes_one_copy = scope == Scope::Local && !method.is_safe();
-            assert!(!changes_one_copy || path.starts_with("/api/feature-flags"), "{method} {path} changes one set");
-        }
-        assert_eq!(of(&Method::GET, "understudy/new"), None);
-    }
-}

@@ -7,11 +7,11 @@ use understudy_proto::{BindingDefinition, ExchangeDefinition, QueueDefinition};
 use understudy_record::ShortStr;
 
 use super::Routed;
-use super::placement::Location;
 use super::scope::InSpread;
-use crate::call::Call;
 use crate::error::{ApiError, Result};
+use crate::request::call::Call;
 use crate::response::Response;
+use crate::state::placement::Location;
 
 impl Routed<'_> {
     pub(super) async fn in_spread_vhost(&self, in_spread: InSpread, successor: Option<String>) -> Result<Response> {

@@ -16,9 +16,10 @@ use understudy_journal::LogReader;
 use self::pattern::{Pattern, Verdict};
 use super::browse::page_limits;
 use super::source::{Listed, Source};
-use crate::call::Call;
 use crate::error::{ApiError, Result};
-use crate::message::{self, MAX_PAYLOAD_BYTES};
+use crate::request::bounds::MAX_PAYLOAD_BYTES;
+use crate::request::call::Call;
+use crate::request::message;
 use crate::response::Response;
 
 /// A request stops matching after this time, so that progress shows and other requests get their turn.

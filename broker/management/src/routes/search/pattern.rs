@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 use understudy_record::Message;
 
 use crate::error::{ApiError, Result};
-use crate::message::properties_to_json;
-use crate::readable::{MAX_INFLATED_BYTES, inflate};
+use crate::request::message::properties_to_json;
+use crate::request::readable::{MAX_INFLATED_BYTES, inflate};
 
 /// Far longer than an ID or a phrase, and short enough for a URL.
 const MAX_TEXT_BYTES: usize = 1024;
@@ -153,7 +153,7 @@ mod tests {
 
     use super::Verdict::{Match, NoMatch, Partial};
     use super::*;
-    use crate::readable::tests::gzip;
+    use crate::request::readable::tests::gzip;
 
     fn judge(place: &str, text: &str, body: &[u8], unread: usize) -> Verdict {
         let death = FieldValue::Table(FieldTable::new().with("reason", "rejected"));

@@ -3,8 +3,9 @@
 use serde_json::json;
 
 use super::*;
-use crate::call::QueryPairs;
-use crate::list::Row;
+use crate::request::call::QueryPairs;
+use crate::request::list::Row;
+use crate::state::placement::Placements;
 
 const SPREAD: &str = "m";
 
