@@ -285,3 +285,41 @@ impl Row for QueueSample {
         (&self.figures.vhost, &self.figures.name).cmp(&(&other.figures.vhost, &other.figures.name))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use understudy_core::Traffic;
+    use understudy_record::Index;
+
+    use super::*;
+
+    #[test]
+    fn a_row_has_sorted_keys_and_only_the_fields_that_apply() {
+        let figures = QueueFigures {
+            id: QueueId(Index(1)),
+            vhost: ShortStr::from_static("/"),
+            name: ShortStr::from_static("q"),
+            ready: 1,
+            unacknowledged: 2,
+            retained: 4,
+            bytes: 5,
+            consumers: 6,
+            oldest: None,
+            traffic: Traffic { published: 7, ..Traffic::default() },
+        };
+        let start = concat!(
+            r#"{"consumers":6,"dead_letters_waiting":4,"message_bytes":5,"message_stats":{"ack":0,"#,
+            r#""ack_details":{"rate":0.0},"deliver_get":0,"deliver_get_details":{"rate":0.0},"publish":7,"#,
+            r#""publish_details":{"rate":0.0}},"messages":3,"messages_ready":1,"messages_unacknowledged":2,"name":"q""#,
+        );
+        let paused = QueueSample::new(figures.clone(), Some(Duration::from_secs(8))).into_paused_fragment();
+        for (queue, rest) in [
+            (QueueSample::new(figures, None), r#""state":"running","vhost":"/"}"#),
+            (paused, r#""oldest_message_age_seconds":8,"state":"paused","vhost":"/"}"#),
+        ] {
+            assert_eq!(queue.to_json().to_string(), format!("{start},{rest}"));
+        }
+    }
+}

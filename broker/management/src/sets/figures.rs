@@ -204,3 +204,6 @@ mod tests {
         assert_eq!(depths, json!([["a", 0], ["b", 5], ["c", 2]]));
     }
 }
+
+#[cfg(test)]
+mod golden;
