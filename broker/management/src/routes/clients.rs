@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use understudy_core::{
     AdminCommand, ChannelId, ConnectionDescription, ConnectionId, ConsumerDescription, ConsumerProgress, Core,
     SessionDescription,
@@ -13,7 +13,7 @@ use understudy_core::{
 use understudy_definitions::from_arguments;
 
 use crate::error::{ApiError, Result};
-use crate::model::rounded;
+use crate::model::{ConsumerView, Field, rounded};
 use crate::request::call::Call;
 use crate::request::list::{self, Row};
 use crate::response::{self, Response};
@@ -50,7 +50,7 @@ pub(super) async fn connection(call: Call) -> Result<Response> {
     let connection = selected(&call).await?.pop().ok_or_else(ApiError::not_found)?;
     let (id, mut object): (ConnectionId, Value) = (connection.state.id, connection.to_json());
     let consumers = call.primary().inspect(move |core| core.consumers_of_connection(id)).await?;
-    object["consumer_details"] = consumer_details(&call, consumers).await?;
+    object["consumer_details"] = consumer_details(&call, consumers).await?.into();
     Ok(list::respond_with_one(&call, object))
 }
 
@@ -86,7 +86,7 @@ pub(super) async fn channel(call: Call) -> Result<Response> {
     let mut consumers = call.primary().inspect(move |core| core.consumers_of_connection(id)).await?;
     consumers.retain(|consumer| consumer.channel == number);
     let mut object = channel.to_json();
-    object["consumer_details"] = consumer_details(&call, consumers).await?;
+    object["consumer_details"] = consumer_details(&call, consumers).await?.into();
     Ok(list::respond_with_one(&call, object))
 }
 
@@ -133,8 +133,8 @@ pub(super) async fn totals(call: &Call) -> Result<[usize; 3]> {
     Ok([connections.len(), channels().count(), channels().map(|channel| channel.consumers).sum()])
 }
 
-pub(super) async fn consumer_details(call: &Call, consumers: Vec<ConsumerDescription>) -> Result<Value> {
-    Ok(with_connections(call, consumers).await?.iter().map(Row::to_json).collect())
+pub(super) async fn consumer_details(call: &Call, consumers: Vec<ConsumerDescription>) -> Result<Vec<ConsumerView>> {
+    Ok(with_connections(call, consumers).await?.iter().map(Consumer::view).collect())
 }
 
 pub(super) fn connection_details(entry: &Registered) -> Value {
@@ -307,26 +307,42 @@ impl Row for Channel {
     }
 }
 
-impl Row for Consumer {
-    fn to_json(&self) -> Value {
+impl Consumer {
+    fn view(&self) -> ConsumerView {
         let Self(connection, consumer, timeout, progress) = self;
-        json!({
-            "consumer_tag": consumer.tag.to_text(), "ack_required": !consumer.no_ack, "exclusive": consumer.exclusive,
-            "active": consumer.is_single_active != Some(false),
-            "activity_status": match consumer.is_single_active {
+        ConsumerView {
+            consumer_tag: Field::text(consumer.tag.to_text()),
+            client_name: Field::nullable(connection.client_name().map(str::to_owned)),
+            queue: json!({"name": consumer.queue.to_text(), "vhost": consumer.vhost.to_text()}).into(),
+            channel_details: connection.channel_details(consumer.channel).into(),
+            arguments: if consumer.priority == 0 { json!({}) } else { json!({"x-priority": consumer.priority}) }.into(),
+            ack_required: (!consumer.no_ack).into(),
+            exclusive: consumer.exclusive.into(),
+            active: (consumer.is_single_active != Some(false)).into(),
+            activity_status: Field::text(match consumer.is_single_active {
                 None => "up",
                 Some(true) => "single_active",
                 Some(false) => "waiting",
-            },
-            "consumer_timeout": timeout.map_or(0, |timeout| timeout.as_millis() as u64),
-            "prefetch_count": consumer.prefetch, "messages_unacknowledged": consumer.unacknowledged,
-            "arguments": if consumer.priority == 0 { json!({}) } else { json!({"x-priority": consumer.priority}) },
-            "queue": {"name": consumer.queue.to_text(), "vhost": consumer.vhost.to_text()},
-            "channel_details": connection.channel_details(consumer.channel), "client_name": connection.client_name(),
-            "deliver_rate": rounded(progress.deliver_rate), "ack_rate": rounded(progress.ack_rate),
-            "requeue_rate": rounded(progress.requeue_rate), "stalled_seconds": progress.stalled.map(|it| it.as_secs()),
-            "limited_by": progress.limited_by, "has_selector": progress.has_selector, "lag": progress.lag,
-        })
+            }),
+            consumer_timeout: timeout.map_or(0, |timeout| timeout.as_millis() as u64).into(),
+            prefetch_count: u64::from(consumer.prefetch).into(),
+            messages_unacknowledged: u64::from(consumer.unacknowledged).into(),
+            deliver_rate: rounded(progress.deliver_rate).into(),
+            ack_rate: rounded(progress.ack_rate).into(),
+            requeue_rate: rounded(progress.requeue_rate).into(),
+            stalled_seconds: Field::nullable(progress.stalled.map(|it| it.as_secs())),
+            limited_by: Field::nullable(progress.limited_by.map(str::to_owned)),
+            has_selector: progress.has_selector.into(),
+            lag: Field::nullable(progress.lag),
+            stuck: Field::Absent,
+            rest: Map::new(),
+        }
+    }
+}
+
+impl Row for Consumer {
+    fn to_json(&self) -> Value {
+        self.view().into()
     }
 
     fn name(&self) -> Cow<'_, str> {

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use serde_json::{Value, json};
 use understudy_core::{AdminCommand, AppliedPolicies, Command, Core, ExchangeDescription};
-use understudy_definitions::from_arguments;
+use understudy_definitions::{from_arguments, from_table};
 use understudy_record::{ExchangeKind, ShortStr};
 
-use super::{queues, vhosts};
+use super::vhosts;
 use crate::error::{ApiError, Result};
 use crate::request::call::{Call, arguments, short};
 use crate::request::list::{self, Row};
@@ -91,6 +91,14 @@ fn describe(core: &Core, (vhost, name): (ShortStr, ShortStr)) -> Option<Exchange
     Some(Exchange::Named { description, delayed: core.delayed_messages(&vhost, &name) })
 }
 
+/// Adds the names of the policies that apply, if any do.
+fn add_policies(object: &mut Value, policies: &AppliedPolicies) {
+    for (field, name) in [("policy", &policies.policy), ("operator_policy", &policies.operator_policy)] {
+        name.iter().for_each(|name| object[field] = name.to_text().into());
+    }
+    object["effective_policy_definition"] = from_table(&policies.definition).into();
+}
+
 impl Row for Exchange {
     const IS_PLACED: bool = true;
 
@@ -120,7 +128,7 @@ impl Row for Exchange {
                 (object, policies)
             }
         };
-        queues::add_policies(&mut object, policies);
+        add_policies(&mut object, policies);
         object
     }
 

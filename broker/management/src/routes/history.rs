@@ -1,10 +1,10 @@
 //! The last hour of depths and rates, for one queue or the whole cluster.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::queues;
 use crate::error::{ApiError, Result};
-use crate::model::rounded;
+use crate::model::{Field, History, rounded};
 use crate::request::call::Call;
 use crate::response::{self, Response};
 use crate::state::statistics::{MAX_QUEUES, Point, SLOT_MS};
@@ -23,10 +23,12 @@ fn respond(points: Vec<(u64, Point)>) -> Response {
         let [publish, deliver, ack, ..]: [f64; 5] = flow.map(rounded);
         json!([time_ms, ready, unacknowledged, publish, deliver, ack])
     };
-    let mut history: Value = json!({
-        "fields": ["time_ms", "ready", "unacknowledged", "publish_rate", "deliver_rate", "ack_rate"],
-        "interval_ms": SLOT_MS, "max_queues": MAX_QUEUES,
-    });
-    history["points"] = points.into_iter().map(row).collect();
-    response::json(&history)
+    let history = History {
+        fields: json!(["time_ms", "ready", "unacknowledged", "publish_rate", "deliver_rate", "ack_rate"]).into(),
+        interval_ms: SLOT_MS.into(),
+        max_queues: (MAX_QUEUES as u64).into(),
+        points: Field::Present(points.into_iter().map(row).collect()),
+        ..History::default()
+    };
+    response::json(&history.into())
 }

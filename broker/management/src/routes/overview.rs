@@ -8,6 +8,7 @@ use understudy_record::{ExchangeKind, ShortStr};
 
 use super::{clients, cluster, parameters, queues, transactions, vhosts};
 use crate::error::{ApiError, Result};
+use crate::model::{Field, Overview};
 use crate::request::call::Call;
 use crate::request::list;
 use crate::response::{self, Response};
@@ -45,27 +46,30 @@ pub(super) async fn version(call: Call) -> Result<Response> {
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let (version, node) = (env!("CARGO_PKG_VERSION"), call.primary().name());
-    let mut overview = if call.user().is_monitor() { of_cluster(&call).await? } else { of_user(&call).await? };
-    let types: Value = ExchangeKind::ALL
+    let figures = if call.user().is_monitor() { of_cluster(&call).await? } else { of_user(&call).await? };
+    let types: Vec<Value> = ExchangeKind::ALL
         .iter()
         .map(|kind| json!({"name": kind.name(), "description": kind.name(), "enabled": true}))
         .collect();
-    let fields = json!({
-        "product_name": "Understudy", "product_version": version, "management_version": version,
-        "rabbitmq_version": call.api().settings().compatible_version,
-        "cluster_name": parameters::displayed_name(&call).await?, "node": node,
-        "disable_stats": false, "rates_mode": "basic", "exchange_types": types,
-    });
-    for (name, value) in fields.as_object().into_iter().flatten() {
-        overview[name] = value.clone();
-    }
+    let mut overview = Overview {
+        product_name: Field::text("Understudy"),
+        product_version: Field::text(version),
+        management_version: Field::text(version),
+        rabbitmq_version: Field::text(call.api().settings().compatible_version),
+        cluster_name: parameters::displayed_name(&call).await?.into(),
+        node: node.into(),
+        disable_stats: false.into(),
+        rates_mode: Field::text("basic"),
+        exchange_types: types.into(),
+        ..figures
+    };
     if let count @ 1.. = transactions::count_overdue(&call).await? {
-        overview["xa_branches_overdue"] = count.into();
+        overview.xa_branches_overdue = (count as u64).into();
     }
-    Ok(list::respond_with_one(&call, overview))
+    Ok(list::respond_with_one(&call, overview.into()))
 }
 
-async fn of_cluster(call: &Call) -> Result<Value> {
+async fn of_cluster(call: &Call) -> Result<Overview> {
     let read =
         |core: &Core| (core.stats(), core.traffic(), core.deliveries(), core.activity(), core.vhost_names().len());
     let (stats, traffic, deliveries, activity, vhosts) = call.primary().inspect(read).await?;
@@ -98,31 +102,36 @@ async fn of_cluster(call: &Call) -> Result<Value> {
             listeners.push(json!({"node": node, "protocol": listener.protocol, "ip_address": ip, "port": port}));
         }
     }
-    Ok(json!({
-        "message_stats": message_stats, "churn_rates": with_history(call, &now, &CHURN, "data_rates")?,
-        "queue_totals": with_history(call, &now, &DEPTHS, "lengths")?,
-        "object_totals": {
-            "queues": objects[0], "exchanges": objects[1], "connections": call.api().connections().len(),
-            "channels": stats.channels, "consumers": stats.consumers,
-        },
-        "listeners": listeners, "contexts": contexts,
-    }))
+    Ok(Overview {
+        message_stats: Value::Object(message_stats).into(),
+        churn_rates: Value::Object(with_history(call, &now, &CHURN, "data_rates")?).into(),
+        queue_totals: Value::Object(with_history(call, &now, &DEPTHS, "lengths")?).into(),
+        object_totals: object_totals(objects, [call.api().connections().len(), stats.channels, stats.consumers]).into(),
+        listeners: listeners.into(),
+        contexts: contexts.into(),
+        ..Overview::default()
+    })
 }
 
-async fn of_user(call: &Call) -> Result<Value> {
+async fn of_user(call: &Call) -> Result<Overview> {
     let (queues, vhosts) = (queues::visible(call).await?, vhosts::visible(call).await?);
     let objects = count_objects(call, &queues, vhosts).await?;
-    let ([connections, channels, consumers], mut totals) =
-        (clients::totals(call).await?, queues::totals(queues.iter()));
-    Ok(json!({
-        "message_stats": totals.as_object_mut().and_then(|totals| totals.remove("message_stats")),
-        "queue_totals": totals,
-        "object_totals": {
-            "queues": objects[0], "exchanges": objects[1], "connections": connections,
-            "channels": channels, "consumers": consumers,
-        },
-        "listeners": [], "contexts": [],
-    }))
+    let (clients, mut totals) = (clients::totals(call).await?, queues::totals(queues.iter()));
+    Ok(Overview {
+        message_stats: std::mem::take(&mut totals.message_stats),
+        queue_totals: Value::from(totals).into(),
+        object_totals: object_totals(objects, clients).into(),
+        listeners: Vec::new().into(),
+        contexts: Vec::new().into(),
+        ..Overview::default()
+    })
+}
+
+fn object_totals([queues, exchanges]: [usize; 2], [connections, channels, consumers]: [usize; 3]) -> Value {
+    json!({
+        "queues": queues, "exchanges": exchanges, "connections": connections, "channels": channels,
+        "consumers": consumers,
+    })
 }
 
 /// The numbers of these queues and of the virtual hosts' exchanges, without those that another set counts.

@@ -4,15 +4,14 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
-use understudy_core::{AdminCommand, AppliedPolicies, Command, Core, QueueDescription, QueueFigures};
+use serde_json::{Map, Value, json};
+use understudy_core::{AdminCommand, Command, Core, QueueDescription, QueueFigures};
 use understudy_definitions::{from_arguments, from_table};
 use understudy_record::{QueueId, Replicate, ShortStr};
 
 use super::{clients, streams};
 use crate::error::{ApiError, Result};
-use crate::model::diagnosis;
-use crate::model::rounded;
+use crate::model::{Field, ObjectFigures, QueueView, RecentRates, StreamView, rounded};
 use crate::request::call::{Call, arguments};
 use crate::request::context::ApiContext;
 use crate::request::list::{self, Row, lookup};
@@ -59,7 +58,7 @@ async fn respond(call: &Call, queues: Vec<QueueSample>) -> Result<Response> {
             {
                 return Err(ApiError::unavailable("a virtual host has moved during the request"));
             }
-            Ok(queues)
+            Ok(queues.map(|(queue, _)| queue.into()))
         }
     }))
 }
@@ -69,22 +68,19 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let consumers = call.primary().inspect(move |core| core.consumers_of_queue(id)).await?;
     let consumers = clients::consumer_details(&call, consumers).await?;
     let mut described = describe(call.api().clone(), vec![id], call.query("lengths_age").is_some()).await?;
-    let mut queue = described.next().ok_or_else(ApiError::not_found)?;
-    queue["consumer_details"] = consumers;
+    let (mut queue, sample) = described.next().ok_or_else(ApiError::not_found)?;
+    queue.consumer_details = consumers.into();
     if let count @ 1.. = call.primary().inspect(move |core| core.branches_using(id)).await? {
-        queue["xa_branches"] = count.into();
+        queue.xa_branches = (count as u64).into();
     }
-    if let Some(stream) = queue.get_mut("stream") {
+    if let Some(stream) = queue.stream.as_mut() {
         streams::add_stored_offsets(&call, id, stream).await?;
     }
-    let [publish, deliver, ack, redeliver, no_ack]: [f64; 5] = call.api().statistics().recent(id).map(rounded);
-    let gets = ["get_details", "get_no_ack_details"].map(|kind| queue["message_stats"][kind]["rate"].as_f64());
-    queue["recent_rates"] = json!({
-        "publish": publish, "deliver": deliver, "ack": ack, "redeliver": redeliver, "no_ack": no_ack,
-        "get": rounded(gets[0].unwrap_or(0.0) + gets[1].unwrap_or(0.0)),
-    });
-    diagnosis::add(&mut queue);
-    Ok(list::respond_with_one(&call, queue))
+    let [publish, deliver, ack, redeliver, no_ack] = call.api().statistics().recent(id).map(|it| rounded(it).into());
+    let get = rounded(sample.rate("get").unwrap_or(0.0) + sample.rate("get_no_ack").unwrap_or(0.0)).into();
+    queue.recent_rates = RecentRates { publish, deliver, ack, redeliver, no_ack, get, rest: Map::new() }.into();
+    queue.add_diagnosis();
+    Ok(list::respond_with_one(&call, queue.into()))
 }
 
 pub(super) async fn put(call: Call) -> Result<Response> {
@@ -140,7 +136,7 @@ pub(super) async fn find(call: &Call) -> Result<Option<QueueId>> {
 }
 
 /// The sums of the queues' depths, and of their counts and rates.
-pub(super) fn totals<'a>(queues: impl Iterator<Item = &'a QueueSample> + Clone) -> Value {
+pub(super) fn totals<'a>(queues: impl Iterator<Item = &'a QueueSample> + Clone) -> ObjectFigures {
     let count = |figure: fn(&QueueFigures) -> u64| queues.clone().map(|queue| figure(&queue.figures)).sum::<u64>();
     let (mut counts, mut rates) = (Counts::default(), Rates::default());
     for queue in queues.clone() {
@@ -150,25 +146,16 @@ pub(super) fn totals<'a>(queues: impl Iterator<Item = &'a QueueSample> + Clone) 
     // As in RabbitMQ, the kinds of deliveries appear with the first one.
     let shown = if counts[ALWAYS_SHOWN..].iter().any(|count| *count > 0) { COUNTERS.len() } else { ALWAYS_SHOWN };
     let counters = COUNTERS.iter().zip(counts).zip(rates).take(shown);
-    let mut object = json!({
-        "messages": count(depth),
-        "messages_ready": count(|queue| queue.ready),
-        "messages_unacknowledged": count(|queue| queue.unacknowledged),
+    let stats = counters.flat_map(|(((name, _), count), rate)| {
+        [((*name).to_owned(), count.into()), (format!("{name}_details"), json!({"rate": rate}))]
     });
-    object["message_stats"] = counters
-        .flat_map(|(((name, _), count), rate)| {
-            [((*name).to_owned(), count.into()), (format!("{name}_details"), json!({"rate": rate}))]
-        })
-        .collect();
-    object
-}
-
-/// Adds the names of the policies that apply, if any do.
-pub(super) fn add_policies(object: &mut Value, policies: &AppliedPolicies) {
-    for (field, name) in [("policy", &policies.policy), ("operator_policy", &policies.operator_policy)] {
-        name.iter().for_each(|name| object[field] = name.to_text().into());
+    ObjectFigures {
+        messages: count(depth).into(),
+        messages_ready: count(|queue| queue.ready).into(),
+        messages_unacknowledged: count(|queue| queue.unacknowledged).into(),
+        message_stats: Field::Present(stats.collect()),
+        ..ObjectFigures::default()
     }
-    object["effective_policy_definition"] = from_table(&policies.definition).into();
 }
 
 async fn change(call: &Call, command: Command) -> Result<Response> {
@@ -182,46 +169,80 @@ async fn describe(
     api: Arc<ApiContext>,
     ids: Vec<QueueId>,
     with_samples: bool,
-) -> Result<impl ExactSizeIterator<Item = Value>> {
+) -> Result<impl ExactSizeIterator<Item = (QueueView, QueueSample)>> {
     let read = |core: &Core, id| core.describe_queue(id).zip(QueueSample::read(core, id));
     let (queues, samples): (Vec<_>, Vec<_>) = api.primary().describe(&ids, read).await?.into_iter().unzip();
     let (samples, node) = (api.statistics().complete(samples), api.primary().name());
     let describe = move |(queue, sample): (QueueDescription, QueueSample)| {
-        let mut object = sample.to_json();
-        object["node"] = node.as_str().into();
-        add_settings(&mut object, &queue);
+        let mut view = view(&sample);
+        view.node = Field::text(&node);
+        add_settings(&mut view, &queue);
         if let Some(owner) = queue.owner.and_then(|owner| api.connections().get(owner)) {
-            object["owner_pid_details"] = clients::connection_details(&owner);
+            view.owner_pid_details = clients::connection_details(&owner).into();
         }
-        for figure in ["messages", "messages_ready", "messages_unacknowledged"].into_iter().filter(|_| with_samples) {
-            object[format!("{figure}_details")] =
-                json!({"samples": [{"sample": object[figure], "timestamp": unix_millis()}]});
+        if with_samples {
+            let details = |now: Field<u64>| json!({"samples": [{"sample": now.get(), "timestamp": unix_millis()}]});
+            view.messages_details = details(view.messages).into();
+            view.messages_ready_details = details(view.messages_ready).into();
+            view.messages_unacknowledged_details = details(view.messages_unacknowledged).into();
         }
-        object
+        (view, sample)
     };
     Ok(queues.into_iter().zip(samples).map(describe))
 }
 
-fn add_settings(object: &mut Value, QueueDescription { spec, is_quorum, policies, .. }: &QueueDescription) {
-    object["type"] = if object.get("stream").is_some() {
-        "stream"
-    } else if *is_quorum {
-        "quorum"
-    } else {
-        "classic"
+/// The figures, without the settings.
+fn view(queue: &QueueSample) -> QueueView {
+    let ObjectFigures { messages, messages_ready, messages_unacknowledged, message_stats, .. } =
+        totals(std::iter::once(queue));
+    let stream = queue.stream().map(|stream| {
+        let time = |ms: u64| Field::nullable((stream.first_offset < stream.next_offset).then_some(ms));
+        StreamView {
+            first_offset: stream.first_offset.into(),
+            next_offset: stream.next_offset.into(),
+            first_time_ms: time(stream.first_time_ms),
+            last_time_ms: time(stream.last_time_ms),
+            overtaken_readers: stream.overtaken.into(),
+            max_lag: queue.max_lag().into(),
+            ..StreamView::default()
+        }
+    });
+    QueueView {
+        name: Field::text(queue.name()),
+        vhost: Field::text(queue.figures.vhost.to_text()),
+        state: Field::text(if queue.is_paused() { "paused" } else { "running" }),
+        messages,
+        messages_ready,
+        messages_unacknowledged,
+        message_stats,
+        message_bytes: queue.figures.bytes.into(),
+        dead_letters_waiting: queue.figures.retained.into(),
+        oldest_message_age_seconds: Field::optional(queue.oldest_age.map(|age| age.as_secs())),
+        oldest_message_age_is_lower_bound: Field::optional(queue.is_age_lower_bound().then_some(true)),
+        consumers: queue.figures.consumers.into(),
+        stream: Field::optional(stream),
+        ..QueueView::default()
     }
-    .into();
-    object["durable"] = spec.durable.into();
-    object["auto_delete"] = spec.auto_delete.into();
-    object["exclusive"] = spec.exclusive.into();
-    object["arguments"] = from_arguments(&spec.arguments).into();
-    object["replication"] = match spec.replicate {
+}
+
+fn add_settings(view: &mut QueueView, QueueDescription { spec, is_quorum, policies, .. }: &QueueDescription) {
+    view.r#type = Field::text(match view.stream.as_ref() {
+        Some(_) => "stream",
+        None if *is_quorum => "quorum",
+        None => "classic",
+    });
+    view.durable = spec.durable.into();
+    view.auto_delete = spec.auto_delete.into();
+    view.exclusive = spec.exclusive.into();
+    view.arguments = from_arguments(&spec.arguments).into();
+    view.replication = Field::text(match spec.replicate {
         Replicate::All => "all",
         Replicate::Configuration => "configuration",
         Replicate::Nothing => "none",
-    }
-    .into();
-    add_policies(object, policies);
+    });
+    let name = |policy: &Option<ShortStr>| Field::optional(policy.as_ref().map(|name| name.to_text().into_owned()));
+    (view.policy, view.operator_policy) = (name(&policies.policy), name(&policies.operator_policy));
+    view.effective_policy_definition = from_table(&policies.definition).into();
 }
 
 fn depth(queue: &QueueFigures) -> u64 {
@@ -236,26 +257,7 @@ impl Row for QueueSample {
     }
 
     fn to_json(&self) -> Value {
-        let mut object = totals(std::iter::once(self));
-        object["name"] = self.name().into();
-        object["vhost"] = self.figures.vhost.to_text().into();
-        object["consumers"] = self.figures.consumers.into();
-        object["message_bytes"] = self.figures.bytes.into();
-        object["dead_letters_waiting"] = self.figures.retained.into();
-        self.oldest_age.iter().for_each(|age| object["oldest_message_age_seconds"] = age.as_secs().into());
-        if self.is_age_lower_bound() {
-            object["oldest_message_age_is_lower_bound"] = true.into();
-        }
-        object["state"] = if self.is_paused() { "paused" } else { "running" }.into();
-        if let Some(stream) = self.stream() {
-            let time = |ms: u64| (stream.first_offset < stream.next_offset).then_some(ms);
-            object["stream"] = json!({
-                "first_offset": stream.first_offset, "next_offset": stream.next_offset,
-                "first_time_ms": time(stream.first_time_ms), "last_time_ms": time(stream.last_time_ms),
-                "overtaken_readers": stream.overtaken, "max_lag": self.max_lag(),
-            });
-        }
-        object
+        view(self).into()
     }
 
     fn name(&self) -> Cow<'_, str> {
@@ -275,8 +277,8 @@ impl Row for QueueSample {
             "oldest_message_age_seconds" => self.oldest_age.map(|age| age.as_secs()).into(),
             _ => {
                 let counter = path.strip_prefix("message_stats.").and_then(|it| it.strip_suffix("_details.rate"));
-                let rate = COUNTERS.iter().zip(self.rates).find(|((name, _), _)| Some(*name) == counter);
-                rate.map_or_else(|| lookup(&self.to_json(), path).cloned().unwrap_or_default(), |(_, rate)| rate.into())
+                let rate = counter.and_then(|counter| self.rate(counter));
+                rate.map_or_else(|| lookup(&self.to_json(), path).cloned().unwrap_or_default(), Value::from)
             }
         }
     }

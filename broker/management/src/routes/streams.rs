@@ -1,12 +1,13 @@
 //! The parts of the queue routes that only streams have: stored offsets, and browsing by offset or time.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use understudy_core::{BrowsedBlock, Core, StreamMessage};
 use understudy_protocol::stream::StreamStart;
 use understudy_record::{Epoch, QueueId, ShortStr};
 
 use super::source::{Listed, Source};
 use crate::error::{ApiError, Result};
+use crate::model::{Field, StreamView};
 use crate::request::bounds::MAX_PAYLOAD_BYTES;
 use crate::request::call::Call;
 use crate::request::message;
@@ -17,13 +18,13 @@ use crate::state::clock::unix_millis;
 const MAX_LISTED_OFFSETS: usize = 1000;
 
 /// Adds the stored offsets with the largest lags to a queue's object `stream`.
-pub(super) async fn add_stored_offsets(call: &Call, id: QueueId, stream: &mut Value) -> Result<()> {
-    let next: u64 = stream["next_offset"].as_u64().unwrap_or(0);
+pub(super) async fn add_stored_offsets(call: &Call, id: QueueId, stream: &mut StreamView) -> Result<()> {
+    let next: u64 = stream.next_offset.or_default();
     let mut offsets: Vec<(ShortStr, u64)> = call.primary().inspect(move |core| core.stored_offsets(id)).await?;
     offsets.sort_by_key(|(_, offset)| *offset);
     let describe = |(name, offset): &(ShortStr, u64)| json!({"name": name.to_text(), "offset": offset, "lag": next.saturating_sub(*offset)});
-    stream["stored_offsets"] = offsets.iter().take(MAX_LISTED_OFFSETS).map(describe).collect();
-    stream["stored_offset_count"] = offsets.len().into();
+    stream.stored_offsets = Field::Present(offsets.iter().take(MAX_LISTED_OFFSETS).map(describe).collect());
+    stream.stored_offset_count = (offsets.len() as u64).into();
     Ok(())
 }
 

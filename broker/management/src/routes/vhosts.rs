@@ -14,6 +14,7 @@ use understudy_record::{QueueType, ShortStr, VhostRole, VhostSpec};
 use super::queues;
 use super::stored::{self, Section};
 use crate::error::{ApiError, Result};
+use crate::model::ObjectFigures;
 use crate::request::call::{Call, short};
 use crate::request::list::{self, Row};
 use crate::response::{self, Response};
@@ -171,7 +172,14 @@ impl Row for Vhost {
     }
 
     fn to_json(&self) -> Value {
-        let (mut object, mut metadata) = (queues::totals(self.queues.iter()), self.metadata.clone());
+        let figures = ObjectFigures {
+            memory_bytes: self.memory.values().sum::<u64>().into(),
+            memory_by_use: json!(self.memory).into(),
+            stored_bytes: self.stored_bytes.into(),
+            cluster_state: json!({self.primary.as_str(): "running"}).into(),
+            ..queues::totals(self.queues.iter())
+        };
+        let (mut object, mut metadata) = (Value::from(figures), self.metadata.clone());
         if metadata["default_queue_type"].is_null() {
             metadata["default_queue_type"] = QueueType::Classic.name().into();
         }
@@ -180,10 +188,6 @@ impl Row for Vhost {
         }
         object[PROTECTED] = (metadata[PROTECTED] == true).into();
         (object["name"], object["metadata"], object["tracing"]) = (self.name.as_str().into(), metadata, false.into());
-        (object["memory_bytes"], object["memory_by_use"]) =
-            (self.memory.values().sum::<u64>().into(), json!(self.memory));
-        object["stored_bytes"] = self.stored_bytes.into();
-        object["cluster_state"] = json!({self.primary.as_str(): "running"});
         object
     }
 }

@@ -7,14 +7,17 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http::StatusCode;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use understudy_group::SetState;
 
+use super::figures::{self, Fragment};
 use super::lists::{self, Part};
 use super::scope::{Kind, Merge};
-use super::{Asked, Members, Routed, SET_TIMEOUT, figures, pause_before};
+use super::{Asked, Members, Routed, SET_TIMEOUT, pause_before};
 use crate::error::{ApiError, Result};
+use crate::model::{self, History, ObjectFigures, Overview, QueueView};
 use crate::request::list::{self, Query};
 use crate::response::{self, Response};
 use crate::state::placement::Placements;
@@ -37,11 +40,13 @@ impl Routed<'_> {
     pub(super) async fn gather(&self, merge: Merge) -> Result<Response> {
         match merge {
             Merge::List(kind) => self.list(kind).await,
-            Merge::Object(kind) => self.object(kind).await,
+            Merge::Object(Kind::Queues) => self.object::<QueueView>().await,
+            Merge::Object(_) => self.object::<ObjectFigures>().await,
             Merge::Find => self.find().await,
             Merge::Each => self.change_in_each(None).await,
             Merge::Check => self.check().await,
-            Merge::Overview => self.overview().await,
+            Merge::Overview => self.sum::<Overview>().await,
+            Merge::History => self.sum::<History>().await,
             Merge::Nodes => self.nodes().await,
             Merge::Reports => Ok(self.reports().await),
         }
@@ -110,19 +115,19 @@ impl Routed<'_> {
         }
     }
 
-    async fn object(&self, kind: Kind) -> Result<Response> {
-        let mut whole = None;
+    async fn object<T: Fragment>(&self) -> Result<Response> {
+        let mut whole: Option<Box<T>> = None;
         for (set, answer) in self.ask_all(Asked::ForPart, SET_TIMEOUT).await {
             match answer.map_err(ApiError::unavailable)? {
                 response if response.status() == StatusCode::NOT_FOUND => {}
                 response if response.status().is_client_error() => return Ok(response),
                 response => {
-                    let fragment = read_json(set, response).await.map_err(ApiError::unavailable)?;
-                    figures::add_fragment(kind, whole.get_or_insert_default(), set, fragment);
+                    let fragment = read(set, response).await.map_err(ApiError::unavailable)?;
+                    figures::add_fragment(&mut whole, set, fragment);
                 }
             }
         }
-        Ok(list::respond_with_one(&self.call, whole.ok_or_else(ApiError::not_found)?))
+        Ok(list::respond_with_one(&self.call, (*whole.ok_or_else(ApiError::not_found)?).into()))
     }
 
     /// Does not wait for the other sets once one has succeeded.
@@ -155,13 +160,14 @@ impl Routed<'_> {
         Ok(response::json(&json!({"status": "ok"})))
     }
 
-    async fn overview(&self) -> Result<Response> {
-        let (mut own, mut others, mut missing) = (Value::Null, Vec::new(), Vec::new());
+    /// Adds the figures of the sets that answer to this set's, and names the others.
+    async fn sum<T: model::Merge + Default + DeserializeOwned + Into<Value>>(&self) -> Result<Response> {
+        let (mut own, mut others, mut missing) = (T::default(), Vec::new(), Vec::new());
         for (set, answer) in self.ask_all(Asked::ForPart, OPTIONAL_SET_TIMEOUT).await {
             let is_own = set == self.members.own;
             let part = match answer {
                 Ok(response) if is_own && !response.status().is_success() => return Ok(response),
-                Ok(response) => read_json(set, response).await,
+                Ok(response) => read(set, response).await,
                 Err(problem) => Err(problem),
             };
             match part {
@@ -170,7 +176,8 @@ impl Routed<'_> {
                 Err(problem) => missing.push(json!({"name": set, "problem": problem})),
             }
         }
-        others.into_iter().for_each(|other| figures::add_overview(&mut own, other));
+        others.into_iter().for_each(|other| own.merge(other));
+        let mut own: Value = own.into();
         (own["group"], own["missing_sets"]) = (self.members.group.as_str().into(), missing.into());
         Ok(list::respond_with_one(&self.call, own))
     }
@@ -223,6 +230,10 @@ impl Routed<'_> {
 }
 
 pub(super) async fn read_json(set: &str, response: Response) -> Answer<Value> {
+    read(set, response).await
+}
+
+async fn read<T: DeserializeOwned>(set: &str, response: Response) -> Answer<T> {
     if !response.status().is_success() {
         return Err(failure(set, response).await);
     }
@@ -232,11 +243,11 @@ pub(super) async fn read_json(set: &str, response: Response) -> Answer<Value> {
 /// Describes an error response.
 pub(super) async fn failure(set: &str, response: Response) -> String {
     let status = response.status();
-    let error = body(response).await.unwrap_or_default();
+    let error: Value = body(response).await.unwrap_or_default();
     format!("set '{set}': {}", error["reason"].as_str().unwrap_or(status.as_str()))
 }
 
-async fn body(response: Response) -> Answer<Value> {
+async fn body<T: DeserializeOwned>(response: Response) -> Answer<T> {
     let text = tokio::time::timeout(SET_TIMEOUT, axum::body::to_bytes(response.into_body(), MAX_OBJECT_BYTES)).await;
     let text = text.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     serde_json::from_slice(&text).map_err(|error| error.to_string())

@@ -1,7 +1,7 @@
 //! Merges the sets' parts of a list while they stream in.
 //!
-//! Each set filters and sorts its own rows, and sends those up to the end of the requested page. Only the
-//! spread rows are kept in memory, because their figures have to be summed before they can be sorted.
+//! Each set filters and sorts its own rows, and sends those up to the end of the requested page. Only the rows of spread
+//! virtual hosts are kept in memory, because their figures have to be summed before they can be sorted.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,12 +11,13 @@ use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::SET_TIMEOUT;
+use super::figures::{self, Fragment};
 use super::scope::Kind;
-use super::{SET_TIMEOUT, figures};
 use crate::error::{ApiError, Result};
+use crate::model::{ObjectFigures, QueueView};
 use crate::request::list::part::{Entry, Head, entry, streamed};
 use crate::request::list::{self, Query};
 use crate::response::{self, Response};
@@ -27,6 +28,9 @@ const MAX_SPREAD_BYTES: usize = 32 << 20;
 
 /// More than a row with the largest arguments that can be imported.
 const MAX_LINE_BYTES: usize = 32 << 20;
+
+/// The sums so far, by [`Fragment::identity`].
+type SpreadRows<T> = BTreeMap<Vec<String>, Option<Box<T>>>;
 
 /// One set's part, as it arrives.
 pub(super) struct Part {
@@ -54,14 +58,21 @@ pub(super) fn misplaced(parts: &[Part], is_visible: impl Fn(&str) -> bool) -> Op
 
 /// A page is complete before it is answered. A whole list breaks off if a set fails while it is sent.
 pub(super) async fn merge(kind: Kind, query: Query, parts: Vec<Part>) -> Result<Response> {
+    match kind {
+        Kind::Queues => merge_as::<QueueView>(kind, query, parts).await,
+        _ => merge_as::<ObjectFigures>(kind, query, parts).await,
+    }
+}
+
+async fn merge_as<T: Fragment>(kind: Kind, query: Query, parts: Vec<Part>) -> Result<Response> {
     let spread_total = parts.iter().map(|part| part.head.spread_total).max().unwrap_or(0);
-    let total = spread_total + parts.iter().map(|part| part.head.total).sum::<usize>();
-    let filtered: usize = parts.iter().map(|part| part.head.filtered).sum();
-    let (mut sources, mut spread, mut room) = (Vec::new(), BTreeMap::new(), MAX_SPREAD_BYTES);
+    let total = parts.iter().map(|part| part.head.total).fold(spread_total, usize::saturating_add);
+    let filtered: usize = parts.iter().map(|part| part.head.filtered).fold(0, usize::saturating_add);
+    let (mut sources, mut spread, mut room) = (Vec::new(), SpreadRows::<T>::new(), MAX_SPREAD_BYTES);
     for part in parts {
         sources.push(part.read_spread_rows(kind, &mut spread, &mut room).await?);
     }
-    let page = query.page(total, filtered + spread.len())?;
+    let page = query.page(total, filtered.saturating_add(spread.len()))?;
     let sorter = query.clone();
     sources.push(tokio::task::spawn_blocking(move || sorted(&sorter, spread)).await??);
     let rows = interleave(sources, query.is_reversed()).map_ok(|Entry(_, _, row)| row);
@@ -88,10 +99,10 @@ impl Part {
     }
 
     /// Adds them to `spread`, by identity, and returns the other rows.
-    async fn read_spread_rows(
+    async fn read_spread_rows<T: Fragment>(
         mut self,
         kind: Kind,
-        spread: &mut BTreeMap<Vec<String>, Value>,
+        spread: &mut SpreadRows<T>,
         room: &mut usize,
     ) -> Result<Source> {
         let mut next = None;
@@ -102,8 +113,8 @@ impl Part {
             }
             let too_many = "the spread virtual hosts have too many objects for one list; filter it with 'name'";
             *room = room.checked_sub(line.len()).ok_or_else(|| ApiError::bad_request(too_many))?;
-            let row: Value = self.parse(&line)?;
-            figures::add_fragment(kind, spread.entry(identity(kind, &row)).or_default(), &self.set, row);
+            let row: T = self.parse(&line)?;
+            figures::add_fragment(spread.entry(row.identity(kind)).or_default(), &self.set, row);
         }
         let rest = stream::try_unfold(self, async |mut part| match part.line().await? {
             Some(line) => Ok(Some((part.parse(&line)?, part))),
@@ -133,21 +144,13 @@ impl Part {
     }
 }
 
-/// The fields that identify a row, in the order in which one broker sorts by them.
-fn identity(kind: Kind, row: &Value) -> Vec<String> {
-    let fields: &[&str] = match kind {
-        Kind::Bindings => &["vhost", "source", "destination", "routing_key", "properties_key", "destination_type"],
-        Kind::Queues | Kind::Exchanges | Kind::Vhosts | Kind::Clients => &["vhost", "name"],
-    };
-    fields.iter().map(|field| row[field].as_str().unwrap_or_default().to_owned()).collect()
-}
-
 fn order(Entry(key, vhost, _): &Entry, Entry(other_key, other_vhost, _): &Entry) -> Ordering {
     list::compare(key, other_key).then_with(|| vhost.cmp(other_vhost))
 }
 
-fn sorted(query: &Query, spread: BTreeMap<Vec<String>, Value>) -> Result<Source> {
-    let mut entries = spread.into_values().map(|row| entry(query, row, true)).collect::<Result<Vec<_>>>()?;
+fn sorted<T: Fragment>(query: &Query, spread: SpreadRows<T>) -> Result<Source> {
+    let mut entries =
+        spread.into_values().flatten().map(|row| entry(query, (*row).into(), true)).collect::<Result<Vec<_>>>()?;
     entries.sort_by(order);
     if query.is_reversed() {
         entries.reverse();

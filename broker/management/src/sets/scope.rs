@@ -53,6 +53,7 @@ pub(crate) enum Merge {
     /// It passes if it passes in every set.
     Check,
     Overview,
+    History,
     Nodes,
     /// The lists of the sets that answer, and a note for each other set.
     Reports,
@@ -72,7 +73,7 @@ pub(crate) enum Kind {
 pub(crate) fn of(method: &Method, path: &str) -> Option<Scope> {
     use InSpread::{Messages, Publish, Removal};
     use Kind::{Bindings, Clients, Exchanges, Queues, Vhosts};
-    use Merge::{Check, Each, Find, List, Nodes, Object, Overview};
+    use Merge::{Check, Each, Find, History, List, Nodes, Object, Overview};
     use Scope::{All, Chosen, First, Local, Vhost};
     let (summed, anywhere) = (|merge| Vhost(InSpread::All(merge)), Vhost(InSpread::Chosen));
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
@@ -95,8 +96,8 @@ pub(crate) fn of(method: &Method, path: &str) -> Option<Scope> {
         ("GET", ["queues", _]) => summed(List(Queues)),
         ("GET", ["queues", _, _]) => summed(Object(Queues)),
         ("PUT", ["queues", _, _, "pause" | "resume"]) => summed(Each),
-        ("GET", ["queues", _, _, "history"]) => summed(Overview),
-        ("GET", ["understudy", "history"]) => All(Overview),
+        ("GET", ["queues", _, _, "history"]) => summed(History),
+        ("GET", ["understudy", "history"]) => All(History),
         ("GET", ["queues", _, _, "unacked"]) => summed(List(Clients)),
         ("GET", ["exchanges"]) => All(List(Exchanges)),
         ("GET", ["exchanges", _]) => summed(List(Exchanges)),

@@ -119,6 +119,11 @@ impl QueueSample {
         })
     }
 
+    /// The rate of one of the [`COUNTERS`].
+    pub(crate) fn rate(&self, counter: &str) -> Option<f64> {
+        COUNTERS.iter().zip(self.rates).find(|((name, _), _)| *name == counter).map(|(_, rate)| rate)
+    }
+
     pub(crate) fn counts(&self) -> Counts {
         COUNTERS.map(|(_, count)| count(&self.figures.traffic, &self.deliveries))
     }

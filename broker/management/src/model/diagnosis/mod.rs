@@ -1,8 +1,8 @@
-//! Explains why a queue has a backlog. The diagnosis is a pure function of the queue's JSON, so the merged fragments of a
+//! Explains why a queue has a backlog. The diagnosis is a pure function of the queue's view, so the merged fragments of a
 //! queue are judged by the same rules as a whole one.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use super::queue::Diagnosis;
+use super::{ConsumerView, Field, QueueView};
 
 /// A consumer is stuck if it holds deliveries and settles none for this long.
 const STUCK_SECONDS: u64 = 60;
@@ -28,23 +28,8 @@ const CHECK_HOLDERS: &str =
 const CHECK_SELECTORS: &str = "Correct the selectors, or add a consumer without one.";
 const MORE_CAPACITY: &str = "Add consumers or make them faster. If they wait for the network, raise their prefetch.";
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Queue {
-    state: String,
-    r#type: String,
-    messages_ready: u64,
-    messages_unacknowledged: u64,
-    dead_letters_waiting: u64,
-    oldest_message_age_seconds: Option<u64>,
-    oldest_message_age_is_lower_bound: bool,
-    consumers: u64,
-    consumer_details: Vec<Consumer>,
-    recent_rates: Option<Rates>,
-}
-
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(default)]
+/// The recent rates, with 0 for each that is missing.
+#[derive(Clone, Copy, Default)]
 struct Rates {
     publish: f64,
     deliver: f64,
@@ -54,48 +39,21 @@ struct Rates {
     get: f64,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Consumer {
-    consumer_tag: String,
-    client_name: Option<String>,
-    activity_status: String,
-    messages_unacknowledged: u64,
-    ack_rate: f64,
-    requeue_rate: f64,
-    stalled_seconds: Option<u64>,
-    limited_by: Option<String>,
-    has_selector: bool,
-    lag: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct Diagnosis {
-    reason: &'static str,
-    severity: &'static str,
-    message: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    remedy: Option<&'static str>,
-}
-
-/// Sets `diagnosis` in a queue's details, and `stuck` in each of its consumers.
-pub(crate) fn add(details: &mut Value) {
-    let Ok(queue) = Queue::deserialize(&*details) else { return };
-    let limit: u64 = queue.stuck_after();
-    let listed = details.get_mut("consumer_details").and_then(Value::as_array_mut).into_iter().flatten();
-    for (object, consumer) in listed.zip(&queue.consumer_details).filter(|(object, _)| object.is_object()) {
-        object["stuck"] = (consumer.stalled_seconds >= Some(limit)).into();
-    }
-    details["diagnosis"] = json!(queue.diagnose());
-}
-
-impl Queue {
-    fn diagnose(&self) -> Diagnosis {
-        if self.state == "paused" {
-            let message: &str = "The queue is paused. It accepts messages and delivers none.";
-            return warning("Paused", message, "Resume it when its consumers are ready.");
+impl QueueView {
+    /// Sets `diagnosis`, and `stuck` in each consumer.
+    pub(crate) fn add_diagnosis(&mut self) {
+        let limit: u64 = self.stuck_after();
+        for consumer in self.consumer_details.as_mut().into_iter().flatten() {
+            consumer.stuck = (consumer.stalled_seconds.get() >= Some(limit)).into();
         }
-        if self.r#type == "stream" {
+        self.diagnosis = self.diagnose().into();
+    }
+
+    fn diagnose(&self) -> Diagnosis {
+        if self.state.as_str() == "paused" {
+            return self.paused();
+        }
+        if self.r#type.as_str() == "stream" {
             return self.stuck().unwrap_or_else(|| self.readers());
         }
         self.stuck()
@@ -106,11 +64,24 @@ impl Queue {
             .unwrap_or_else(|| self.trend())
     }
 
+    /// A set that was added later, or that missed the request, still delivers.
+    fn paused(&self) -> Diagnosis {
+        let running = self.fragments.as_slice().iter().filter(|it| it.state.as_str() != "paused");
+        let sets: String = running.map(|it| it.set.as_str()).collect::<Vec<&str>>().join(", ");
+        if sets.is_empty() {
+            let message: &str = "The queue is paused. It accepts messages and delivers none.";
+            return warning("Paused", message, "Resume it when its consumers are ready.");
+        }
+        let message: String = format!("The queue is only partly paused. It still delivers in {sets}.");
+        warning("Paused", message, "Pause it again to stop all fragments, or resume it.")
+    }
+
     fn stuck_after(&self) -> u64 {
-        let rates = || self.consumer_details.iter().map(|it| it.ack_rate).filter(|rate| *rate > 0.0);
+        let rates = || self.connected().iter().map(|it| it.ack_rate.or_default()).filter(|rate| *rate > 0.0);
         // Readers and selectors get different messages, so their speeds say nothing about each other.
-        let are_peers: bool = self.r#type != "stream" && !self.consumer_details.iter().any(|it| it.has_selector);
-        if !are_peers || !self.consumer_details.iter().any(Consumer::is_working) {
+        let are_peers: bool =
+            self.r#type.as_str() != "stream" && !self.connected().iter().any(|it| it.has_selector.or_default());
+        if !are_peers || !self.connected().iter().any(ConsumerView::is_working) {
             return STUCK_SECONDS;
         }
         let mean: f64 = rates().sum::<f64>() / rates().count() as f64;
@@ -119,17 +90,20 @@ impl Queue {
 
     fn stuck(&self) -> Option<Diagnosis> {
         let limit: Option<u64> = Some(self.stuck_after());
-        let stuck = || self.consumer_details.iter().filter(|it| it.stalled_seconds >= limit);
-        let worst: &Consumer = stuck().max_by_key(|it| it.stalled_seconds)?;
+        let stuck = || self.connected().iter().filter(|it| it.stalled_seconds.get() >= limit);
+        let worst: &ConsumerView = stuck().max_by_key(|it| it.stalled_seconds.get())?;
         let (reason, effect): (&str, String) = match (worst.activity_status.as_str(), stuck().count()) {
             ("single_active" | "waiting", _) => (
                 "SingleActiveConsumerStuck",
                 " The queue has a single active consumer, so no other can take over.".to_owned(),
             ),
             (_, 1) => ("ConsumerStuck", String::new()),
-            (_, count) => ("ConsumerStuck", format!(" {count} of {} consumers are stuck.", self.consumers)),
+            (_, count) => {
+                ("ConsumerStuck", format!(" {count} of {} consumers are stuck.", self.consumers.or_default()))
+            }
         };
-        let (held, time): (String, String) = (messages(worst.messages_unacknowledged), span(worst.stalled_seconds?));
+        let (held, time): (String, String) =
+            (messages(worst.messages_unacknowledged.or_default()), span(worst.stalled_seconds.get()?));
         let remedy: &str = match self.r#type.as_str() {
             "stream" => "Check that client. Other readers are not affected.",
             _ => {
@@ -142,8 +116,8 @@ impl Queue {
 
     /// A stream's retained messages are no backlog.
     fn readers(&self) -> Diagnosis {
-        let tolerated: u64 = (self.recent_rates.unwrap_or_default().publish * BACKLOG_SECONDS as f64) as u64;
-        match self.consumer_details.iter().filter_map(|it| Some((it, it.lag?))).max_by_key(|(_, lag)| *lag) {
+        let tolerated: u64 = (self.rates().publish * BACKLOG_SECONDS as f64) as u64;
+        match self.connected().iter().filter_map(|it| Some((it, it.lag.get()?))).max_by_key(|(_, lag)| *lag) {
             Some((reader, lag)) if lag > tolerated => {
                 info("ReaderBehind", format!("{} is {} behind the end of the stream.", reader.name(), messages(lag)))
             }
@@ -152,15 +126,14 @@ impl Queue {
     }
 
     fn requeue_loop(&self) -> Option<Diagnosis> {
-        let rates: Rates = self.recent_rates.unwrap_or_default();
-        let requeued: f64 = self.consumer_details.iter().map(|it| it.requeue_rate).sum();
+        let rates: Rates = self.rates();
+        let requeued: f64 = self.connected().iter().map(|it| it.requeue_rate.or_default()).sum();
         // Clients that crash send no nack. One redelivery of everything, as after a failover, is no loop.
-        let repeated: f64 =
-            if rates.redeliver * 2.0 > self.messages_unacknowledged as f64 { rates.redeliver } else { 0.0 };
-        let acknowledged: f64 = self.consumer_details.iter().map(|it| it.ack_rate).sum();
+        let repeated: f64 = if rates.redeliver * 2.0 > self.held() as f64 { rates.redeliver } else { 0.0 };
+        let acknowledged: f64 = self.connected().iter().map(|it| it.ack_rate.or_default()).sum();
         let (looping, done): (f64, f64) = (requeued.max(repeated), acknowledged.max(rates.ack) + rates.no_ack);
-        let has_messages: bool = self.messages_ready > 0 || self.messages_unacknowledged > 0;
-        let has_clients: bool = self.consumers > 0 || rates.get > 0.0;
+        let has_messages: bool = self.ready() > 0 || self.held() > 0;
+        let has_clients: bool = self.consumers.or_default() > 0 || rates.get > 0.0;
         // A client that works on a message before it fails loops slowly. A single redelivery rounds to a rate of 0.
         let is_repeated: bool = looping > 1.0 || requeued.min(rates.redeliver) > 0.0;
         (has_messages && has_clients && is_repeated && looping > 2.0 * done).then(|| {
@@ -173,10 +146,11 @@ impl Queue {
     }
 
     fn unattended(&self) -> Option<Diagnosis> {
-        let is_polled: bool = self.recent_rates.is_some_and(|rates| rates.get > 0.0 && rates.ack + rates.no_ack > 0.0);
-        let waiting: String = messages(self.messages_ready);
-        match self.consumers {
-            _ if self.messages_ready == 0 || is_polled || !self.consumer_details.is_empty() => None,
+        let is_polled: bool =
+            self.measured_rates().is_some_and(|rates| rates.get > 0.0 && rates.ack + rates.no_ack > 0.0);
+        let waiting: String = messages(self.ready());
+        match self.consumers.or_default() {
+            _ if self.ready() == 0 || is_polled || !self.connected().is_empty() => None,
             0 => Some(warning(
                 "NoConsumers",
                 format!("The queue has {waiting} ready and no consumers."),
@@ -191,25 +165,24 @@ impl Queue {
     }
 
     fn without_backlog(&self) -> Option<Diagnosis> {
-        let rates: Rates = self.recent_rates.unwrap_or_default();
-        let is_young: bool = !self.oldest_message_age_is_lower_bound
-            && self.oldest_message_age_seconds.is_some_and(|age| age < BACKLOG_SECONDS);
+        let rates: Rates = self.rates();
+        let is_young: bool = !self.oldest_message_age_is_lower_bound.or_default()
+            && self.oldest_message_age_seconds.get().is_some_and(|age| age < BACKLOG_SECONDS);
         let is_falling_behind: bool = rates.publish > (rates.ack + rates.no_ack) * MARGIN + NOISE;
-        let (held, is_short): (u64, bool) =
-            (self.messages_unacknowledged, is_young || self.messages_ready as f64 <= rates.consumed());
-        if self.dead_letters_waiting > self.messages_ready && !is_young {
+        let (held, is_short): (u64, bool) = (self.held(), is_young || self.ready() as f64 <= rates.consumed());
+        if self.dead_letters_waiting.or_default() > self.ready() && !is_young {
             Some(warning(
                 "DeadLettersWaiting",
-                format!("{} cannot be dead-lettered yet.", messages(self.dead_letters_waiting)),
+                format!("{} cannot be dead-lettered yet.", messages(self.dead_letters_waiting.or_default())),
                 "Check that the dead-letter exchange routes them to a queue that has room.",
             ))
-        } else if self.messages_ready > 0 {
+        } else if self.ready() > 0 {
             (is_short && rates.consumed() > 0.0 && !is_falling_behind).then(|| self.keeping_up())
         } else if let Some(age) = self.old_age().filter(|_| held > 0) {
             let message: String =
                 format!("Clients have not acknowledged {}. The oldest arrived {age} ago.", messages(held));
-            Some(Diagnosis { remedy: Some(CHECK_HOLDERS), ..info("HeldByClients", message) })
-        } else if held > 0 && !is_young && (is_falling_behind || self.consumer_details.is_empty()) {
+            Some(Diagnosis { remedy: Field::text(CHECK_HOLDERS), ..info("HeldByClients", message) })
+        } else if held > 0 && !is_young && (is_falling_behind || self.connected().is_empty()) {
             Some(info(
                 "HeldByClients",
                 format!("Nothing is ready, but clients have not acknowledged {}.", messages(held)),
@@ -220,15 +193,20 @@ impl Queue {
     }
 
     fn old_age(&self) -> Option<String> {
-        let bound: &str = if self.oldest_message_age_is_lower_bound { "at least " } else { "" };
-        self.oldest_message_age_seconds.filter(|age| *age >= OLD_SECONDS).map(|age| format!("{bound}{}", span(age)))
+        let bound: &str = if self.oldest_message_age_is_lower_bound.or_default() { "at least " } else { "" };
+        self.oldest_message_age_seconds
+            .get()
+            .filter(|age| *age >= OLD_SECONDS)
+            .map(|age| format!("{bound}{}", span(age)))
     }
 
     /// Good rates can hide a few messages that never leave.
     fn keeping_up(&self) -> Diagnosis {
         let Some(age) = self.old_age() else { return healthy("Consumers are keeping up.") };
         self.unmatched().unwrap_or_else(|| Diagnosis {
-            remedy: Some("Check whether a client holds or requeues it, or whether priorities or selectors skip it."),
+            remedy: Field::text(
+                "Check whether a client holds or requeues it, or whether priorities or selectors skip it.",
+            ),
             ..info("OldMessage", format!("Consumers are keeping up, but the oldest message arrived {age} ago."))
         })
     }
@@ -236,12 +214,12 @@ impl Queue {
     fn unmatched(&self) -> Option<Diagnosis> {
         self.active().next()?;
         let message: &str = "Every consumer has a selector, and none has matched the waiting messages.";
-        self.active().all(Consumer::awaits_match).then(|| warning("NoSelectorMatches", message, CHECK_SELECTORS))
+        self.active().all(ConsumerView::awaits_match).then(|| warning("NoSelectorMatches", message, CHECK_SELECTORS))
     }
 
     /// Busy consumers are at their limits too, so a limit is the cause only while nothing is completed.
     fn blocked(&self) -> Option<Diagnosis> {
-        self.consumer_details.first()?;
+        self.connected().first()?;
         let Some(first) = self.active().next() else {
             return Some(warning(
                 "SingleActiveConsumerStuck",
@@ -254,26 +232,26 @@ impl Queue {
         }
         // Filling the prefetch once is no flow.
         let is_flowing: bool = self
-            .recent_rates
-            .is_some_and(|rates| rates.no_ack > 0.0 || rates.consumed() * 2.0 > self.messages_unacknowledged as f64);
-        let is_stalled = |it: &Consumer| it.stalled_seconds >= Some(STUCK_AMONG_PEERS_SECONDS);
-        if self.active().filter(|it| !it.awaits_match()).any(|it| it.limited_by.is_none() || it.is_working())
+            .measured_rates()
+            .is_some_and(|rates| rates.no_ack > 0.0 || rates.consumed() * 2.0 > self.held() as f64);
+        let is_stalled = |it: &ConsumerView| it.stalled_seconds.get() >= Some(STUCK_AMONG_PEERS_SECONDS);
+        if self.active().filter(|it| !it.awaits_match()).any(|it| it.limited_by.as_ref().is_none() || it.is_working())
             || is_flowing && !self.active().all(is_stalled)
         {
             return None;
         }
-        Some(match first.limited_by.as_deref() {
-            _ if self.active().any(Consumer::awaits_match) => warning(
+        Some(match first.limited_by.as_str() {
+            _ if self.active().any(ConsumerView::awaits_match) => warning(
                 "NoSelectorMatches",
                 "Some consumers' selectors do not match the waiting messages, and the other consumers are at a limit.",
                 CHECK_SELECTORS,
             ),
-            _ if self.active().all(Consumer::is_at_prefetch) => warning(
+            _ if self.active().all(ConsumerView::is_at_prefetch) => warning(
                 "AtPrefetchLimit",
                 "All consumers are at their prefetch limit, and get no more until they acknowledge.",
                 "Check that they acknowledge each message. If their work is slow, add consumers.",
             ),
-            Some("credit") if self.active().all(|it| it.limited_by == first.limited_by) => warning(
+            "credit" if self.active().all(|it| it.limited_by == first.limited_by) => warning(
                 "NoCredit",
                 "No consumer has link credit.",
                 "Check that the AMQP 1.0 receivers are started and ask for messages.",
@@ -287,32 +265,59 @@ impl Queue {
     }
 
     fn trend(&self) -> Diagnosis {
-        let waiting: String = messages(self.messages_ready);
-        let Some(rates) = self.recent_rates.filter(|rates| rates.consumed() > 0.0) else {
+        let waiting: String = messages(self.ready());
+        let Some(rates) = self.measured_rates().filter(|rates| rates.consumed() > 0.0) else {
             return info("Measuring", format!("The queue has {waiting} ready. No deliveries have been measured yet."));
         };
         // Only the difference is stated, because both rates include the messages that pass between fragments.
         let (growth, consumed): (f64, f64) = (rates.publish - rates.consumed(), rates.consumed());
         if rates.publish > consumed * MARGIN {
-            let is_limited: bool = self.consumers > 0 && self.active().all(Consumer::is_at_prefetch);
+            let is_limited: bool = self.consumers.or_default() > 0 && self.active().all(ConsumerView::is_at_prefetch);
             let limit: &str = if is_limited { " All are at their prefetch limit." } else { "" };
             let message: String =
                 format!("In the last half minute, consumers were slower than publishers by {}.{limit}", rate(growth));
             warning("ConsumersTooSlow", message, MORE_CAPACITY)
         } else if consumed > rates.publish * MARGIN {
-            let left: String = span((self.messages_ready as f64 / -growth).ceil() as u64);
+            let left: String = span((self.ready() as f64 / -growth).ceil() as u64);
             info(
                 "Draining",
                 format!("The backlog is shrinking by {}, and will be gone in about {left}.", rate(-growth)),
             )
         } else {
             let message: String = format!("Consumers roughly match publishers, so the backlog of {waiting} remains.");
-            Diagnosis { remedy: Some(MORE_CAPACITY), ..info("SteadyBacklog", message) }
+            Diagnosis { remedy: Field::text(MORE_CAPACITY), ..info("SteadyBacklog", message) }
         }
     }
 
-    fn active(&self) -> impl Iterator<Item = &Consumer> {
-        self.consumer_details.iter().filter(|it| it.activity_status != "waiting")
+    fn ready(&self) -> u64 {
+        self.messages_ready.or_default()
+    }
+
+    fn held(&self) -> u64 {
+        self.messages_unacknowledged.or_default()
+    }
+
+    fn rates(&self) -> Rates {
+        self.measured_rates().unwrap_or_default()
+    }
+
+    fn measured_rates(&self) -> Option<Rates> {
+        self.recent_rates.as_ref().map(|it| Rates {
+            publish: it.publish.or_default(),
+            deliver: it.deliver.or_default(),
+            ack: it.ack.or_default(),
+            redeliver: it.redeliver.or_default(),
+            no_ack: it.no_ack.or_default(),
+            get: it.get.or_default(),
+        })
+    }
+
+    fn connected(&self) -> &[ConsumerView] {
+        self.consumer_details.as_slice()
+    }
+
+    fn active(&self) -> impl Iterator<Item = &ConsumerView> {
+        self.connected().iter().filter(|it| it.activity_status.as_str() != "waiting")
     }
 }
 
@@ -323,37 +328,42 @@ impl Rates {
     }
 }
 
-impl Consumer {
+impl ConsumerView {
     fn name(&self) -> String {
-        match &self.client_name {
-            Some(client) => format!("Client '{client}' (consumer '{}')", self.consumer_tag),
-            None => format!("Consumer '{}'", self.consumer_tag),
+        match self.client_name.as_ref() {
+            Some(client) => format!("Client '{client}' (consumer '{}')", self.consumer_tag.as_str()),
+            None => format!("Consumer '{}'", self.consumer_tag.as_str()),
         }
     }
 
     fn is_working(&self) -> bool {
-        self.ack_rate > 0.0 && self.stalled_seconds < Some(STUCK_AMONG_PEERS_SECONDS)
+        self.ack_rate.or_default() > 0.0 && self.stalled_seconds.get() < Some(STUCK_AMONG_PEERS_SECONDS)
     }
 
     fn awaits_match(&self) -> bool {
-        self.has_selector && self.limited_by.is_none()
+        self.has_selector.or_default() && self.limited_by.as_ref().is_none()
     }
 
     fn is_at_prefetch(&self) -> bool {
-        matches!(self.limited_by.as_deref(), Some("prefetch" | "channel_prefetch"))
+        matches!(self.limited_by.as_str(), "prefetch" | "channel_prefetch")
     }
 }
 
 fn warning(reason: &'static str, message: impl Into<String>, remedy: &'static str) -> Diagnosis {
-    Diagnosis { reason, severity: "warning", message: message.into(), remedy: Some(remedy) }
+    Diagnosis { severity: Field::text("warning"), remedy: Field::text(remedy), ..info(reason, message.into()) }
 }
 
 fn info(reason: &'static str, message: String) -> Diagnosis {
-    Diagnosis { reason, severity: "info", message, remedy: None }
+    Diagnosis {
+        reason: Field::text(reason),
+        severity: Field::text("info"),
+        message: message.into(),
+        ..Diagnosis::default()
+    }
 }
 
 fn healthy(message: &str) -> Diagnosis {
-    Diagnosis { severity: "ok", ..info("Healthy", message.to_owned()) }
+    Diagnosis { severity: Field::text("ok"), ..info("Healthy", message.to_owned()) }
 }
 
 fn messages(count: u64) -> String {

@@ -1,3 +1,5 @@
+use serde_json::{Value, json};
+
 use super::*;
 
 fn with(mut object: Value, changes: Value) -> Value {
@@ -24,9 +26,9 @@ fn diagnosed(changes: Value, consumers: Vec<Value>) -> Value {
         "messages_ready": 6000, "messages_unacknowledged": held, "oldest_message_age_seconds": 30,
         "consumers": consumers.len(), "consumer_details": consumers,
     });
-    let mut queue = with(queue, changes);
-    add(&mut queue);
-    queue
+    let mut queue: QueueView = serde_json::from_value(with(queue, changes)).unwrap();
+    queue.add_diagnosis();
+    queue.into()
 }
 
 #[test]

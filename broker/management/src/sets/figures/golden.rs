@@ -3,16 +3,26 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::model::Overview;
 
 fn merged(kind: Kind, fragments: &[Value]) -> Value {
-    let mut whole = Value::Null;
-    ["a", "b", "c"].iter().zip(fragments).for_each(|(set, it)| add_fragment(kind, &mut whole, set, it.clone()));
-    whole
+    if kind == Kind::Queues { merged_as::<QueueView>(fragments) } else { merged_as::<ObjectFigures>(fragments) }
 }
 
-fn overview(mut own: Value, other: Value) -> Value {
-    add_overview(&mut own, other);
-    own
+fn merged_as<T: Fragment>(fragments: &[Value]) -> Value {
+    let mut whole: Option<Box<T>> = None;
+    ["a", "b", "c"].iter().zip(fragments).for_each(|(set, it)| add_fragment(&mut whole, set, received(it)));
+    (*whole.unwrap()).into()
+}
+
+fn overview(own: Value, other: Value) -> Value {
+    let mut own: Overview = received(&own);
+    own.merge(received(&other));
+    own.into()
+}
+
+fn received<T: DeserializeOwned>(answer: &Value) -> T {
+    serde_json::from_str(&answer.to_string()).unwrap()
 }
 
 #[track_caller]

@@ -1,6 +1,6 @@
 //! A merged list must equal the list of one broker that holds everything.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::request::call::QueryPairs;
@@ -101,5 +101,16 @@ async fn a_vhost_must_be_listed_exactly_once() {
         }
         assert_eq!(misplaced(&parts, |_| true).as_deref(), expected, "{heads:?}");
         assert_eq!(misplaced(&parts, |vhost| vhost != "v"), None);
+    }
+}
+
+#[tokio::test]
+async fn a_malformed_fragment_fails_the_list_and_names_its_set() {
+    for row in ["7", r#"{"messages":"many"}"#, r#"{"consumer_details":[7]}"#] {
+        let mut parts = parts("").await;
+        let head = json!({"total": usize::MAX, "filtered": usize::MAX});
+        parts.push(Part::open("s3", Response::new(format!("{head}\n{row}\n").into())).await.unwrap());
+        let error = merge(Kind::Queues, query(""), parts).await.err();
+        assert!(format!("{error:?}").contains("set 's3' sent an invalid list"), "{error:?}");
     }
 }
