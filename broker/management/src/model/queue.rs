@@ -119,6 +119,7 @@ impl QueueView {
 impl Merge for QueueView {
     fn merge(&mut self, other: Self) {
         let Self {
+            owner_pid_details,
             state,
             messages,
             messages_ready,
@@ -155,7 +156,6 @@ impl Merge for QueueView {
             policy: _,
             operator_policy: _,
             effective_policy_definition: _,
-            owner_pid_details: _,
             rest: _,
         } = other;
         self.messages.merge(messages);
@@ -173,6 +173,10 @@ impl Merge for QueueView {
         self.recent_rates.merge(recent_rates);
         if oldest_message_age_seconds.get() > self.oldest_message_age_seconds.get() {
             self.oldest_message_age_seconds = oldest_message_age_seconds;
+        }
+        // Only the set that the owner is connected to reports it.
+        if owner_pid_details.as_ref().is_some() && self.owner_pid_details.as_ref().is_none() {
+            self.owner_pid_details = owner_pid_details;
         }
         // One fragment is enough for these.
         if oldest_message_age_is_lower_bound.or_default() {

@@ -170,3 +170,13 @@ fn an_overview_sums_the_figures_and_describes_the_answering_set() {
     check(overview(part(1, "own"), newer(part(2, "other"), 2)), newer(part(3, "own"), 2));
     check(overview(newer(part(1, "own"), 1), newer(json!({}), 2)), newer(part(1, "own"), 3));
 }
+
+#[test]
+fn an_exclusive_queue_names_its_owner_in_whichever_set_that_is() {
+    let owner = json!({"name": "client", "peer_host": "::1", "peer_port": 4000});
+    for place in 0..3 {
+        let mut fragments = [1, 2, 3].map(queue);
+        fragments[place]["owner_pid_details"] = owner.clone();
+        assert_eq!(merged(Kind::Queues, &fragments)["owner_pid_details"], owner);
+    }
+}
