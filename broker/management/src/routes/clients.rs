@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use understudy_core::{
-    AdminCommand, ChannelId, ConnectionDescription, ConnectionId, ConsumerDescription, ConsumerProgress, Core,
-    SessionDescription,
+    AdminCommand, AdminRequest, ChannelId, ConnectionDescription, ConnectionId, ConsumerDescription, ConsumerProgress,
+    Core, SessionDescription,
 };
 use understudy_definitions::from_arguments;
 
@@ -63,12 +63,12 @@ pub(super) async fn close(call: Call) -> Result<Response> {
     }
     let reason: String =
         call.header("x-reason").unwrap_or("Closed via management plugin").chars().take(MAX_REASON).collect();
-    let close = |id| AdminCommand::CloseConnection { id, reason: reason.clone() };
-    let mut commands: Vec<_> = connections.iter().map(|connection| close(connection.state.id)).collect();
+    let close = |id| AdminCommand::CloseConnection { id, reason: reason.clone() }.into();
+    let mut requests: Vec<AdminRequest> = connections.iter().map(|connection| close(connection.state.id)).collect();
     // Sessions without a connection are not listed, and would resume even after a password change.
     let name = call.optional("user").filter(|name| may_close(&name.to_text()));
-    commands.extend(name.map(|name| AdminCommand::disconnect_user(name, reason)));
-    call.primary().administer(commands).await?;
+    requests.extend(name.map(|user| AdminRequest::DisconnectUser { user, reason }));
+    call.primary().administer(requests).await?;
     Ok(response::no_content())
 }
 

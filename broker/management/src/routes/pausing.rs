@@ -1,6 +1,6 @@
 //! Pausing and resuming a queue's deliveries.
 
-use understudy_core::{AdminCommand, Command};
+use understudy_core::{AdminRequest, Command};
 
 use crate::error::{ApiError, Result};
 use crate::request::call::Call;
@@ -13,7 +13,7 @@ pub(super) async fn set<const PAUSES: bool>(call: Call) -> Result<Response> {
     let configure = Command::QueueDelete { queue: name.clone(), if_unused: false, if_empty: false, no_wait: false };
     call.primary().inspect(move |core| core.check_command(&user, &configure)).await??;
     super::queues::find(&call).await?.ok_or_else(ApiError::not_found)?;
-    let command: AdminCommand = AdminCommand::pause_queue(vhost, name, PAUSES);
-    call.api().host().apply_locally(call.user().name(), call.client_address(), command).await?;
+    let request = AdminRequest::PauseQueue { vhost, queue: name, pauses: PAUSES };
+    call.api().host().apply_request(call.user().name(), call.client_address(), request).await?;
     Ok(response::no_content())
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use understudy_core::{Account, AdminCommand, DefinitionSelection};
+use understudy_core::{Account, AdminCommand, AdminRequest, DefinitionSelection};
 use understudy_group::{GroupSpec, GroupStatus};
 use understudy_proto::{AdminChange, AdminOutcome, Definitions};
 use understudy_record::{Epoch, ReplicaName};
@@ -33,8 +33,24 @@ pub trait Host: Send + Sync {
         self.administer(changes).await
     }
 
-    /// Applies an [`AdminCommand::resolve_branch`] or [`AdminCommand::pause_queue`] in this set only, waits for its commit,
-    /// and logs it as this user's change.
+    /// Carries out the request in this set only, waits for its commit, and logs it as this user's change.
+    async fn apply_request(
+        &self,
+        user: &str,
+        client: Option<SocketAddr>,
+        request: AdminRequest,
+    ) -> Result<(), ApiError> {
+        let command: AdminCommand = match request {
+            AdminRequest::PauseQueue { vhost, queue, pauses } => AdminCommand::pause_queue(vhost, queue, pauses),
+            AdminRequest::ResolveBranch { vhost, user, xid, decision } => {
+                AdminCommand::resolve_branch(vhost, user, &xid, decision)
+            }
+            _ => return Err(ApiError::not_found()),
+        };
+        self.apply_locally(user, client, command).await
+    }
+
+    /// The older form of [`Self::apply_request`], for pauses and XA decisions. Only the default of that method calls it.
     async fn apply_locally(
         &self,
         _user: &str,
