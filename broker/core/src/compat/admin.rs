@@ -149,8 +149,13 @@ fn verb(decision: Option<Decision>) -> &'static str {
 mod tests {
     use super::*;
 
-    const V: ShortStr = ShortStr::from_static("v");
-    const N: ShortStr = ShortStr::from_static("n");
+    fn vhost() -> ShortStr {
+        ShortStr::from_static("v")
+    }
+
+    fn name() -> ShortStr {
+        ShortStr::from_static("n")
+    }
 
     /// `encoded` is the virtual host, and the parameter's component, name, value and owner.
     #[track_caller]
@@ -165,9 +170,9 @@ mod tests {
         for (pauses, encoded) in [(true, "v|understudy.pause-queue|n|true|0"), (false, "v|understudy.pause-queue|n||0")]
         {
             check(
-                AdminCommand::pause_queue(V, N, pauses),
+                AdminCommand::pause_queue(vhost(), name(), pauses),
                 encoded,
-                AdminRequest::PauseQueue { vhost: V, queue: N, pauses },
+                AdminRequest::PauseQueue { vhost: vhost(), queue: name(), pauses },
             );
         }
         let xid = Xid::new(1, b"g", b"q").unwrap();
@@ -175,21 +180,21 @@ mod tests {
             [(Some(Decision::Commit), "commit"), (Some(Decision::Rollback), "rollback"), (None, "forget")]
         {
             let encoded = format!("v|understudy.resolve-branch|n|{verb} {xid}|0");
-            let request = AdminRequest::ResolveBranch { vhost: V, user: N, xid: xid.clone(), decision };
-            check(AdminCommand::resolve_branch(V, N, &xid, decision), &encoded, request);
+            let request = AdminRequest::ResolveBranch { vhost: vhost(), user: name(), xid: xid.clone(), decision };
+            check(AdminCommand::resolve_branch(vhost(), name(), &xid, decision), &encoded, request);
         }
-        let request = AdminRequest::DisconnectUser { user: N, reason: "why".into() };
-        check(AdminCommand::disconnect_user(N, "why".into()), "/|understudy.disconnect-user|n|why|0", request);
-        let repair = GroupRepair::Place { vhost: V, generation: 7, to: Assignment::Set(N) };
+        let request = AdminRequest::DisconnectUser { user: name(), reason: "why".into() };
+        check(AdminCommand::disconnect_user(name(), "why".into()), "/|understudy.disconnect-user|n|why|0", request);
+        let repair = GroupRepair::Place { vhost: vhost(), generation: 7, to: Assignment::Set(name()) };
         check(repair.clone().into(), "v|understudy.group-repair|n|set|7", AdminRequest::RepairGroup(repair));
-        let queue = SpreadObject::Queue { vhost: V, name: N };
+        let queue = SpreadObject::Queue { vhost: vhost(), name: name() };
         check(queue.purge(), "v|understudy.spread-purge||queue.dg.bg|0", AdminRequest::PurgeFragment(queue.clone()));
         check(queue.removal(), "v|understudy.spread-removal||queue.dg.bg|0", AdminRequest::RemoveSpreadObject(queue));
     }
 
     #[test]
     fn a_real_parameter_stays_a_command() {
-        let command = encode("shovel", V, N, "{}".into());
+        let command = encode("shovel", vhost(), name(), "{}".into());
         check(command.clone(), "v|shovel|n|{}|0", AdminRequest::Command { command });
     }
 }
