@@ -257,8 +257,8 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A hot-standby AMQP 0-9-1 and 1.0 broker cluster. In-sync backups hold
-          every confirmed message and take over if the primary fails.
+        description: A hot-standby AMQP 0-9-1 and 1.0 broker cluster. In-sync backups
+          hold every confirmed message and take over if the primary fails.
         properties:
           spec:
             description: 'Desired state of a broker cluster: one primary that serves
