@@ -24,7 +24,8 @@ RUN --mount=type=cache,id=understudy-registry-${TARGETARCH},target=/usr/local/ca
       echo "RUST_IMAGE is not an image for $TARGETARCH; use one that is" >&2; exit 1; \
     fi; \
     find . -path ./target -prune -o -type f -exec touch {} +; \
-    UNDERSTUDY_STATIC=1 tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench; \
+    UNDERSTUDY_STATIC=1 UNDERSTUDY_OPTIMISE_ALL=1 \
+      tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench; \
     for root in /out/operator /out/broker; do \
       mkdir -p $root/etc $root/tmp $root/usr/local/bin; \
       chmod 1777 $root/tmp; \

@@ -38,6 +38,7 @@ test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no K
 PREFIX ?= $(or $(CARGO_INSTALL_ROOT),$(CARGO_HOME),$(HOME)/.cargo)
 BINDIR = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))/bin
 
+install: export UNDERSTUDY_OPTIMISE_ALL = 1
 install: release ## Install the commands and the kubectl plugin into PREFIX/bin (default: ~/.cargo/bin)
 	@tools/install "$(BINDIR)"
 	@echo "installed understudy, understudy-broker, understudy-gateway, understudy-bench and kubectl-understudy in $(BINDIR)"
@@ -84,6 +85,7 @@ made-up: need ## Build a broker with a simulated next cluster version, for the u
 	mkdir -p $(TARGET)/made-up && cp $(TARGET)/debug/understudy-broker $(TARGET)/made-up/
 
 dist: export UNDERSTUDY_STATIC = 1
+dist: export UNDERSTUDY_OPTIMISE_ALL = 1
 dist: release ## Write a versioned archive and its checksum to target/dist
 	@tools/dist
 
@@ -222,7 +224,7 @@ object-stores: need ## Test backups in an object store against SeaweedFS on loop
 
 SEEDS ?= 0..2000
 QUICK_SIM = target/release/understudy-sim 0..500
-SIM = $(CARGO) run --profile sim --locked -p understudy-sim --features variants --
+SIM = $(CARGO) run --profile sim --config tools/quick-release.toml --locked -p understudy-sim --features variants --
 
 sim: need ## Run the deterministic cluster simulation and print how to replay any failure: SEEDS=FROM..TO
 	$(SIM) $(SEEDS) $(SIM_ARGS)
