@@ -38,7 +38,7 @@ test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no K
 PREFIX ?= $(or $(CARGO_INSTALL_ROOT),$(CARGO_HOME),$(HOME)/.cargo)
 BINDIR = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))/bin
 
-install: export UNDERSTUDY_OPTIMISE_ALL = 1
+install: export UNDERSTUDY_OPTIMISE_ALL ?= 1
 install: release ## Install the commands and the kubectl plugin into PREFIX/bin (default: ~/.cargo/bin)
 	@tools/install "$(BINDIR)"
 	@echo "installed understudy, understudy-broker, understudy-gateway, understudy-bench and kubectl-understudy in $(BINDIR)"
@@ -85,7 +85,7 @@ made-up: need ## Build a broker with a simulated next cluster version, for the u
 	mkdir -p $(TARGET)/made-up && cp $(TARGET)/debug/understudy-broker $(TARGET)/made-up/
 
 dist: export UNDERSTUDY_STATIC = 1
-dist: export UNDERSTUDY_OPTIMISE_ALL = 1
+dist: export UNDERSTUDY_OPTIMISE_ALL ?= 1
 dist: release ## Write a versioned archive and its checksum to target/dist
 	@tools/dist
 
@@ -129,7 +129,7 @@ clean: ## Delete the build output
 .PHONY: manifests-check monitoring-check
 
 GATE_TESTS = demo amqp10 combination overload-quick bench-instructions 'behaviours BEHAVIOURS="--only ours"' \
-	lint-scripts deny manifests-check interface-check dist-check 'test RELEASE=1'
+	lint-scripts deny manifests-check interface-check 'dist-check UNDERSTUDY_OPTIMISE_ALL=' 'test RELEASE=1'
 
 # Steps with tight time limits run alone. The others leave much CPU time unused, which goes to the simulator and the linters.
 check: need ## Run the checks required for every change
