@@ -10,6 +10,7 @@ use understudy_proto::{AdminChange, AdminOutcome, Definitions};
 use understudy_record::{Epoch, ReplicaName};
 
 use crate::error::ApiError;
+use crate::state::compat::released_form;
 use crate::state::link::{LinkId, LinkReport};
 
 #[async_trait::async_trait]
@@ -40,14 +41,7 @@ pub trait Host: Send + Sync {
         client: Option<SocketAddr>,
         request: AdminRequest,
     ) -> Result<(), ApiError> {
-        let command: AdminCommand = match request {
-            AdminRequest::PauseQueue { vhost, queue, pauses } => AdminCommand::pause_queue(vhost, queue, pauses),
-            AdminRequest::ResolveBranch { vhost, user, xid, decision } => {
-                AdminCommand::resolve_branch(vhost, user, &xid, decision)
-            }
-            _ => return Err(ApiError::not_found()),
-        };
-        self.apply_locally(user, client, command).await
+        self.apply_locally(user, client, released_form(&request).ok_or_else(ApiError::not_found)?).await
     }
 
     /// The older form of [`Self::apply_request`], for pauses and XA decisions. Only the default of that method calls it.

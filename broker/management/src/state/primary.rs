@@ -6,12 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use understudy_core::{AdminRequest, ConnectionId, ConnectionInfo, Core};
 use understudy_journal::LogReader;
-use understudy_node::{
-    AdminReply, ClientEvent, ControlEvent, ControlRequest, Event, Flow, Inspection, NodeStatus, RoleStatus, Shared,
-};
+use understudy_node::{AdminReply, ClientEvent, ControlEvent, Event, Flow, Inspection, NodeStatus, RoleStatus, Shared};
 use understudy_record::ShortStr;
 
 use crate::error::{ApiError, Result};
+use crate::state::compat::administer_event;
 use crate::state::direct::Direct;
 use crate::state::placement::{Location, listed_queues};
 use crate::state::sample::QueueSample;
@@ -127,7 +126,7 @@ impl Primary {
     /// Carries out the requests and waits for their commit. Fails with the first refusal.
     pub(crate) async fn administer(&self, requests: Vec<impl Into<AdminRequest>>) -> Result<()> {
         let requests: Vec<AdminRequest> = requests.into_iter().map(Into::into).collect();
-        let outcomes = self.ask(|reply| ControlRequest::Administer(requests, reply).into()).await?;
+        let outcomes = self.ask(|reply| administer_event(requests, reply)).await?;
         let refusal = outcomes.into_iter().find_map(std::result::Result::err);
         refusal.map_or(Ok(()), |refusal| Err(ApiError::bad_request(refusal.to_string())))
     }
