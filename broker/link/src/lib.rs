@@ -8,6 +8,7 @@
 
 mod arrivals;
 mod batch;
+mod compat;
 mod demand;
 mod destination;
 mod id;

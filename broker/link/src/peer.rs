@@ -11,6 +11,7 @@ use understudy_protocol::{
     ReplyCode, queue,
 };
 
+use crate::compat;
 use crate::spec::{Declaration, declares_stream};
 use crate::stall::Stall;
 
@@ -22,9 +23,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Changes of bindings that are sent ahead of their replies, which a link does not read while its window is full.
 const MAX_PIPELINED: usize = 1024;
-
-/// With this argument, Understudy answers a passive declaration of a stream with `u32::MAX` consumers.
-const REVEAL_STREAM: &str = "x-understudy-reveal-stream";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Product {
@@ -210,8 +208,7 @@ impl Peer {
 
     /// Leaves an existing queue as it is, whatever its arguments.
     pub(crate) fn ensure_queue(&mut self, queue: &Declaration) {
-        let arguments: FieldTable =
-            if self.is_understudy() { FieldTable::new().with(REVEAL_STREAM, true) } else { FieldTable::new() };
+        let arguments: FieldTable = if self.is_understudy() { compat::stream_probe() } else { FieldTable::new() };
         let passive: Method =
             queue::Declare { queue: queue.name.clone(), passive: true, arguments, ..Default::default() }.into();
         self.push(match queue.method() {
@@ -222,7 +219,7 @@ impl Peer {
 
     /// Whether this answer to [`Self::ensure_queue`] shows a stream. Other brokers do not reveal an existing one.
     pub(crate) fn reveals_stream(&self, answer: &queue::DeclareOk) -> bool {
-        self.has_declared_stream || answer.consumer_count == u32::MAX && self.is_understudy()
+        self.has_declared_stream || compat::shows_stream(answer) && self.is_understudy()
     }
 
     /// Continues after the broker has refused a [`Step::Data`].

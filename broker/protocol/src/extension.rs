@@ -1,13 +1,11 @@
 //! Session commands that AMQP 1.0 needs and AMQP 0-9-1 lacks. `docs/sessions.md` describes them.
-//!
-//! [`Method`] is exhaustive and released, so they travel in two methods that a started session has no other use for: an
-//! [`Extension`] in `session.restore-consumer`, and an [`Answer`] in `basic.return`. Both are encoded as field tables.
 
-use bytes::Bytes;
+mod compat;
+
 use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::xa::{XaAnswer, XaRequest};
-use crate::{DeliveryId, DeliveryTag, FieldTable, FieldValue, Method, ReplyCode, Return, session};
+use crate::{DeliveryId, DeliveryTag, FieldTable, FieldValue, ReplyCode};
 
 /// The server capability that announces this module's commands.
 pub const EXTENSIONS_CAPABILITY: &str = "understudy.session-extensions";
@@ -166,128 +164,6 @@ impl Credit {
     }
 }
 
-impl Extension {
-    /// From the arguments of the carrying method. `None` if the command is unknown or malformed.
-    pub fn decode(table: &FieldTable) -> Option<Self> {
-        Some(match table.get("kind")?.as_str()? {
-            "credit" => Self::Credit { consumer_tag: name(table, "consumer")?, credit: Credit::of_arguments(table)? },
-            "release" => Self::Release { tags: DeliveryTag::decode_all(table.get("tags")?.as_bytes()?)? },
-            "identify" => Self::Identify {
-                link: number(table, "link").and_then(|it| it.try_into().ok()),
-                properties: table.get("properties")?.as_table()?.clone(),
-            },
-            "nack-returns" => Self::NackReturns,
-            "xa" => Self::Xa(XaRequest::decode(table)?),
-            "find-target" => Self::FindTarget { exchange: name(table, "exchange")?, key: name(table, "key") },
-            "find-source" => Self::FindSource {
-                exclusive: table.get("exclusive")?.as_bool()?,
-                exchange: name(table, "exchange")?,
-                key: name(table, "key")?,
-                queue: name(table, "queue")?,
-            },
-            "find-bindings" => Self::FindBindings {
-                source: name(table, "source")?,
-                destination: name(table, "destination")?,
-                to_queue: table.get("to-queue")?.as_bool()?,
-                key: name(table, "key")?,
-            },
-            "describe-queue" => Self::DescribeQueue { queue: name(table, "queue")? },
-            _ => return None,
-        })
-    }
-}
-
-impl From<Extension> for Method {
-    fn from(extension: Extension) -> Self {
-        let arguments = match extension {
-            Extension::Credit { consumer_tag, credit } => credit.add_to(kind("credit").with("consumer", consumer_tag)),
-            Extension::Release { tags } => kind("release").with("tags", DeliveryTag::encode_all(tags)),
-            Extension::Identify { link, properties } => {
-                kind("identify").with("link", link.map_or(FieldValue::Void, Into::into)).with("properties", properties)
-            }
-            Extension::NackReturns => kind("nack-returns"),
-            Extension::Xa(request) => request.add_to(kind("xa")),
-            Extension::FindTarget { exchange, key } => {
-                kind("find-target").with("exchange", exchange).with("key", key.map_or(FieldValue::Void, Into::into))
-            }
-            Extension::FindSource { exchange, key, queue, exclusive } => kind("find-source")
-                .with("exclusive", exclusive)
-                .with("exchange", exchange)
-                .with("key", key)
-                .with("queue", queue),
-            Extension::FindBindings { source, destination, to_queue, key } => kind("find-bindings")
-                .with("source", source)
-                .with("destination", destination)
-                .with("to-queue", to_queue)
-                .with("key", key),
-            Extension::DescribeQueue { queue } => kind("describe-queue").with("queue", queue),
-        };
-        session::RestoreConsumer { arguments, ..Default::default() }.into()
-    }
-}
-
-impl Answer {
-    /// The reply code of the carrying `basic.return`.
-    pub const CODE: ReplyCode = ReplyCode::ReplySuccess;
-
-    /// The body of the carrying `basic.return`.
-    pub fn encode(self) -> Bytes {
-        let table = match self {
-            Self::Found { wall_ms } => kind("found").with("time", wall_ms.cast_signed()),
-            Self::Bindings(all) => {
-                kind("bindings").with("all", Vec::from_iter(all.iter().map(|it| FieldValue::from(it.to_bytes()))))
-            }
-            Self::Missing => kind("missing"),
-            Self::Xa(answer) => answer.add_to(kind("xa")),
-            Self::Queue(queue) => kind("queue")
-                .with("durable", queue.durable)
-                .with("exclusive", queue.exclusive)
-                .with("auto-delete", queue.auto_delete)
-                // As bytes, because the arguments may be nested to the limit already.
-                .with("arguments", queue.arguments.to_bytes())
-                .with("messages", queue.messages.cast_signed())
-                .with("consumers", queue.consumers.cast_signed()),
-            Self::Refused { code, text } => kind("refused").with("code", code.number()).with("text", text.as_str()),
-            Self::Drained { consumer_tag, drain } => {
-                kind("drained").with("consumer", consumer_tag).with("drain", drain.cast_signed())
-            }
-        };
-        table.to_bytes()
-    }
-
-    /// `None` for a returned message or a malformed answer.
-    pub fn decode(carrier: &Return) -> Option<Self> {
-        if carrier.code != Self::CODE.number() {
-            return None;
-        }
-        let table = &FieldTable::from_bytes(&carrier.body.to_contiguous()).ok()?;
-        let flag = |name| table.get(name)?.as_bool();
-        Some(match table.get("kind")?.as_str()? {
-            "found" => Self::Found { wall_ms: number(table, "time")? },
-            "bindings" => {
-                let all = table.get("all")?.as_array()?.iter();
-                Self::Bindings(all.map(|it| FieldTable::from_bytes(it.as_bytes()?).ok()).collect::<Option<_>>()?)
-            }
-            "missing" => Self::Missing,
-            "xa" => Self::Xa(XaAnswer::decode(table)?),
-            "queue" => Self::Queue(QueueInfo {
-                durable: flag("durable")?,
-                exclusive: flag("exclusive")?,
-                auto_delete: flag("auto-delete")?,
-                arguments: FieldTable::from_bytes(table.get("arguments")?.as_bytes()?).ok()?,
-                messages: number(table, "messages")?,
-                consumers: number(table, "consumers")?,
-            }),
-            "refused" => Self::Refused {
-                code: ReplyCode::from_number(number(table, "code")?.try_into().ok()?)?,
-                text: table.get("text")?.as_str()?.to_owned(),
-            },
-            "drained" => Self::Drained { consumer_tag: name(table, "consumer")?, drain: number(table, "drain")? },
-            _ => return None,
-        })
-    }
-}
-
 /// Whether the server with these properties has [`EXTENSIONS_CAPABILITY`].
 pub fn are_supported(server_properties: &FieldTable) -> bool {
     let capabilities = server_properties.get("capabilities").and_then(FieldValue::as_table);
@@ -299,14 +175,6 @@ pub fn delay_exchange_arguments(target: ShortStr) -> FieldTable {
     FieldTable::new().with("x-delayed-type", "direct").with("alternate-exchange", target)
 }
 
-fn kind(kind: &str) -> FieldTable {
-    FieldTable::new().with("kind", kind)
-}
-
 fn number(table: &FieldTable, key: &str) -> Option<u64> {
     table.get(key)?.as_int().map(i64::cast_unsigned)
-}
-
-fn name(table: &FieldTable, key: &str) -> Option<ShortStr> {
-    ShortStr::new(table.get(key)?.as_bytes()?.clone())
 }
