@@ -61,8 +61,6 @@ class Client:
         self.name, self.notebook, self._timeout = name, notebook, timeout
         self.connection = wire.Connection(port, time.monotonic() + timeout, vhost=vhost)
         self.channels: list[Channel] = []
-        # The queues that it has consumed or got from.
-        self.used_queues: set[Queue] = set()
         self.is_open = True
         self._is_closing = False
 
@@ -172,7 +170,6 @@ class Channel:
         self.consumers[consumer.tag] = consumer
         if consumer.queue:
             consumer.queue.had_consumer = True
-            self.client.used_queues.add(consumer.queue)
         if not self.shared_prefetch:
             self.send("basic.qos", prefetch_count=consumer.prefetch)
         self.send(
@@ -185,7 +182,6 @@ class Channel:
 
     def get(self, queue: Queue, no_ack: bool) -> None:
         self._gets.append((queue, no_ack))
-        self.client.used_queues.add(queue)
         self.send("basic.get", queue=queue.name, no_ack=no_ack)
 
     def covered_by(self, tag: int, multiple: bool) -> list[Delivery]:

@@ -109,8 +109,7 @@ def recover(step: Step) -> str | None:
 def end_transaction(step: Step) -> str | None:
     channel = step.channel
     has_work = channel.uncommitted_publishes or len(channel.unacknowledged()) > len(channel.held)
-    queues = [queue for message in channel.uncommitted_publishes for queue in message.queues or step.workload.queues]
-    if not has_work or step.may_skip_drops(queues) or not step.claim_all():
+    if not has_work or not step.claim_all():
         return None
     if step.random.random() < 0.25:
         channel.roll_back()
@@ -122,7 +121,7 @@ def end_transaction(step: Step) -> str | None:
 @operation("direct-reply-to", 6)
 def request(step: Step) -> str | None:
     channel, queue = step.channel, step.random.choice(step.workload.work_queues())
-    if channel.mode == "tx" or step.may_skip_drops([queue]) or not step.claim_all():
+    if channel.mode == "tx" or not step.claim_all():
         return None
     if all(consumer.queue for consumer in channel.consumers.values()):
         channel.consume(Consumer(step.workload.new_name("replies"), None, no_ack=True))

@@ -23,8 +23,6 @@ class Queue:
     target: "Queue | None" = None
     # It has had a limit, from an argument or a policy.
     limited: bool = False
-    # It may have had a length limit with the overflow drop-head.
-    drops_oldest: bool = False
     # Its messages expire at once. It has no consumers, because they would race with the clock.
     expiring: bool = False
     # Its consumers are equal, so only their combined deliveries are compared.

@@ -22,11 +22,11 @@ def draw_size(step: Step) -> int:
 def publish(step: Step, exchange: str, key: str, queues: set[Queue], **properties: object) -> str | None:
     """Publishes one message that may reach `queues`, or several if the outcome does not depend on their timing."""
     workload, generator = step.workload, step.random
-    if (step.channel.mode != "tx" and step.may_skip_drops(queues)) or not step.claim(queues):
+    if not step.claim(queues):
         return None
     queues = {reached for queue in queues for reached in queue.reach()}
     is_racy = any(it.expiring or (it.is_sensitive_to_timing() and workload.consumers(it)) for it in queues)
-    # A length limit drops after a commit, so later messages may or may not meet a dropped one's priority or key.
+    # A length limit drops at the end of a step, so later messages may or may not meet a dropped one's priority or key.
     is_racy |= any(it.limited and (it.has("x-max-priority") or it.has("x-message-deduplication")) for it in queues)
     names = []
     for _ in range(1 if is_racy and step.channel.mode != "tx" else generator.choice([1, 1, 3, 6])):
@@ -86,7 +86,7 @@ def length_limit(_: Workload, queue: Queue, generator: Random) -> None:
     if generator.random() < 0.5:
         name, values = generator.choice([("x-max-length", (1, 3, 8)), ("x-max-length-bytes", (1000, 12_000))])
         queue.arguments |= {name: generator.choice(values), "x-overflow": generator.choice(OVERFLOWS)}
-        queue.limited, queue.drops_oldest = True, queue.arguments["x-overflow"] == "drop-head"
+        queue.limited = True
 
 
 @queue_option("delivery-limits")
@@ -225,7 +225,7 @@ def declare_temporary_queue(step: Step) -> str | None:
     owner = step.channel.client.name if exclusive else None
     queue = Queue(step.workload.new_name("temporary"), owner=owner, auto_delete=auto_delete)
     # A policy may apply to it.
-    queue.limited = queue.drops_oldest = "policies" in step.workload.features
+    queue.limited = "policies" in step.workload.features
     step.workload.queues.append(queue)
     step.channel.send("queue.declare", queue=queue.name, exclusive=exclusive, auto_delete=auto_delete)
     return f"declare {queue.name}, exclusive={exclusive}, auto_delete={auto_delete}"
@@ -251,7 +251,6 @@ def put_random_policy(workload: Workload, generator: Random) -> str:
     definition, pattern = generator.choice(choices), generator.choice([".*", ".*", "^q", "^q0$"])
     for queue in workload.work_queues():
         queue.limited |= bool(re.search(pattern, queue.name)) and "message-ttl" not in definition
-        queue.drops_oldest |= bool(re.search(pattern, queue.name)) and definition.get("overflow") == "drop-head"
     workload.deployment.cluster.put_policy("random", pattern, 0, definition)
     return f"set the policy {pattern} {definition}"
 

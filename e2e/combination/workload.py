@@ -46,12 +46,6 @@ class Step:
         self.is_full = self.is_first
         return self.is_full
 
-    def may_skip_drops(self, queues: Iterable[Queue]) -> bool:
-        """Whether an event could leave a publish over a length limit (docs/failover.md), giving it two outcomes."""
-        used = {queue for client in self.workload.clients if client.is_open for queue in client.used_queues}
-        exact = {queue for queue in used if not queue.has("x-max-priority")}
-        return self.may_have_event and any(queue.drops_oldest and queue not in exact for queue in queues)
-
     def pick_queue(self) -> Queue:
         """Returns a queue that the channel may use, preferring those that applications publish to."""
         queues = [it for it in self.workload.queues if it.owner in (None, self.channel.client.name)]

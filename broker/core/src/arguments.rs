@@ -484,7 +484,6 @@ mod tests {
         assert_eq!(refusal(assert_queue_equivalent(&none, &quorum, "q")), "ok", "it takes the type there is");
     }
 
-    /// Case T1.
     #[test]
     fn an_expiration_is_a_whole_number() {
         let why = |text| refusal(check_expiration(text));

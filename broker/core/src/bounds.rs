@@ -305,7 +305,8 @@ pub const MAX_MOVE_PAUSE: std::time::Duration = std::time::Duration::from_secs(5
 /// A moved message keeps its delivery count up to this number. Each count costs eight bytes of log.
 pub const MAX_MOVED_DELIVERY_COUNT: u32 = 1024;
 
-/// The moves that a queue's deduplication key survives without its message. Each adds a hash to the queue's later checks.
+/// The moves to a set below cluster version 6 that a queue's deduplication key survives without its message. Each adds a
+/// hash to the queue's later checks.
 pub(crate) const MAX_KEY_MOVES: u8 = 16;
 
 /// A request that waits longer is logged. This exceeds the default timeouts, so an ordinary failure of a backup logs nothing.
@@ -339,3 +340,13 @@ pub const MAX_BRANCH_AGE_IN_MOVE: std::time::Duration = std::time::Duration::fro
 /// The cluster version from which every replica honours a queue's pause.
 pub const PAUSES_SINCE: u32 = 5;
 pub const MAX_PAUSED_QUEUES: usize = MAX_INTERNAL_PARAMETERS;
+
+/// The cluster version from which deadlines, the keys of queues, key horizons and displaced messages have their own records.
+pub(crate) const EXTENDED_RECORDS_SINCE: u32 = 6;
+
+/// The keys that one key horizon drops, in about ten milliseconds. The number is part of the log format and must never change.
+pub(crate) const KEYS_PER_HORIZON: usize = 1 << 14;
+
+/// The displaced messages that replicas remember: the drops of a full step, in 64 KiB. A new primary keeps earlier ones in
+/// their queues. The number is part of the log format and must never change.
+pub(crate) const MAX_DISPLACED: usize = 4096;

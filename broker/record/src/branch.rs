@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::fields::{read_message, write_message};
 use crate::wire::{Reader, Writer};
-use crate::{Index, Message, QueueId, RecordError, ShortStr, VhostId};
+use crate::{ExtendedRecord, Index, Message, QueueId, RecordError, ShortStr, VhostId};
 
 /// The longest global ID or qualifier that XA allows.
 const MAX_ID_BYTES: usize = 64;
@@ -34,6 +34,10 @@ pub enum BranchRecord {
         xid: Xid,
         heuristic: Option<Decision>,
     },
+    /// Not a change to branches, and private to this crate: see [`Record::extended`](crate::Record::extended).
+    #[doc(hidden)]
+    #[non_exhaustive]
+    Extended(ExtendedRecord),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,21 +119,22 @@ impl BranchSpec {
 impl BranchRecord {
     /// Whether it takes effect only with a later record.
     pub fn is_staged(&self) -> bool {
-        !matches!(self, Self::Add(_))
+        matches!(self, Self::Message { .. } | Self::Decide { .. })
     }
 
-    pub(crate) fn write(&self, w: &mut Writer<'_>) {
+    pub(crate) fn write(&self, tag: u8, w: &mut Writer<'_>) {
         match self {
             Self::Message { targets, message } => {
-                w.u8(1).queues(targets).bool(message.parts.is_some()).bytes(&message.body.to_contiguous());
+                w.u8(tag).u8(1).queues(targets).bool(message.parts.is_some()).bytes(&message.body.to_contiguous());
                 write_message(w, message);
             }
             Self::Add(spec) => {
-                write_head(w.u8(2), spec.vhost, &spec.xid, spec.heuristic);
+                write_head(w.u8(tag).u8(2), spec.vhost, &spec.xid, spec.heuristic);
                 w.short(spec.user.as_bytes()).u64(spec.prepared_ms);
                 w.list(&spec.settlements, |w, (queue, index, kind)| _ = w.u64(queue.0.0).u64(index.0).u8(*kind as u8));
             }
-            Self::Decide { vhost, xid, heuristic } => write_head(w.u8(3), *vhost, xid, *heuristic),
+            Self::Decide { vhost, xid, heuristic } => write_head(w.u8(tag).u8(3), *vhost, xid, *heuristic),
+            Self::Extended(record) => record.write(w),
         }
     }
 

@@ -11,7 +11,9 @@ mod admin;
 mod alarms;
 mod body;
 pub mod branch;
+mod compat;
 mod cursor;
+mod extended;
 mod fields;
 mod frame;
 mod ids;
@@ -39,6 +41,7 @@ pub use admin::{
 pub use alarms::{Alarms, Shortage};
 pub use body::{Body, Rope};
 pub use cursor::BacklogCursor;
+pub use extended::ExtendedRecord;
 pub use frame::{FRAME_HEADER_BYTES, Frame, FrameError, FrameKind, MAX_BODY_BYTES, MAX_META_BYTES, peek_header};
 pub use ids::{
     Epoch, Identity, Index, LogId, Member, ParseIdError, Position, ProcessId, QueueId, ReplicaName, ShortStr, StoreId,

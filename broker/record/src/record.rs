@@ -21,11 +21,11 @@ use crate::session::SessionChange;
 use crate::stream::StreamRecord;
 use crate::topology::{Binding, ExchangeSpec, QueueSpec, Replicate};
 use crate::wire::{Reader, Writer};
-use crate::{Body, Identity, Index, Member, QueueId, ShortStr, VhostId};
+use crate::{Body, ExtendedRecord, Identity, Index, Member, QueueId, ShortStr, VhostId};
 
 /// One change to the broker's state. The primary resolves random choices, clocks and policies before it writes the
 /// record, so applying it is deterministic. A variant whose name ends in `Here` exists only in the log of the primary
-/// that wrote it: see [`Self::for_followers`].
+/// that wrote it: see [`Self::for_followers`]. New kinds belong in [`ExtendedRecord`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     /// A primary's first record in its epoch (rules 4 and 7).
@@ -137,6 +137,7 @@ impl Record {
                 Self::Staged { targets, message }
             }
             Self::DequeueHere { .. } | Self::RequeueHere { .. } | Self::PurgeHere { .. } => Self::Withheld,
+            _ if self.extended().is_some_and(ExtendedRecord::is_local) => Self::Withheld,
             _ => return None,
         })
     }
@@ -287,7 +288,7 @@ impl Record {
 
     /// Whether [`Self::for_followers`] replaces a record with this tag.
     pub(crate) fn is_local(tag: u8) -> bool {
-        (Self::FIRST_HERE..=Self::LAST_HERE).contains(&tag)
+        (Self::FIRST_HERE..=Self::LAST_HERE).contains(&tag) || tag == ExtendedRecord::QUEUE_KEY_HERE
     }
     #[cfg(feature = "made-up-version")]
     pub(crate) const MADE_UP: u8 = 255;
@@ -351,7 +352,7 @@ impl Record {
             Self::In { vhost, change } => change.encode_meta(w.u8(Self::IN_VHOST).vhost(*vhost).0),
             Self::Admin(change) => change.write(w),
             Self::Stream(record) => record.write(w.u8(Self::STREAM)),
-            Self::Branch(record) => record.write(w.u8(Self::BRANCH)),
+            Self::Branch(record) => record.write(Self::BRANCH, w),
             Self::Session(change) => change.write(w.u8(Self::SESSION)),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
@@ -456,7 +457,7 @@ impl Record {
             tag if Admin::is_tag(tag) => Self::Admin(Admin::read(tag, &mut r)?),
             #[cfg(feature = "made-up-version")]
             Self::MADE_UP => Self::MadeUp { epoch: crate::Epoch(r.u64()?) },
-            tag => return Err(RecordError::UnknownTag { tag }),
+            tag => ExtendedRecord::read(tag, &mut r)?.into(),
         };
         r.finish()?;
         Ok(record)

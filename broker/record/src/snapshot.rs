@@ -5,6 +5,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::admin::{Admin, read_vhost, write_vhost};
 use crate::branch::BranchRecord;
+use crate::extended::ExtendedRecord;
 use crate::fields::{
     read_any_replicate, read_binding, read_exchange, read_extended_exchange, read_held, read_message, read_parts,
     read_queue, read_replicate, write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
@@ -210,7 +211,7 @@ impl BasePiece {
             }
             Self::TopologyEnd => _ = w.u8(5),
             Self::Stream(record) => record.write(w.u8(Self::STREAM)),
-            Self::Branch(record) => record.write(w.u8(Self::BRANCH)),
+            Self::Branch(record) => record.write(Self::BRANCH, w),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
             Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
@@ -307,6 +308,7 @@ impl BasePiece {
             }
             5 => Self::TopologyEnd,
             Self::STREAM => Self::Stream(StreamRecord::read(&mut r)?),
+            tag @ ExtendedRecord::DISPLACED => ExtendedRecord::read(tag, &mut r)?.into(),
             Self::BRANCH => Self::Branch(Box::new(BranchRecord::read(&mut r)?)),
             Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },

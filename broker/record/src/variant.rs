@@ -297,6 +297,12 @@ pub enum ExtraVariant {
     PublishWithoutMemory,
     /// The parked publish of a lost connection is dropped, but the commands after it run.
     RunAfterAbandonedPublish,
+    /// The TTL of a moved message starts again at the target.
+    MoveWithoutDeadlines,
+    /// A move omits the deduplication keys whose messages have left their queue.
+    MoveWithoutKeys,
+    /// A new primary delivers the messages that a length limit had displaced.
+    ForgetDisplaced,
 }
 
 impl ExtraVariant {
@@ -331,6 +337,9 @@ impl ExtraVariant {
         Self::MoveWithoutBranches,
         Self::PublishWithoutMemory,
         Self::RunAfterAbandonedPublish,
+        Self::MoveWithoutDeadlines,
+        Self::MoveWithoutKeys,
+        Self::ForgetDisplaced,
     ];
 
     /// Enables this variant on this thread.

@@ -1,12 +1,13 @@
-//! Checks the queues with a length limit on the primary: their bounds hold, and a change of primary drops nothing.
+//! Checks the queues with a length limit on the primary: their bounds hold, and a change of primary neither causes a drop
+//! nor undoes one.
 //!
 //! That every accepted message is consumed or dead-lettered is checked in `ledger`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_core::{Core, QueueStats};
 use understudy_node::{NodeStatus, RoleStatus};
-use understudy_record::{Epoch, Record};
+use understudy_record::{BasePiece, Epoch, ExtendedRecord, Index, Record};
 
 use crate::client::PREFETCH;
 use crate::ledger::{LIMIT, REFUSING, RING, RING_DEAD};
@@ -22,6 +23,8 @@ pub(crate) struct Bounds {
 struct Term {
     /// Its length when the primary took over, or last closed its clients. The queue may stay that long.
     inherited: Option<usize>,
+    /// The messages that earlier primaries have logged as displaced. `None` before its first record.
+    displaced: Option<BTreeSet<Index>>,
     /// Messages that were published or requeued.
     added: usize,
     dropped: usize,
@@ -31,10 +34,21 @@ impl Bounds {
     /// The primary of `epoch`, whose state is `core`, has written `record`.
     ///
     /// # Errors
-    /// If it has dropped more messages than were added.
+    /// If it has dropped more messages than were added, or has delivered one that was displaced.
     pub(crate) fn check_record(&mut self, epoch: Epoch, core: &Core, record: &Record) -> Result<(), String> {
         let term = self.terms.entry(epoch).or_default();
+        let displaced: &BTreeSet<Index> = term.displaced.get_or_insert_with(|| displaced_in(core));
         match record {
+            Record::Dequeue { messages, .. } | Record::Requeue { messages, .. }
+                if let Some(index) = messages.iter().find(|index| displaced.contains(index)) =>
+            {
+                return Err(format!("{RING} delivered message {index} in epoch {epoch}, after it was displaced"));
+            }
+            // These drops belong to the messages that an earlier primary has added.
+            Record::Transaction { settled, .. } => {
+                let inherited = settled.iter().flat_map(|it| &it.dequeued).filter(|index| displaced.contains(index));
+                term.dropped = term.dropped.saturating_sub(inherited.count());
+            }
             Record::Publish { message, .. } | Record::PublishHere { message, .. }
                 if message.routing_key.as_bytes() == RING.as_bytes() =>
             {
@@ -45,6 +59,7 @@ impl Bounds {
             }
             Record::Staged { message, .. } if message.routing_key.as_bytes() == RING_DEAD.as_bytes() => {
                 term.dropped += 1;
+                return Ok(());
             }
             _ => {}
         }
@@ -73,7 +88,7 @@ impl Bounds {
     /// If a queue is longer than its limit allows.
     pub(crate) fn check_lengths(&self, status: &NodeStatus, core: &Core, is_idle: bool) -> Result<(), String> {
         let RoleStatus::Primary { .. } = status.role else { return Ok(()) };
-        // Messages are dropped only when they are committed and no consumer could take them.
+        // A drop may wait for a commit, and for the consumers.
         let has_dropped = is_idle && status.committed == core.last_index();
         let inherited = self.terms.get(&status.epoch).and_then(|term| term.inherited).unwrap_or(0);
         for QueueStats { name, ready, unacked, consumers, .. } in core.queue_stats() {
@@ -88,6 +103,14 @@ impl Bounds {
         }
         Ok(())
     }
+}
+
+fn displaced_in(core: &Core) -> BTreeSet<Index> {
+    let of_piece = |piece: &BasePiece| match piece.extended() {
+        Some(ExtendedRecord::Displaced { messages }) => messages.clone(),
+        _ => Vec::new(),
+    };
+    core.snapshot_topology().iter().flat_map(of_piece).map(|(_, index)| index).collect()
 }
 
 fn stats(core: &Core, queue: &str) -> Option<QueueStats> {

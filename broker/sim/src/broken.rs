@@ -80,10 +80,15 @@ impl Bug {
     fn scenario(self) -> Scenario {
         match self {
             Self::Cluster(variant) => scenario_for(variant),
+            Self::Extra(ExtraVariant::ForgetDisplaced) => Scenario::Elections,
             Self::Extra(ExtraVariant::ConfirmDropAtOnce) => Scenario::Standard,
             Self::Extra(ExtraVariant::IgnoreReceipts | ExtraVariant::ReceiptBeforeMessage) => Scenario::Links,
             Self::Extra(
-                ExtraVariant::CarryWithoutStamp | ExtraVariant::ArriveWithoutHold | ExtraVariant::ClaimSourceIds,
+                ExtraVariant::CarryWithoutStamp
+                | ExtraVariant::ArriveWithoutHold
+                | ExtraVariant::ClaimSourceIds
+                | ExtraVariant::MoveWithoutDeadlines
+                | ExtraVariant::MoveWithoutKeys,
             )
             | Self::Group(_) => Scenario::Group,
             Self::Extra(_) => Scenario::Sessions,

@@ -70,11 +70,11 @@ const OF_PROTOCOL: [Definition<Totals>; 16] = [
     ("global_messages_delivered_consume_manual_ack_total", "Deliveries to consumers that acknowledge", |it| {
         it.deliveries.delivered
     }),
-    ("global_messages_delivered_consume_auto_ack_total", "Deliveries to other consumers", |it| {
+    ("global_messages_delivered_consume_auto_ack_total", "Deliveries to no-ack consumers", |it| {
         it.deliveries.delivered_no_ack
     }),
     ("global_messages_delivered_get_manual_ack_total", "Gets that need an acknowledgement", |it| it.deliveries.got),
-    ("global_messages_delivered_get_auto_ack_total", "Gets that need none", |it| it.deliveries.got_no_ack),
+    ("global_messages_delivered_get_auto_ack_total", "No-ack gets", |it| it.deliveries.got_no_ack),
     ("global_messages_get_empty_total", "Gets that found no message", |it| it.deliveries.empty_gets),
     ("global_messages_redelivered_total", "Deliveries with the redelivered flag", |it| it.deliveries.redelivered),
     ("global_messages_acknowledged_total", "Acknowledged deliveries", |it| it.traffic.acknowledged),
@@ -118,15 +118,13 @@ const OF_QUEUES: [OfQueues; 13] = [
     ),
     (
         DELIVERIES,
-        ("queue_messages_delivered_total", "Deliveries to other consumers", |it| it.deliveries().delivered_no_ack),
+        ("queue_messages_delivered_total", "Deliveries to no-ack consumers", |it| it.deliveries().delivered_no_ack),
         |it| it.deliveries.delivered_no_ack,
     ),
     (DELIVERIES, ("queue_get_ack_total", "Gets that need an acknowledgement", |it| it.deliveries().got), |it| {
         it.deliveries.got
     }),
-    (DELIVERIES, ("queue_get_total", "Gets that need none", |it| it.deliveries().got_no_ack), |it| {
-        it.deliveries.got_no_ack
-    }),
+    (DELIVERIES, ("queue_get_total", "No-ack gets", |it| it.deliveries().got_no_ack), |it| it.deliveries.got_no_ack),
     (DELIVERIES, ("queue_get_empty_total", "Gets that found no message", |it| it.deliveries().empty_gets), |it| {
         it.deliveries.empty_gets
     }),

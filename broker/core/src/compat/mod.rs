@@ -2,5 +2,6 @@
 //! Each is converted here and nowhere else. Do not add one: extend the types in `request` instead.
 
 mod admin;
+pub(crate) mod queue_pause;
 pub(crate) mod session;
 pub(crate) mod stream_probe;

@@ -142,7 +142,7 @@ mod tests {
         due
     }
 
-    /// Case T1: a message expires on time even if it is not at the head.
+    /// A message expires on time even if it is not at the head.
     #[test]
     fn whatever_is_due_is_found_wherever_it_is() {
         let mut deadlines = with(&[(1, 50), (2, 20), (3, 60), (4, 20), (5, 60)]);

@@ -379,6 +379,11 @@ impl Queue {
         lane.map(|lane| lane.hand_out_early(index)).is_some()
     }
 
+    /// The deduplication keys, if they outlive their messages.
+    pub(crate) fn key_cache(&self) -> Option<&Keys> {
+        self.keys.as_deref().filter(|keys| keys.outlive_messages())
+    }
+
     pub(crate) fn has_priorities(&self) -> bool {
         !self.upper_lanes.is_empty()
     }
@@ -512,7 +517,7 @@ mod tests {
         Some(index.0)
     }
 
-    /// Case T8: a requeued message returns to its original position.
+    /// A requeued message returns to its original position.
     #[test]
     fn what_comes_back_goes_to_its_old_place() {
         let mut queue = queue([2, 3, 5]);
@@ -567,7 +572,7 @@ mod tests {
         queue.assert_consistent();
     }
 
-    /// Case T7: a requeued message keeps its position within its priority.
+    /// A requeued message keeps its position within its priority.
     #[test]
     fn the_highest_priority_comes_first() {
         let mut spec = queue([]).spec;

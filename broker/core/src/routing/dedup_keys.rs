@@ -22,7 +22,7 @@ use understudy_record::{BasePiece, Body, HeldKey, Index, KeyedBy, Message, Messa
 
 use crate::arguments::{self, CACHE_SIZE, CACHE_TTL, DEDUPLICATION_HEADER};
 use crate::bounds::SEEN_PER_RECORD;
-use crate::routing::moved_keys::{Lifetime, stand_in_value};
+use crate::routing::moved_keys::{Lifetime, key_in, stand_in_value};
 
 /// The header that is hashed, unless the arguments name another.
 const DEFAULT_HEADER: &str = "x-deduplication-header";
@@ -139,10 +139,22 @@ impl Keys {
         })
     }
 
-    /// Adds the key of an enqueued message. `now_ms` is the log's time at its record.
-    pub(crate) fn note(&mut self, index: Index, headers: &FieldTable, now_ms: u64) {
+    /// The arguments of [`Self::stand_in`], if that has made the message. A client's imitation cannot be lost this way: the
+    /// move would fail when it compares the lengths of the queues.
+    pub(crate) fn carried_by(&self, message: &Message) -> Option<(MessageKey, u64)> {
+        let headers: FieldTable = message.body.is_empty().then(|| headers_of(&message.properties))?;
+        let key: MessageKey = key_in(headers.get(&self.rules.header.to_text())?)?;
+        let expires_ms: u64 = Lifetime::of(self.expiry(&headers, 0)).before_move()?;
+        (self.stand_in(key, expires_ms)? == *message).then_some((key, expires_ms))
+    }
+
+    /// Adds the key of an enqueued message. `now_ms` is the log's time at its record. `given_ms` replaces the expiry
+    /// that the TTL of a cache would yield.
+    pub(crate) fn note(&mut self, index: Index, headers: &FieldTable, given_ms: Option<u64>, now_ms: u64) {
         if let Some(key) = self.key_of(headers) {
-            self.add(HeldKey { place: index.0, key, expires_ms: self.expiry(headers, now_ms) }, now_ms);
+            let expires_ms: u64 =
+                given_ms.filter(|_| self.outlive_messages()).unwrap_or_else(|| self.expiry(headers, now_ms));
+            self.add(HeldKey { place: index.0, key, expires_ms }, now_ms);
         }
     }
 
@@ -154,7 +166,7 @@ impl Keys {
 
     /// `held.place` must be above all existing places. Drops the oldest keys while the cache is full or they have
     /// expired.
-    fn add(&mut self, held: HeldKey, now_ms: u64) {
+    pub(crate) fn add(&mut self, held: HeldKey, now_ms: u64) {
         if let Some(size) = self.rules.size {
             let former = self.places_of(held.key).next();
             former.into_iter().for_each(|former| self.forget(former));
@@ -336,7 +348,7 @@ mod tests {
     }
 
     fn note(keys: &mut Keys, index: u64, key: i64, now_ms: u64) {
-        keys.note(Index(index), &headers(key), now_ms);
+        keys.note(Index(index), &headers(key), None, now_ms);
         keys.assert_consistent(|_| true);
     }
 
@@ -369,9 +381,9 @@ mod tests {
     #[test]
     fn a_key_goes_with_its_message() {
         let mut keys = keys(None, None);
-        keys.note(Index(3), &headers(1), 0);
-        keys.note(Index(4), &headers(2), 0);
-        keys.note(Index(5), &FieldTable::new(), 0);
+        keys.note(Index(3), &headers(1), None, 0);
+        keys.note(Index(4), &headers(2), None, 0);
+        keys.note(Index(5), &FieldTable::new(), None, 0);
         assert_eq!(keys.len(), 2);
         keys.left(Index(3));
         assert!(!has(&keys, 1, 0) && has(&keys, 2, 0));
@@ -412,8 +424,16 @@ mod tests {
         note(&mut source, 1, 7, 1000);
         for moves in 1..=crate::bounds::MAX_KEY_MOVES {
             let (held, mut target) = (source.held().next().unwrap(), keys(Some(2), Some(100)));
-            target.note(Index(1), &headers_of(&source.stand_in(held.key, held.expires_ms).unwrap().properties), 0);
+            target.note(
+                Index(1),
+                &headers_of(&source.stand_in(held.key, held.expires_ms).unwrap().properties),
+                None,
+                0,
+            );
             assert!(has(&target, 7, 1099) && !has(&target, 7, 1100) && !has(&target, 8, 0), "{moves} moves");
+            let message = source.stand_in(held.key, held.expires_ms).unwrap();
+            assert_eq!(target.carried_by(&message), Some((held.key, held.expires_ms)));
+            assert_eq!(target.carried_by(&Message { routing_key: ShortStr::from_static("q"), ..message }), None);
             source = target;
         }
         let held = source.held().next().unwrap();

@@ -95,7 +95,6 @@ mod tests {
         HeaderMatch::parse(&arguments::encode(&table(arguments))).matches(|name| headers.get(name))
     }
 
-    /// Case P15.
     #[test]
     fn all_and_any_skip_x_and_with_x_include_it() {
         let (a, b, xa) = (("a", text("1")), ("b", text("2")), ("x-a", text("1")));

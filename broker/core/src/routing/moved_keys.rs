@@ -1,8 +1,8 @@
-//! Carries a queue's deduplication key to another set without its message.
+//! The encoding with which release 0.2.0 carries a queue's deduplication key to another set without its message.
 //!
-//! No record sets a queue's key: replicas derive it from a header value, and a key does not reveal that value. So a move
-//! publishes and removes a *stand-in*, an empty message whose header value is the key itself. The cache then holds the hash
-//! of the key, in the key's place. Each further move hashes it again, and a lookup hashes as often.
+//! The source sends a *stand-in*, an empty message whose header value is the key itself. A target at cluster version 6 reads
+//! the key from it and logs only that. An earlier one publishes and removes the stand-in, so its cache holds the hash of the
+//! key, in the key's place. Each further move of that kind hashes it again, and a lookup hashes as often.
 //!
 //! The number of moves is part of the stored expiry, where replicas of every release keep it. To a release that does not
 //! know stand-ins, it is a time millions of years ahead.
@@ -45,14 +45,27 @@ impl Lifetime {
 
     /// The stored expiry of the key's stand-in. `None` if it has moved too often.
     pub(super) fn after_move(self) -> Option<u64> {
-        let head = || u64::from_be_bytes([TAG, self.moves + 1, 0, 0, 0, 0, 0, 0]);
-        (self.moves < MAX_KEY_MOVES).then(|| head() | self.expires_ms.min(LATEST_MS))
+        (self.moves < MAX_KEY_MOVES).then(|| self.stored(self.moves + 1))
+    }
+
+    /// The inverse of [`Self::after_move`].
+    pub(super) fn before_move(self) -> Option<u64> {
+        self.moves.checked_sub(1).map(|moves| if moves == 0 { self.expires_ms } else { self.stored(moves) })
+    }
+
+    fn stored(self, moves: u8) -> u64 {
+        u64::from_be_bytes([TAG, moves, 0, 0, 0, 0, 0, 0]) | self.expires_ms.min(LATEST_MS)
     }
 }
 
 /// The header value of the key's stand-in.
 pub(super) fn stand_in_value(key: MessageKey) -> FieldValue {
     FieldValue::Text(Bytes::from([PREFIX, &key.0[..]].concat()))
+}
+
+/// The inverse of [`stand_in_value`].
+pub(super) fn key_in(value: &FieldValue) -> Option<MessageKey> {
+    value.as_bytes()?.strip_prefix(PREFIX)?.try_into().ok().map(MessageKey)
 }
 
 #[cfg(test)]

@@ -224,7 +224,6 @@ mod tests {
         found
     }
 
-    /// Case P15, and related edge cases.
     #[test]
     fn patterns_match_as_amqp_says() {
         let table = [

@@ -9,7 +9,6 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Admin, Index, Message, QueueId, Record, VhostId};
 
 use crate::bounds::MESSAGES_PER_SLICE;
-use crate::key_horizon::KeyHorizon;
 use crate::queue::Queue;
 use crate::queue::entry::{Entry, message_bytes};
 use crate::routing::dedup_keys::headers_of;
@@ -41,6 +40,7 @@ impl State {
             return Err(ApplyError::AmidTransaction { index });
         }
         match record {
+            _ if let Some(record) = record.extended() => self.apply_extended(index, record)?,
             Record::Time { wall_ms } => self.wall_ms = *wall_ms,
             Record::EpochStart { primary, .. } => {
                 self.writers = [self.writers[1], Some(primary.store)];
@@ -62,11 +62,6 @@ impl State {
             | Record::Unbind(_) => self.change(index, VhostId::DEFAULT, record)?,
             Record::In { vhost, change } => self.change(index, *vhost, change)?,
             Record::QueueDelete { queue } => self.delete_queue(index, *queue)?,
-            Record::Admin(change @ Admin::Parameter { parameter, .. }) => match KeyHorizon::of(parameter) {
-                // It is not configuration, so it must not make links and groups read theirs again.
-                Some(horizon) => self.set_key_horizon(parameter, horizon),
-                None => self.administer(index, change)?,
-            },
             Record::Admin(change) => self.administer(index, change)?,
             Record::Publish { targets, message } => self.publish(index, targets, &[], message, keep)?,
             Record::PublishHere { targets, here, message } => self.publish(index, targets, here, message, keep)?,
@@ -206,7 +201,7 @@ impl State {
             (Some(message), ..) => *message = Arc::new(message.detached()),
         }
         let stored = || Entry::stored(bytes, 0, parts.is_some());
-        let headers = OnceCell::new();
+        let (headers, given) = (OnceCell::new(), self.deadlines_of(index));
         let resident = resident.map(|message| (message, stored().memory_bytes()));
         let vhost =
             || targets.iter().chain(here).find_map(|id| self.queues.get(id)).map_or(VhostId::DEFAULT, |it| it.vhost);
@@ -216,13 +211,21 @@ impl State {
             if queue.has_priorities() {
                 self.work.add(queue.lane_work());
             }
-            let expires = match queue.is_internal() {
-                true => release_time(headers.get_or_init(|| headers_of(properties)), self.wall_ms),
-                false => placement.deadline(queue, self.wall_ms),
+            let expires = match given {
+                Some(given) => given.of_message(queue),
+                None if queue.is_internal() => {
+                    release_time(headers.get_or_init(|| headers_of(properties)), self.wall_ms)
+                }
+                None => placement.deadline(queue, self.wall_ms),
             };
             if let Some(keys) = &mut queue.keys {
                 let before = keys.len();
-                keys.note(index, headers.get_or_init(|| headers_of(properties)), self.wall_ms);
+                keys.note(
+                    index,
+                    headers.get_or_init(|| headers_of(properties)),
+                    given.map(|it| it.key_ms),
+                    self.wall_ms,
+                );
                 self.remembered = self.remembered + keys.len() - before;
             }
             match &resident {

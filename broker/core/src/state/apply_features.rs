@@ -1,11 +1,10 @@
 //! Applies the records for delivery marks, rejections, retained dead letters and deduplication keys.
 
 use understudy_record::{
-    DeathReason as Reason, DeliveryMark, HeldKey, Index, KeyedBy, ParameterSpec, QueueId, Rejection, SeenKey, VhostId,
+    DeathReason as Reason, DeliveryMark, HeldKey, Index, KeyedBy, QueueId, Rejection, SeenKey, VhostId,
 };
 
 use crate::bounds::KEY_BYTES;
-use crate::key_horizon::KeyHorizon;
 use crate::routing::dedup_keys::Keys;
 use crate::state::State;
 use crate::state::error::ApplyError;
@@ -120,24 +119,6 @@ impl State {
             let pass = |keys: &mut Keys| keys.pass(key, expires_ms, self.wall_ms);
             if let Some([before, after]) = self.vhosts.get_mut(vhost).and_then(|it| it.change_keys(&exchange, pass)) {
                 self.remembered = self.remembered + after - before;
-            }
-        }
-    }
-
-    /// Applies the record of a key horizon. A snapshot restores only the parameter.
-    pub(super) fn set_key_horizon(&mut self, parameter: &ParameterSpec, KeyHorizon(horizon_ms): KeyHorizon) {
-        self.parameters.set(VhostId::DEFAULT, parameter);
-        // Backups lack the keys of unreplicated queues, so those must not use up the budget of the others.
-        let [mut replicated, mut unreplicated] = [KeyHorizon::KEYS_PER_RECORD; 2];
-        for id in Vec::from_iter(self.queues.with_expired_keys(horizon_ms)) {
-            let budget: &mut usize = if self.is_unreplicated(id) { &mut unreplicated } else { &mut replicated };
-            if *budget > 0
-                && let Some(keys) = self.queues.get_mut(&id).and_then(|queue| queue.keys.as_deref_mut())
-            {
-                let dropped: usize = keys.drop_expired(*budget, horizon_ms);
-                *budget -= dropped;
-                self.remembered -= dropped;
-                self.work.add(dropped);
             }
         }
     }

@@ -69,6 +69,9 @@ impl State {
                 self.wall_ms = wall_ms;
                 Ok(())
             }
+            (SnapshotState::Topology { sync_point }, ref piece) if let Some(record) = piece.extended() => {
+                self.apply_extended(sync_point, record)
+            }
             (SnapshotState::Topology { sync_point }, BasePiece::Stream(record)) => {
                 self.change_stream(sync_point, &record)
             }

@@ -45,6 +45,20 @@ pub(crate) struct Staged {
     pub(super) message: Option<Arc<Message>>,
 }
 
+/// When a moved message and its cached deduplication key expire, in Unix milliseconds. 0: never.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Deadlines {
+    pub(crate) message_ms: u64,
+    pub(crate) key_ms: u64,
+}
+
+impl Deadlines {
+    /// A delayed message always has a deadline, and the message of a stream never has one.
+    pub(crate) fn of_message(self, queue: &Queue) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.message_ms.max(queue.is_internal().into())).filter(|_| !queue.is_stream())
+    }
+}
+
 /// The message properties that affect its place in a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Placement {

@@ -6,6 +6,7 @@
 pub(crate) mod accounts;
 pub(crate) mod apply;
 pub(crate) mod apply_delay;
+mod apply_extended;
 pub(crate) mod apply_features;
 mod apply_policies;
 pub(crate) mod apply_snapshot;
@@ -50,7 +51,7 @@ use crate::routing::deleted_routes::DeletedRoutes;
 use crate::routing::exchange::Routed;
 use crate::state::accounts::Accounts;
 use crate::state::divergence::Difference;
-use crate::state::incoming::Staged;
+use crate::state::incoming::{Deadlines, Staged};
 use crate::state::parts::Parts;
 use crate::state::sessions::SessionTable;
 use crate::state::vhost::{Vhost, Vhosts};
@@ -97,6 +98,10 @@ pub(crate) struct State {
     staged_for_streams: Vec<StreamRecord>,
     /// Deduplication keys that passed exchanges and await their message's record.
     seen: Vec<SeenKey>,
+    /// The last deadlines that a record has set, with the index of their message.
+    given_deadlines: Option<(Index, Deadlines)>,
+    /// See [`Self::displaced`].
+    displaced: VecDeque<(QueueId, Index)>,
     /// The number of deduplication keys in all queues and exchanges.
     remembered: usize,
     /// The deduplication keys of the messages in the next snapshot piece.
@@ -257,6 +262,7 @@ impl State {
         !self.staged.is_empty()
             || !self.staged_for_streams.is_empty()
             || !self.seen.is_empty()
+            || self.deadlines_of(self.last_index.next()).is_some()
             || self.branches.has_staged()
             || self.sessions.has_pending_stamp()
     }

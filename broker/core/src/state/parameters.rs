@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_record::{ParameterSpec, QueueId, Quota, ShortStr, VhostId};
 
-use crate::key_horizon::KeyHorizon;
-use crate::queue_pause::QueuePause;
+use crate::compat::queue_pause::QueuePause;
 
 /// Whether parameters of this component are internal.
 pub fn is_internal_component(component: &ShortStr) -> bool {
@@ -26,7 +25,6 @@ pub(crate) struct Parameters {
     paused: BTreeSet<QueueId>,
     /// The parsed values of the parameters that are quotas.
     quotas: QuotaTable,
-    has_key_horizon: bool,
 }
 
 impl Parameters {
@@ -39,7 +37,7 @@ impl Parameters {
     }
 
     pub(crate) fn may_concern_links(&self) -> bool {
-        self.all.len() > self.quotas.len() + usize::from(self.has_key_horizon)
+        self.all.len() > self.quotas.len()
     }
 
     pub(crate) fn quotas(&self) -> &QuotaTable {
@@ -85,7 +83,6 @@ impl Parameters {
                 None => self.quotas.remove(&(vhost, quota)),
             };
         }
-        self.has_key_horizon |= KeyHorizon::of(parameter).is_some();
         if parameter.value.is_empty() {
             self.all.remove(&key);
         } else {

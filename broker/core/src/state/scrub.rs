@@ -150,6 +150,7 @@ impl State {
         });
         let digest = sessions.reduce(u64::wrapping_add).map_or(digest, |sum| digest.word(sum));
         let digest = self.branches.iter().fold(digest, |digest, branch| digest.branch(branch));
+        let digest = self.displaced.iter().fold(digest, |digest, (queue, index)| digest.word(queue.0.0).word(index.0));
         StateDigest::Topology { exchanges, queues: self.queues.len() as u64, digest: digest.finish() }
     }
 

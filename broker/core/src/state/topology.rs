@@ -170,6 +170,7 @@ impl State {
             self.unmarked_up_to.map(|unmarked_up_to| BasePiece::MarksBegin { unmarked_up_to }),
             (!parts.is_empty()).then_some(BasePiece::Parts { message: Index(0), parts }),
             (self.wall_ms > 0).then_some(BasePiece::Time { wall_ms: self.wall_ms }),
+            self.displaced_piece(),
         ];
         pieces.into_iter().flatten()
     }

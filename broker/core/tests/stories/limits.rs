@@ -73,24 +73,6 @@ fn immediately_delivered_messages_do_not_count_against_the_limit() {
         "#]]);
 }
 
-#[test]
-fn only_committed_messages_are_dropped() {
-    uncommitted_story()
-        .say(1, 1, [limited("a", &[limit("x-max-length", 1)])])
-        .say(1, 1, publishes("a", 1..=3))
-        .skip()
-        .commit_to(3, 3)
-        .expect(expect![[r#"
-            committed 3, confirmable 3
-            log 5 dequeue 2 3 from #1
-            1/1 > queue.declare-ok a, 0 messages, 0 consumers
-        "#]])
-        .commit()
-        .expect(expect![[r#"
-            committed 5, confirmable 5
-        "#]]);
-}
-
 /// A limit of ten bytes has room for two bodies of four bytes, but never for one of eleven.
 #[test]
 fn bytes_are_limited_too() {

@@ -26,6 +26,7 @@ mod fragments;
 mod growth;
 mod harness;
 mod immediate;
+mod interrupted_drops;
 mod large;
 mod limits;
 mod long_steps;

@@ -360,11 +360,10 @@ fn a_snapshot_includes_policies_and_a_scrub_compares_them() {
         log 9 publish '2' to #5
         log 10 publish '3' to #5
         log 11 publish '4' to #5
-        log 12 dequeue 7 from #5
+        log 12 dequeue 7 9 from #5
         committed 12, confirmable 12
-        log 13 dequeue 9 from #5
-        log 14 dequeue 10 11 from #5
-        committed 14, confirmable 14
+        log 13 dequeue 10 11 from #5
+        committed 13, confirmable 13
     "#]]);
 
     let mut out = understudy_core::Outputs::default();

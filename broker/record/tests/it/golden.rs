@@ -6,10 +6,10 @@ use expect_test::{Expect, expect};
 use understudy_record::branch::{BranchRecord, BranchSpec, Decision, SettlementKind, Xid};
 use understudy_record::stream::{ChunkReader, StoredOffset, StreamBlock, StreamChange, StreamRecord, pack_chunk};
 use understudy_record::{
-    BasePiece, Binding, Body, DeathReason, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, Frame,
-    HeldKey, HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position, ProcessId, QueueId,
-    QueueSpec, Record, RecordError, Rejection, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StateDigest,
-    StoreId, VhostId,
+    BasePiece, Binding, Body, DeathReason, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec,
+    ExtendedRecord, Frame, HeldKey, HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef,
+    Position, ProcessId, QueueId, QueueSpec, Record, RecordError, Rejection, ReplicaName, Replicate, Rope, SeenKey,
+    Settled, ShortStr, StateDigest, StoreId, VhostId,
 };
 
 fn hex(bytes: &[u8]) -> String {
@@ -882,6 +882,26 @@ fn branches() {
             ff0001
         "#]],
     );
+}
+
+#[test]
+fn extended_records() {
+    check_record(&ExtendedRecord::Deadlines { message_ms: 300, key_ms: 0 }.into(), &expect!["82ac0200\n"]);
+    check_record(&ExtendedRecord::KeyHorizon { wall_ms: 9 }.into(), &expect!["850900000000000000\n"]);
+    let key = MessageKey(std::array::from_fn(|at| at as u8));
+    let keyed = |is_replicated| ExtendedRecord::QueueKey { queue: queue(5), key, expires_ms: 7, is_replicated }.into();
+    check_record(&keyed(true), &expect!["8305000000000000000f0e0d0c0b0a09\n08070605040302010007\n"]);
+    check_record(&keyed(false), &expect!["8405000000000000000f0e0d0c0b0a09\n08070605040302010007\n"]);
+    let displaced = ExtendedRecord::Displaced { messages: vec![(queue(5), Index(6))] };
+    let expected = expect!["86010000000500000000000000060000\n0000000000\n"];
+    check_record(&displaced.clone().into(), &expected);
+    check_piece(&displaced.into(), &expected);
+
+    for (record, followed) in [(keyed(true), keyed(true)), (keyed(false), Record::Withheld)] {
+        let frame = Frame::record(Position::new(Epoch(1), Index(9)), Index(0), &record, &mut BytesMut::new());
+        assert_eq!(frame.since().unwrap().0, 6);
+        assert_eq!(frame.for_followers().unwrap().decode_record(), Ok(followed));
+    }
 }
 
 #[test]

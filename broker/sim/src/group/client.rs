@@ -20,8 +20,8 @@ use crate::world::World;
 const CHANNEL: ChannelId = ChannelId(1);
 
 const WORK: &str = "work";
-/// Its messages expire into [`LATE`].
-const TIMED: &str = "timed";
+/// Its messages expire into [`LATE`], and it caches their deduplication keys.
+pub(super) const TIMED: &str = "timed";
 /// Delays messages for [`LATE`].
 const DELAYS: &str = "delays";
 const LATE: &str = "late";
@@ -172,7 +172,7 @@ impl Connection {
         self.sequence += 1;
         self.unconfirmed.insert(self.sequence, id);
         let (exchange, routing_key, headers) = match rng.random_range(0..10) {
-            0 => ("", TIMED, None),
+            0 => ("", TIMED, Some(FieldTable::new().with("x-deduplication-header", id as i64))),
             1 => (DELAYS, LATE, Some(FieldTable::new().with("x-delay", 150_i32))),
             _ => ("", WORK, None),
         };
@@ -205,6 +205,9 @@ fn declare(queue: &'static str, arguments: FieldTable) -> Method {
 fn set_up(consumes: bool) -> Vec<Method> {
     let expires = FieldTable::new()
         .with("x-message-ttl", 150_i32)
+        .with("x-message-deduplication", true)
+        .with("x-cache-size", 8_i32)
+        .with("x-cache-ttl", 86_400_000_i32)
         .with("x-dead-letter-exchange", "")
         .with("x-dead-letter-routing-key", LATE);
     let (kind, arguments) = (name("x-delayed-message"), FieldTable::new().with("x-delayed-type", "fanout"));

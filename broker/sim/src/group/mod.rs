@@ -2,12 +2,14 @@
 //!
 //! - Two or three whole clusters, each with its own faults, between which one virtual host keeps moving. The sets advance in
 //!   step. Between the steps act the applications (`client`), the `administrator`, and each primary's half of a move
-//!   (`transfers`). `ledger` has the checks. `session_client` and `session_ledger` are the same for applications with a session.
+//!   (`transfers`). `ledger` and `deadlines` have the checks. `session_client` and `session_ledger` are the same for
+//!   applications with a session.
 //! - Several histories in which sets lose their data (`recovery`).
 
 mod administrator;
 mod broker;
 mod client;
+mod deadlines;
 mod ledger;
 mod recovery;
 mod session_client;

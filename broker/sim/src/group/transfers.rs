@@ -11,6 +11,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use understudy_core::{OutgoingTransfer, TransferAnswer, TransferRequest, TransferStep, TransferTicket};
 use understudy_node::{AdminReply, ControlEvent, RoleStatus, TransferReader};
 
+use super::deadlines::Deadlines;
 use super::{SETS, check_arrival, name, set_named};
 use crate::report::Situation;
 use crate::world::World;
@@ -25,6 +26,7 @@ pub(super) struct Transfers {
     tasks: BTreeMap<(usize, u64), Task>,
     /// When each request arrives, and at which set.
     under_way: Vec<(Duration, usize, TransferRequest, AdminReply<()>)>,
+    deadlines: Deadlines,
 }
 
 enum Task {
@@ -48,6 +50,9 @@ impl Transfers {
         for (_, to, request, reply) in self.under_way.extract_if(.., |(at, ..)| *at <= now) {
             if let Some((machine, _)) = primaries(&sets[to]).choose(rng) {
                 let core = sets[to].machines[*machine].process.as_ref().map(|process| process.node.core());
+                if let Some(core) = core.filter(|_| request.step == TransferStep::Activate) {
+                    self.deadlines.check_target(core)?;
+                }
                 match core.map_or(Ok(()), |core| check_arrival(core, &request)) {
                     Ok(()) => sets[to].control(*machine, ControlEvent::ReceiveTransfer(Box::new(request), reply)),
                     Err(reason) => _ = reply.send(Err(reason)),
@@ -87,6 +92,9 @@ impl Transfers {
                         TransferStep::Activate => Some(Situation::VhostMoved),
                         TransferStep::Begin | TransferStep::Records(_) => None,
                     };
+                    if let (TransferStep::Finish(_), Some(process)) = (&outgoing.step, &set.machines[machine].process) {
+                        self.deadlines.note_source(outgoing.ticket.generation, process.node.core());
+                    }
                     let (ticket, reader) = (outgoing.ticket, TransferReader::new(outgoing, name(SETS[number])));
                     self.send(Box::new(Sending { reader, ticket, to, outcome, request: None }), set, machine, rng)
                 }

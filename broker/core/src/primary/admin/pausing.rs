@@ -3,9 +3,9 @@
 use understudy_record::{QueueId, ShortStr, VhostId};
 
 use crate::bounds::{MAX_PAUSED_QUEUES, PAUSES_SINCE};
+use crate::compat::queue_pause::QueuePause;
 use crate::effect::Outputs;
 use crate::primary::Primary;
-use crate::queue_pause::QueuePause;
 
 impl Primary {
     pub(super) fn pause_queue(

@@ -223,6 +223,18 @@ impl Consumers {
         Some(credit.min(MAX_LOOK_AHEAD))
     }
 
+    /// Whether a consumer may take the queue's new messages once they are committed. A direct client counts even while it is
+    /// at its limit, and so do consumers that are too many to examine.
+    pub(crate) fn may_take_at_commit(&self, queue: QueueId, connections: &Connections) -> bool {
+        let may_take = |(number, consumer): (usize, &Consumer)| match consumer.turn {
+            _ if number >= MAX_COUNTED_CONSUMERS => true,
+            Turn::NotStarted => true,
+            Turn::Active(_) => consumer.credit(connections) > 0,
+            Turn::Parked => false,
+        };
+        self.has_ordinary(queue) || self.of_queue(queue).filter_map(|id| self.by_id.get(&id)).enumerate().any(may_take)
+    }
+
     /// How many messages the consumers of detached sessions could take if they were connected, up to [`MAX_LOOK_AHEAD`].
     pub(crate) fn detached_credit(&self, queue: QueueId, connections: &Connections) -> usize {
         let consumers = self.of_queue(queue).take(MAX_COUNTED_CONSUMERS).filter_map(|id| self.by_id.get(&id));

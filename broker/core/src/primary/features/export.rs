@@ -20,9 +20,9 @@ use crate::bounds::{
     MARKS_PER_RECORD, MAX_MESSAGES_PER_RECORD, MAX_MOVED_DELIVERY_COUNT, SEEN_PER_RECORD, TRANSFER_BATCH_BYTES,
     TRANSFER_BATCH_MESSAGES,
 };
+use crate::compat::queue_pause::QueuePause;
 use crate::queue::Queue;
 use crate::queue::copied::CopiedChanges;
-use crate::queue_pause::QueuePause;
 use crate::state::State;
 use crate::state::vhost::Vhost;
 use crate::transfer::{TransferItem, TransferRecord};
@@ -188,7 +188,7 @@ impl Batch {
     /// and whether the queue has none beyond it.
     fn add_messages(&mut self, queue: &Queue, state: &State, changes: &mut CopiedChanges) -> (Index, bool) {
         let mut up_to = queue.copied_up_to();
-        let (from, cache) = (up_to.next(), queue.keys.as_deref().filter(|keys| keys.outlive_messages()));
+        let (from, cache) = (up_to.next(), queue.key_cache());
         let mut keys = cache.into_iter().flat_map(|cache| cache.held_from(from.0)).peekable();
         let mut entries = queue.entries_from(from).peekable();
         loop {

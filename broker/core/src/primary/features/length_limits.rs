@@ -1,7 +1,8 @@
 //! Drops the oldest messages of queues that are over `x-max-length` or `x-max-length-bytes` with the overflow `drop-head`.
 //!
 //! Only ready messages count, as in RabbitMQ, and the byte limit counts bodies only. Messages are dropped at the end of a step,
-//! once committed and when no consumer would take them, so a message that is consumed at once displaces no other.
+//! when no consumer would take them, so a message that is consumed at once displaces no other. An uncommitted message is
+//! dropped only if no consumer waits for its commit. The drop is then replicated together with the publish.
 //!
 //! A change of primary, or a requeue that is not a consumer's failure, can put a queue over its limit. That alone drops nothing:
 //! until the queue is within its limit again, it drops only as much as is published to it. Nor does it drop what the consumers of
@@ -26,6 +27,15 @@ pub(crate) struct LengthLimits {
     /// Queues that may be too long.
     watched: BTreeSet<QueueId>,
     excesses: HashMap<QueueId, Excess>,
+    /// The drops of this step that became pending dead letters.
+    displaced: Vec<(QueueId, Index)>,
+}
+
+/// What the consumers of a queue could take, although not in this step.
+pub(crate) struct Demand {
+    /// How many more messages would have been delivered but for a lost connection.
+    pub(crate) detached_credit: usize,
+    pub(crate) may_take_at_commit: bool,
 }
 
 /// A queue that returned messages have put over its limit.
@@ -99,12 +109,12 @@ impl LengthLimits {
     }
 
     /// Does one step's share, and returns whether more could be dropped at once. `may_deliver`: whether a consumer may still
-    /// take the queue's messages. `detached_credit`: how many more would have been delivered but for a lost connection.
+    /// take the queue's messages.
     pub(crate) fn drop_oldest(
         &mut self,
         state: &mut State,
         may_deliver: impl Fn(QueueId) -> bool,
-        detached_credit: impl Fn(QueueId) -> usize,
+        demand: impl Fn(QueueId) -> Demand,
         dead_letters: &mut DeadLetters,
         cx: &Context,
         out: &mut Outputs,
@@ -118,16 +128,24 @@ impl LengthLimits {
             {
                 return true;
             }
-            if let Some(queue) = state.queue(id).filter(|it| it.is_too_long() && it.ready() <= detached_credit(id)) {
+            let Some(queue) = state.queue(id).filter(|queue| queue.is_too_long()) else {
+                self.forget_queue(id);
+                return false;
+            };
+            let Demand { detached_credit, may_take_at_commit } = demand(id);
+            if queue.ready() <= detached_credit {
                 self.keep_excess(std::iter::once(queue), state);
                 return false;
             }
+            let is_awaited: bool = (may_take_at_commit || detached_credit > 0) && !state.is_paused(id);
+            let up_to: Index = if is_awaited { cx.committed } else { state.last_index() };
             let Some(queue) = state.queue_mut(id) else { return false };
-            let mut dropped = self.take_oldest(queue, work, cx);
+            let mut dropped = self.take_oldest(queue, work, up_to);
             work -= dropped.len();
             let (is_still_too_long, dies) = (self.must_drop(queue), queue.rules.dead_letter.is_some());
             state.note_evictable(id);
             if dies {
+                self.displaced.extend(dropped.iter().map(|index| (id, *index)));
                 dropped.into_iter().for_each(|index| dead_letters.add(id, index, Reason::MaxLength));
             } else if !dropped.is_empty() {
                 dropped.sort_unstable();
@@ -139,11 +157,15 @@ impl LengthLimits {
         work == 0 && !self.watched.is_empty()
     }
 
-    fn take_oldest(&mut self, queue: &mut Queue, most: usize, cx: &Context) -> Vec<Index> {
+    pub(crate) fn take_displaced(&mut self) -> Vec<(QueueId, Index)> {
+        std::mem::take(&mut self.displaced)
+    }
+
+    fn take_oldest(&mut self, queue: &mut Queue, most: usize, up_to: Index) -> Vec<Index> {
         self.update_excess(queue);
         let mut dropped = Vec::new();
         while dropped.len() < most && self.must_drop(queue) {
-            let Some((index, entry)) = queue.peek_least().filter(|(index, _)| *index <= cx.committed) else { break };
+            let Some((index, entry)) = queue.peek_least().filter(|(index, _)| *index <= up_to) else { break };
             if let Some(excess) = self.excesses.get_mut(&queue.id) {
                 let bytes = u64::from(entry.bytes() - queue.property_size(index));
                 excess.added_messages = excess.added_messages.saturating_sub(1);

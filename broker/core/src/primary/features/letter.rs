@@ -233,7 +233,6 @@ mod tests {
         FieldValue::Array(texts.iter().map(|text| FieldValue::Text(Bytes::from_static(text.as_bytes()))).collect())
     }
 
-    /// Case T2.
     #[test]
     fn the_first_death_is_told_in_full() {
         let expiration = Some(ShortStr::from_static("500"));
@@ -295,7 +294,6 @@ mod tests {
         assert_eq!(third.message.routing_key, ShortStr::from_static("other"));
     }
 
-    /// Case T4.
     #[test]
     fn another_key_takes_the_copies_away() {
         let copied = || BasicProperties {
@@ -313,7 +311,6 @@ mod tests {
         }
     }
 
-    /// Case T13.
     #[test]
     fn a_circle_without_a_rejection_ends() {
         let circles = |letter: &Letter, queue| letter.forms_cycle(&ShortStr::from_static(queue));

@@ -174,7 +174,8 @@ impl Primary {
         }
         let Some(message) = pending.message(index, entry) else { return Next::Stored };
         if entry.is_large() {
-            return Next::Large;
+            // Its parts can be read from the log only after the commit.
+            return if index > self.cx.committed { Next::Stored } else { Next::Large };
         }
         if queue.keys.is_some() {
             batch.leave(id, index);

@@ -61,22 +61,10 @@ impl Primary {
         self.consumers.resume_channels(&mut self.connections);
         self.write_settled(out);
         self.expiries.expire(&mut self.state, &self.consumers, &mut self.dead_letters, &self.cx, out);
-        let may_deliver = |id| {
-            self.consumers.is_runnable(id)
-                || (self.loads.is_loading(id) || self.marks.is_stalled(id)) && self.consumers.has_ready(id)
-        };
-        let detached_credit =
-            |id| if self.sessions.absent() > 0 { self.consumers.detached_credit(id, &self.connections) } else { 0 };
-        let more_to_drop = self.length_limits.drop_oldest(
-            &mut self.state,
-            may_deliver,
-            detached_credit,
-            &mut self.dead_letters,
-            &self.cx,
-            out,
-        );
+        let more_to_drop = self.drop_oldest(out);
         self.maintain_memory(out);
         let more_letters = self.write_dead_letters(out);
+        self.write_displaced(out);
         let more_unused = self.delete_unused(out);
         self.close_overdue_channels(out);
         if let Some(wait) = self.long_waits.check(&self.connections, &self.loads, &self.state, &self.cx) {

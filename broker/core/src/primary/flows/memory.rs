@@ -1,11 +1,11 @@
 //! Applies the virtual hosts' shares of memory and their quotas to commands, and frees what has expired.
 
-use understudy_record::{Binding, HeldKey, Record, SeenKey, VhostId};
+use understudy_record::{Binding, ExtendedRecord, HeldKey, Record, SeenKey, VhostId};
 
+use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::command::{Command, ConnectionId};
 use crate::effect::Outputs;
 use crate::error::Failure;
-use crate::key_horizon::KeyHorizon;
 use crate::primary::Primary;
 use crate::primary::connections::unacked_limits::Review;
 use crate::state::vhost::Vhost;
@@ -114,7 +114,7 @@ impl Primary {
 
     /// A queue drops its expired keys at its next publish, which a blocked virtual host cannot make.
     fn advance_key_horizon(&mut self, out: &mut Outputs) {
-        let may_write: bool = self.cx.cluster_version >= KeyHorizon::SINCE
+        let may_write: bool = self.cx.cluster_version >= EXTENDED_RECORDS_SINCE
             && self.cx.is_serving
             && !(self.cx.in_switchover || self.state.is_sealed() || self.transfers.is_suspended());
         let wall_ms: u64 = self.cx.time.wall_ms;
@@ -122,7 +122,7 @@ impl Primary {
             && self.shares.is_memory_scarce()
             && self.state.queues().with_expired_keys(wall_ms).next().is_some()
         {
-            self.state.write(KeyHorizon(wall_ms).record(), out);
+            self.state.write(ExtendedRecord::KeyHorizon { wall_ms }.into(), out);
         }
     }
 

@@ -39,6 +39,7 @@ impl Primary {
 
     pub(super) fn load_committed(&mut self, out: &mut Outputs) {
         while let Some(id) = self.loads.pop_committed(&self.cx) {
+            self.dead_letters.wake(id);
             self.load(id, out);
         }
     }

@@ -33,6 +33,7 @@ impl Primary {
         if !is_broken(Variant::ForgetRejections) {
             self.resume_rejections(out);
         }
+        self.resume_displaced(out);
         if is_broken(Variant::ReleaseAtPromotion) {
             for queue in self.state.queues().oldest_first().filter(|queue| queue.is_internal()) {
                 queue.due(u64::MAX).for_each(|index| self.dead_letters.add(queue.id, index, Reason::Expired));

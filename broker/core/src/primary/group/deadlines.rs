@@ -1,62 +1,50 @@
-//! Gives a moved message and its deduplication key the deadlines that they had at the source.
-//!
-//! No record sets a deadline. Replicas add the TTL that applies now to the logged time, so the target logs the time from which
-//! that yields the deadline. If no TTL applies any more, a temporary operator policy supplies one within the step.
+//! Gives moved messages and deduplication keys the deadlines that they had at the source.
 
-use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::{Admin, ApplyTo, Index, Message, PolicySpec, QueueId, Record, ShortStr, VhostId};
+use understudy_record::variant::ExtraVariant;
+use understudy_record::{ExtendedRecord, Index, Message, QueueId, Record};
 
-use crate::arguments::{self, MAX_EXPIRY_MS};
+use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::effect::Outputs;
-use crate::policy::keys::{MAX_LENGTH_BYTES, MESSAGE_TTL};
 use crate::primary::Primary;
-use crate::primary::features::transfers::TEMPORARY_POLICY;
 use crate::queue::Queue;
 use crate::routing::dedup_keys::headers_of;
-use crate::state::incoming::{Placement, release_time};
-
-/// In Unix milliseconds. 0: none.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Deadlines {
-    pub(super) message_ms: u64,
-    pub(super) key_ms: u64,
-}
+use crate::state::incoming::{Deadlines, Placement, release_time};
 
 impl Primary {
-    /// The caller must [remove](Self::remove_temporary_ttl) the temporary policy before the step ends.
+    /// `key_ms` is `None` if the source has announced no cached key for the message.
     pub(super) fn write_with_deadlines(
         &mut self,
         id: QueueId,
         message: Message,
-        Deadlines { message_ms, key_ms }: Deadlines,
+        message_ms: u64,
+        key_ms: Option<u64>,
         out: &mut Outputs,
     ) -> Index {
-        let lacks_ttl = |queue: &&Queue| message_ms > 0 && lifetime_ms(queue, &message).is_none();
-        if let Some(vhost) = self.state.queue(id).filter(lacks_ttl).map(|queue| queue.vhost) {
-            self.add_temporary_ttl(vhost, message_ms, out);
+        if self.cx.cluster_version < EXTENDED_RECORDS_SINCE {
+            return self.write_at_derived_time(id, message, Deadlines { message_ms, key_ms: key_ms.unwrap_or(0) }, out);
         }
-        let queue = self.state.queue(id);
-        let keys = queue.and_then(|queue| queue.keys.as_deref()).filter(|_| key_ms > 0);
-        let keyed = keys.map(|keys| (keys, headers_of(&message.properties)));
-        let key_ttl = keyed.as_ref().map_or(0, |(keys, headers)| keys.expiry(headers, 0));
-        // The time 0 is unknown. It gives the message no deadline from a TTL that was set after its publish, and does not bring
-        // an expired key back to life.
-        let wall_ms = match queue.and_then(|queue| lifetime_ms(queue, &message)) {
-            Some(lifetime) if message_ms > 0 => message_ms.saturating_sub(lifetime).max(1),
-            None if key_ttl > 0 => key_ms.saturating_sub(key_ttl),
-            _ => 0,
+        let queue: Option<&Queue> = self.state.queue(id);
+        // The key has left the source's cache. A TTL that counts from the time 0 does not bring it back.
+        let lapsed = || Some(queue?.key_cache()?.expiry(&headers_of(&message.properties), 0));
+        let key_ms: Option<u64> = key_ms.or_else(lapsed);
+        let has_ttl: bool = queue.is_some_and(|queue| lifetime_ms(queue, &message).is_some());
+        if (message_ms > 0 || has_ttl || key_ms.is_some()) && !ExtraVariant::MoveWithoutDeadlines.is_enabled() {
+            self.state.write(ExtendedRecord::Deadlines { message_ms, key_ms: key_ms.unwrap_or(0) }.into(), out);
+        }
+        self.state.write_message(vec![id], message, false, out)
+    }
+
+    /// Logs the key that `message` carries, if it is a [stand-in](crate::routing::moved_keys). Returns whether it did.
+    pub(super) fn write_carried_key(&mut self, id: QueueId, message: &Message, out: &mut Outputs) -> bool {
+        let queue = self.state.queue(id).filter(|_| self.cx.cluster_version >= EXTENDED_RECORDS_SINCE);
+        let Some((key, expires_ms)) = queue.and_then(|queue| queue.key_cache()?.carried_by(message)) else {
+            return false;
         };
-        // After a change of the message's TTL, no time suits both deadlines.
-        let expires_early = keyed.filter(|_| wall_ms.saturating_add(key_ttl) < key_ms);
-        let stand_in = expires_early.and_then(|(keys, headers)| keys.stand_in(keys.key_of(&headers)?, key_ms));
-        self.write_wall_ms(wall_ms, out);
-        let index = self.state.write_message(vec![id], message, false, out);
-        if let Some(stand_in) = stand_in {
-            self.write_wall_ms(0, out);
-            let stand_in = self.state.write_message(vec![id], stand_in, false, out);
-            self.state.write_dequeue(id, vec![stand_in], out);
+        if !ExtraVariant::MoveWithoutKeys.is_enabled() {
+            let is_replicated: bool = !self.state.is_unreplicated(id);
+            self.state.write(ExtendedRecord::QueueKey { queue: id, key, expires_ms, is_replicated }.into(), out);
         }
-        index
+        true
     }
 
     pub(super) fn write_wall_ms(&mut self, wall_ms: u64, out: &mut Outputs) {
@@ -64,28 +52,10 @@ impl Primary {
             self.state.write(Record::Time { wall_ms }, out);
         }
     }
-
-    /// The policy covers all queues, so a step needs only one. Its TTL is long, so that it shortens no other.
-    fn add_temporary_ttl(&mut self, vhost: VhostId, deadline_ms: u64, out: &mut Outputs) {
-        let policies = &self.state.vhost(vhost).policies;
-        let name = ShortStr::from_static(TEMPORARY_POLICY);
-        if policies.specs_named(&name).any(|(is_operator, _)| is_operator) {
-            return;
-        }
-        let ttl = (deadline_ms / 2).cast_signed().min(MAX_EXPIRY_MS);
-        let mut definition = FieldTable::new().with(MESSAGE_TTL, FieldValue::I64(ttl));
-        // It displaces the other operator policies, and a queue records the size of properties only while it has a byte limit.
-        if policies.iter().any(|(is_operator, _)| is_operator) && policies.sets(MAX_LENGTH_BYTES) {
-            definition = definition.with(MAX_LENGTH_BYTES, FieldValue::I64(i64::MAX));
-        }
-        let (pattern, definition) = (String::new(), arguments::encode(&definition));
-        let policy = PolicySpec { name, pattern, apply_to: ApplyTo::Queues, priority: i64::MAX, definition };
-        self.state.write(Record::Admin(Admin::PolicyPut { vhost, operator: true, policy }), out);
-    }
 }
 
 /// The time from a publish to the deadline that the queue would give the message now.
-fn lifetime_ms(queue: &Queue, message: &Message) -> Option<u64> {
+pub(super) fn lifetime_ms(queue: &Queue, message: &Message) -> Option<u64> {
     let from_one = match queue.is_internal() {
         true => release_time(&headers_of(&message.properties), 1),
         false => Placement::of(&message.properties).deadline(queue, 1),

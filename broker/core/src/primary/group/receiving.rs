@@ -11,12 +11,11 @@ use understudy_record::{
 
 use crate::arguments;
 use crate::bounds::STREAMS_SINCE;
+use crate::compat::queue_pause::QueuePause;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Import, ImportedQueue};
-use crate::primary::group::deadlines::Deadlines;
 use crate::queue::Queue;
-use crate::queue_pause::QueuePause;
 use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
 
 const RESTARTED: &str = "the target no longer has this attempt's copy; its primary may have changed";
@@ -153,10 +152,10 @@ impl Primary {
             Record::Marks { marks } if marks.is_empty() => import.next_key = Some((source, expires_ms)),
             Record::Publish { targets, message } => {
                 let [queue] = targets[..] else { return Err(unexpected("a message for several queues")) };
-                let deadlines =
-                    Deadlines { message_ms: expires_ms, key_ms: key.map_or(0, |(_, expires_ms)| expires_ms) };
-                let index = self.import_message(import, queue, message, deadlines, out)?;
-                queue_of(import, queue)?.messages.insert(source, index);
+                if key.is_some() || !self.write_carried_key(queue_of(import, queue)?.id, &message, out) {
+                    let index = self.import_message(import, queue, message, expires_ms, key.map(|(_, ms)| ms), out)?;
+                    queue_of(import, queue)?.messages.insert(source, index);
+                }
             }
             Record::Part { body } if !import.parts.contains_key(&source) => {
                 let bytes = u32::try_from(body.len()).map_err(|_| unexpected("an oversized part"))?;
@@ -164,11 +163,10 @@ impl Primary {
             }
             Record::Dequeue { queue, messages } => {
                 let queue = queue_of(import, queue)?;
-                self.state.write_dequeue(
-                    queue.id,
-                    messages.iter().filter_map(|it| queue.messages.remove(it)).collect(),
-                    out,
-                );
+                let messages: Vec<Index> = messages.iter().filter_map(|it| queue.messages.remove(it)).collect();
+                if !messages.is_empty() {
+                    self.state.write_dequeue(queue.id, messages, out);
+                }
             }
             Record::Requeue { queue, messages } => {
                 let queue = queue_of(import, queue)?;
@@ -259,7 +257,8 @@ impl Primary {
         import: &mut Import,
         source: QueueId,
         mut message: Message,
-        deadlines: Deadlines,
+        message_ms: u64,
+        key_ms: Option<u64>,
         out: &mut Outputs,
     ) -> Result<Index, String> {
         let id = queue_of(import, source)?.id;
@@ -272,7 +271,7 @@ impl Primary {
             .check_publish(self.state.last_index().next(), &[id], &[], &message)
             .map_err(|error| unexpected(&error.to_string()))?;
         claimed.iter().flat_map(|parts| parts.iter()).for_each(|part| _ = import.parts.remove(&part.index));
-        let index = self.write_with_deadlines(id, message, deadlines, out);
+        let index = self.write_with_deadlines(id, message, message_ms, key_ms, out);
         self.note_published(id, index);
         Ok(index)
     }

@@ -1,0 +1,71 @@
+//! Applies the kinds of record that cluster version 6 added.
+
+use understudy_record::{BasePiece, ExtendedRecord, HeldKey, Index, QueueId};
+
+use crate::bounds::{KEY_BYTES, KEYS_PER_HORIZON, MAX_DISPLACED};
+use crate::state::State;
+use crate::state::error::ApplyError;
+use crate::state::incoming::Deadlines;
+
+impl State {
+    /// Applies the record or snapshot piece at `index`. On an error nothing has changed.
+    pub(super) fn apply_extended(&mut self, index: Index, record: &ExtendedRecord) -> Result<(), ApplyError> {
+        match *record {
+            ExtendedRecord::Deadlines { message_ms, key_ms } => {
+                self.given_deadlines = Some((index.next(), Deadlines { message_ms, key_ms }));
+            }
+            ExtendedRecord::QueueKey { queue, key, expires_ms, .. } => {
+                self.add_queue_key(index, queue, HeldKey { place: index.0, key, expires_ms })?;
+            }
+            ExtendedRecord::KeyHorizon { wall_ms } => self.drop_expired_keys(wall_ms),
+            ExtendedRecord::Displaced { ref messages } => {
+                for message in messages {
+                    self.displaced.drain(..usize::from(self.displaced.len() == MAX_DISPLACED));
+                    self.displaced.push_back(*message);
+                }
+            }
+            _ => unreachable!("the core handles every kind that the record crate decodes"),
+        }
+        Ok(())
+    }
+
+    /// The deadlines that the previous record has set for the message at `index`.
+    pub(super) fn deadlines_of(&self, index: Index) -> Option<Deadlines> {
+        self.given_deadlines.filter(|(message, _)| *message == index).map(|(_, deadlines)| deadlines)
+    }
+
+    /// The latest messages that were logged as displaced, oldest first. Most have left their queues since.
+    pub(crate) fn displaced(&self) -> Vec<(QueueId, Index)> {
+        self.displaced.iter().copied().collect()
+    }
+
+    pub(super) fn displaced_piece(&self) -> Option<BasePiece> {
+        (!self.displaced.is_empty()).then(|| ExtendedRecord::Displaced { messages: self.displaced() }.into())
+    }
+
+    fn add_queue_key(&mut self, index: Index, queue: QueueId, held: HeldKey) -> Result<(), ApplyError> {
+        let keys = self.queues.get_mut(&queue).and_then(|queue| queue.keys.as_deref_mut());
+        let cache = keys.filter(|keys| keys.outlive_messages()).ok_or(ApplyError::UnknownQueue { index, queue })?;
+        let before: usize = cache.len();
+        cache.add(held, self.wall_ms);
+        self.remembered = self.remembered + cache.len() - before;
+        self.grown_bytes += KEY_BYTES;
+        Ok(())
+    }
+
+    fn drop_expired_keys(&mut self, horizon_ms: u64) {
+        // Backups lack the keys of unreplicated queues, so those must not use up the budget of the others.
+        let [mut replicated, mut unreplicated] = [KEYS_PER_HORIZON; 2];
+        for id in Vec::from_iter(self.queues.with_expired_keys(horizon_ms)) {
+            let budget: &mut usize = if self.is_unreplicated(id) { &mut unreplicated } else { &mut replicated };
+            if *budget > 0
+                && let Some(keys) = self.queues.get_mut(&id).and_then(|queue| queue.keys.as_deref_mut())
+            {
+                let dropped: usize = keys.drop_expired(*budget, horizon_ms);
+                *budget -= dropped;
+                self.remembered -= dropped;
+                self.work.add(dropped);
+            }
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The kinds of record that cluster version 6 and later versions add, and their encoding.
+
+use crate::wire::{Reader, Writer};
+use crate::{Index, MessageKey, QueueId, RecordError};
+
+/// The successor of [`Record`](crate::Record) and [`BasePiece`](crate::BasePiece), which cannot gain variants. Every new
+/// kind is a variant here, with its own tag. It converts into either type, and their `extended` methods return it.
+///
+/// Times are milliseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExtendedRecord {
+    /// When the message in the next record and its cached deduplication key expire, whatever TTL applies. 0 means never.
+    Deadlines { message_ms: u64, key_ms: u64 },
+    /// Adds a key without a message to a queue's deduplication cache, at this record's index. Backups receive it only if
+    /// the queue's messages are replicated.
+    QueueKey { queue: QueueId, key: MessageKey, expires_ms: u64, is_replicated: bool },
+    /// Drops a bounded number of the queues' deduplication keys that have expired by this time.
+    KeyHorizon { wall_ms: u64 },
+    /// A length limit has displaced these messages, and their dead letters are still to be written. Also a snapshot piece.
+    Displaced { messages: Vec<(QueueId, Index)> },
+}
+
+impl ExtendedRecord {
+    const DEADLINES: u8 = 130;
+    const QUEUE_KEY: u8 = 131;
+    pub(crate) const QUEUE_KEY_HERE: u8 = 132;
+    const KEY_HORIZON: u8 = 133;
+    pub(crate) const DISPLACED: u8 = 134;
+
+    /// Whether backups receive a placeholder instead.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self, Self::QueueKey { is_replicated: false, .. })
+    }
+
+    pub(crate) fn write(&self, w: &mut Writer<'_>) {
+        match self {
+            Self::Deadlines { message_ms, key_ms } => w.u8(Self::DEADLINES).varint(*message_ms).varint(*key_ms),
+            Self::QueueKey { queue, key, expires_ms, is_replicated } => {
+                w.u8(if *is_replicated { Self::QUEUE_KEY } else { Self::QUEUE_KEY_HERE });
+                w.u64(queue.0.0).u128(u128::from_be_bytes(key.0)).varint(*expires_ms)
+            }
+            Self::KeyHorizon { wall_ms } => w.u8(Self::KEY_HORIZON).u64(*wall_ms),
+            Self::Displaced { messages } => {
+                w.u8(Self::DISPLACED).list(messages, |w, (queue, index)| _ = w.u64(queue.0.0).u64(index.0))
+            }
+        };
+    }
+
+    pub(crate) fn read(tag: u8, r: &mut Reader) -> Result<Self, RecordError> {
+        Ok(match tag {
+            Self::DEADLINES => Self::Deadlines { message_ms: r.varint()?, key_ms: r.varint()? },
+            Self::QUEUE_KEY | Self::QUEUE_KEY_HERE => Self::QueueKey {
+                queue: r.queue()?,
+                key: MessageKey(r.u128()?.to_be_bytes()),
+                expires_ms: r.varint()?,
+                is_replicated: tag == Self::QUEUE_KEY,
+            },
+            Self::KEY_HORIZON => Self::KeyHorizon { wall_ms: r.u64()? },
+            Self::DISPLACED => {
+                let messages = (0..r.count(16)?).map(|_| Ok((r.queue()?, r.index()?)));
+                Self::Displaced { messages: messages.collect::<Result<_, RecordError>>()? }
+            }
+            tag => return Err(RecordError::UnknownTag { tag }),
+        })
+    }
+}
