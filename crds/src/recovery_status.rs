@@ -9,10 +9,10 @@ use crate::status::Timestamp;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupStatus {
-    /// Time at which the last successful backup finished.
+    /// When the last successful backup finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_success_time: Option<Timestamp>,
-    /// Time for which the last backup was scheduled.
+    /// Scheduled time of the last backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_schedule_time: Option<Timestamp>,
     /// Whether a backup is running.

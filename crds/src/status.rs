@@ -43,10 +43,10 @@ pub struct BrokerClusterStatus {
     /// version; brokers that do not support it can then no longer join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<i64>,
-    /// Names of the pods in the in-sync set. Each holds every confirmed message and can be elected primary.
+    /// Names of the in-sync pods. Each holds every confirmed message and can be elected primary.
     #[serde(default)]
     pub in_sync: Vec<String>,
-    /// Number of replicas in the in-sync set, including the primary.
+    /// Number of in-sync replicas, including the primary.
     #[serde(default)]
     pub in_sync_replicas: i32,
     /// Status of each replica.
@@ -98,10 +98,10 @@ pub struct GatewayStatus {
     /// Host and port of the Service `NAME-gateway`. The port is the TLS port if gateways accept only TLS.
     #[serde(default)]
     pub address: String,
-    /// Number of gateway pods, not counting those that are terminating.
+    /// Number of gateway pods, excluding terminating ones.
     #[serde(default)]
     pub replicas: i32,
-    /// Number of gateway pods that are ready to accept clients.
+    /// Number of gateway pods ready to accept clients.
     #[serde(default)]
     pub ready_replicas: i32,
     /// Container image in the gateways' Deployment.
@@ -114,12 +114,12 @@ pub struct GatewayStatus {
 pub struct ReplicaStatus {
     /// Name of the replica's pod.
     pub name: String,
-    /// Role of the replica: `Primary`, `Backup`, `CatchingUp`, `Recovering` (reading its log), `Idle` (following no
-    /// primary), `Ended` (shutting down or failed), `Unreachable` (from the operator) or `Absent` (no pod).
+    /// Role of the replica, such as `Recovering` (reading its log), `Idle` (following no primary), `Ended` (shutting
+    /// down or failed), `Unreachable` (from the operator) or `Absent` (no pod).
     pub role: ReplicaRole,
     /// Whether the replica is in the in-sync set.
     pub in_sync: bool,
-    /// Node that the replica's pod is scheduled on. Reported only if the cluster is a set of a group.
+    /// Node of the replica's pod. Reported only in a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// Position of the last record in the replica's log, as `epoch:index`.
@@ -128,7 +128,7 @@ pub struct ReplicaStatus {
     /// Number of records in the primary's log that the replica has not made durable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<i64>,
-    /// Progress of the replica's catch-up, while one is running.
+    /// Progress of the replica's catch-up, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUpProgress>,
     /// Explanation of any problem with the replica.
@@ -166,14 +166,14 @@ impl fmt::Display for ReplicaRole {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CatchUpProgress {
-    /// Number of queues copied so far.
+    /// Queues copied so far.
     pub queues_done: i64,
-    /// Total number of queues to copy.
+    /// Total queues to copy.
     pub queues: i64,
-    /// Number of messages copied so far.
+    /// Messages copied so far.
     #[serde(default)]
     pub messages_done: i64,
-    /// Total number of messages to copy.
+    /// Total messages to copy.
     #[serde(default)]
     pub messages: i64,
     /// Bytes copied so far.
@@ -201,7 +201,7 @@ pub struct Condition {
     /// Human-readable explanation of the status.
     #[serde(default)]
     pub message: String,
-    /// Time at which the status last changed.
+    /// When the status last changed.
     pub last_transition_time: Timestamp,
     /// The `metadata.generation` that this condition describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -222,7 +222,7 @@ pub enum ConditionStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FailoverRecord {
-    /// Pod name of the previous primary, if there was one.
+    /// Pod name of the previous primary, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
     /// Pod name of the new primary.
@@ -231,30 +231,29 @@ pub struct FailoverRecord {
     pub epoch: i64,
     /// Machine-readable reason for the change, such as `PrimaryGone`.
     pub reason: String,
-    /// Time at which the operator noticed that the previous primary was lost. Omitted if the operator did not notice
-    /// it.
+    /// When the operator noticed the loss of the previous primary, if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub noticed_at: Option<Timestamp>,
-    /// Time at which the operator saw the new primary in the Lease. Omitted if no operator was running.
+    /// When the operator saw the new primary in the Lease. Omitted if no operator was running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elected_at: Option<Timestamp>,
-    /// Time at which the new primary reported that it serves clients.
+    /// When the new primary reported that it serves clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving_at: Option<Timestamp>,
     /// Milliseconds from the last contact with the previous primary to the operator's decision to replace it. Omitted
-    /// if the operator did not run the election.
+    /// unless the operator ran the election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detect_ms: Option<i64>,
-    /// Milliseconds from the operator's decision until the Lease named the new primary. Omitted if the operator did not
-    /// run the election.
+    /// Milliseconds from the operator's decision until the Lease named the new primary. Omitted unless the operator ran
+    /// the election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elect_ms: Option<i64>,
-    /// Milliseconds from the Lease update until the new primary served clients. Omitted if the operator did not observe
+    /// Milliseconds from the Lease update until the new primary served clients. Omitted unless the operator observed
     /// both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promote_ms: Option<i64>,
-    /// Milliseconds from the Lease update until the Service routed to the new primary. Omitted if the operator did not
-    /// observe both.
+    /// Milliseconds from the Lease update until the Service routed to the new primary. Omitted unless the operator
+    /// observed both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route_ms: Option<i64>,
 }
@@ -267,7 +266,7 @@ pub struct DefinitionsStatus {
     pub hash: String,
     /// Time of the import.
     pub at: Timestamp,
-    /// Number of entries that were created or updated.
+    /// Number of entries created or updated.
     pub changed: i64,
     /// Number of entries that already existed as defined.
     pub unchanged: i64,
@@ -280,7 +279,7 @@ pub struct DefinitionsStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LastSwitchover {
-    /// Name of the pod that was requested as primary.
+    /// Name of the pod requested as primary.
     pub to: String,
     /// Result of the request: `Done` if the pod is now the primary, `Refused` if the primary did not change.
     pub outcome: SwitchoverOutcome,
@@ -290,7 +289,7 @@ pub struct LastSwitchover {
     /// switchover took place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap_ms: Option<i64>,
-    /// Time at which the operator answered the request.
+    /// When the operator answered the request.
     pub at: Timestamp,
 }
 

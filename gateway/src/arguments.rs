@@ -26,9 +26,9 @@ pub struct Arguments {
     /// Default: none.
     #[arg(long = "set", env = "UNDERSTUDY_GATEWAY_SETS", value_name = "NAME=HOST:PORT", value_delimiter = ',')]
     pub(crate) sets: Vec<String>,
-    /// Comma-separated AMQP addresses of any set that --set does not name, as HOST:PORT with {set} in place of the set's
-    /// name. A host may resolve to several brokers. Without this flag and --set, clients reach only the first set.
-    /// Default: none.
+    /// Comma-separated AMQP addresses of any set that --set does not name, as HOST:PORT with {set} for the set's name.
+    /// A host may resolve to several brokers. Without this flag and --set, clients reach only the first set. Default:
+    /// none.
     #[arg(
         long = "set-address",
         env = "UNDERSTUDY_GATEWAY_SET_ADDRESS",
@@ -36,19 +36,19 @@ pub struct Arguments {
         value_delimiter = ','
     )]
     pub(crate) set_addresses: Vec<String>,
-    /// Address to listen on for unencrypted AMQP.
+    /// Listen address for unencrypted AMQP.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_LISTEN", value_name = "ADDRESS", default_value = "127.0.0.1:5672")]
     pub(crate) listen: SocketAddr,
     /// Do not listen for unencrypted AMQP. Requires --tls-listen.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_NO_PLAIN", value_parser = BoolishValueParser::new())]
     pub(crate) no_plain: bool,
-    /// Address to listen on for AMQP over TLS. Requires --tls-cert and --tls-key. Default: no TLS listener.
+    /// Listen address for AMQP over TLS. Requires --tls-cert and --tls-key. Default: no TLS listener.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_TLS_LISTEN", value_name = "ADDRESS", requires_all = ["tls_cert", "tls_key"])]
     pub(crate) tls_listen: Option<SocketAddr>,
     /// PEM file with the server certificate followed by its chain. Reloaded when it changes.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_TLS_CERT", value_name = "FILE", requires = "tls_listen")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// PEM file with the private key of the server certificate. Reloaded when it changes.
+    /// PEM file with the server certificate's private key. Reloaded when it changes.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_TLS_KEY", value_name = "FILE", requires = "tls_listen")]
     pub(crate) tls_key: Option<PathBuf>,
     /// Minimum TLS version accepted from clients.
@@ -58,19 +58,19 @@ pub struct Arguments {
     /// Make listeners with the address 0.0.0.0 also accept IPv6 connections, if the host has IPv6.
     #[arg(long, env = "UNDERSTUDY_DUAL_STACK", value_parser = BoolishValueParser::new())]
     pub(crate) dual_stack: bool,
-    /// Comma-separated networks of load balancers. AMQP connections from them must begin with a PROXY protocol header
-    /// of version 1 or 2, which gives the client's address. Default: no headers are accepted.
+    /// Comma-separated networks of load balancers. AMQP connections from them must begin with a PROXY protocol v1 or v2
+    /// header, which gives the client's address. Default: none.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_PROXY_PROTOCOL_FROM", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) proxy_protocol_from: Vec<Network>,
-    /// PEM file with the CA certificates that verify the brokers. Reloaded when it changes. With it, --brokers must name
-    /// TLS ports. Default: connections to the brokers are not encrypted.
+    /// PEM file with the CA certificates that verify the brokers. Reloaded when it changes. With it, --brokers must
+    /// name TLS ports. Default: unencrypted broker connections.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKER_CA", value_name = "FILE")]
     pub(crate) broker_ca: Option<PathBuf>,
-    /// Name that every broker's certificate must contain; in a group, {set} stands for the name of the broker's set.
-    /// Requires --broker-ca. Default: the first host in --brokers, or in the addresses of the broker's set.
+    /// Name that every broker's certificate must contain; in a group, {set} stands for its set's name. Requires
+    /// --broker-ca. Default: the first host in --brokers, or in the addresses of the broker's set.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKER_SERVER_NAME", value_name = "NAME", requires = "broker_ca")]
     pub(crate) broker_server_name: Option<String>,
-    /// Address to listen on for HTTP health checks (/healthz, /readyz) and /metrics. Default: no HTTP listener.
+    /// Listen address for HTTP health checks (/healthz, /readyz) and /metrics. Default: no HTTP listener.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_HTTP_LISTEN", value_name = "ADDRESS")]
     pub(crate) http_listen: Option<SocketAddr>,
     /// Milliseconds for which a serving primary keeps a session that has lost its link to the gateway, from 1000 to
@@ -80,8 +80,8 @@ pub struct Arguments {
     /// Milliseconds for which clients wait for a primary before they are closed with reply code 320.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_RESUME_TIMEOUT_MS", value_name = "MS", default_value_t = RESUME_TIMEOUT_MS)]
     pub(crate) resume_timeout_ms: u64,
-    /// Milliseconds from SIGTERM to the exit at most. Remaining clients are closed with reply code 320 at random
-    /// moments within this time.
+    /// Maximum milliseconds from SIGTERM to exit. Remaining clients are closed with reply code 320 at random moments
+    /// within this time.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_DRAIN_TIMEOUT_MS", value_name = "MS", default_value_t = DRAIN_TIMEOUT_MS)]
     pub(crate) drain_timeout_ms: u64,
     /// Milliseconds after SIGTERM for which new connections are accepted and none is closed, so that a load balancer can

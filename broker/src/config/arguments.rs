@@ -22,34 +22,34 @@ pub struct Arguments {
     /// Name of this replica. In Kubernetes, this is the pod name.
     #[arg(long, env = "UNDERSTUDY_NAME")]
     pub(super) name: String,
-    /// Name of the cluster. It must be the same on every replica.
+    /// Name of the cluster, the same on every replica.
     #[arg(long, env = "UNDERSTUDY_CLUSTER")]
     pub(super) cluster: String,
-    /// Directory for the log and checkpoints. It is created if it does not exist.
+    /// Directory for the log and checkpoints. It is created if missing.
     #[arg(long, default_value = "/var/lib/understudy")]
     pub(super) data_dir: PathBuf,
     /// Wait until no other process uses --data-dir, instead of exiting. A second broker with the same flags is then a cold
     /// standby. It opens no port while it waits.
     #[arg(long)]
     pub(super) wait_for_store: bool,
-    /// Address to listen on for gRPC from other replicas, the operator and the command line, with mutual TLS.
+    /// Listen address for gRPC from other replicas, the operator and the command line, with mutual TLS.
     #[arg(long, default_value = "0.0.0.0:7672")]
     pub(super) grpc_listen: SocketAddr,
-    /// Address to listen on for HTTP health checks (/livez, /readyz, /startupz) and /metrics.
+    /// Listen address for HTTP health checks (/livez, /readyz, /startupz) and /metrics.
     #[arg(long, default_value = "0.0.0.0:15692")]
     pub(super) http_listen: SocketAddr,
     /// Make listeners with the address 0.0.0.0 also accept IPv6 connections, if the host has IPv6.
     #[arg(long, env = "UNDERSTUDY_DUAL_STACK", value_parser = clap::builder::BoolishValueParser::new())]
     pub(super) dual_stack: bool,
-    /// gRPC addresses of all replicas, including this one, as comma-separated NAME=HOST:PORT entries. Either this flag
-    /// or --peer-pattern is required.
+    /// gRPC addresses of all replicas, including this one, as comma-separated NAME=HOST:PORT entries. Required without
+    /// --peer-pattern.
     #[arg(long, conflicts_with = "peer_pattern")]
     pub(super) peers: Option<String>,
     /// Template for a replica's gRPC address, such as {name}.orders-nodes.shop.svc:7672. Replicas must be named
     /// CLUSTER-0, CLUSTER-1 and so on.
     #[arg(long)]
     pub(super) peer_pattern: Option<String>,
-    /// Number of replicas in the cluster, including the primary.
+    /// Number of replicas, including the primary.
     #[arg(long, default_value_t = 3)]
     pub(super) replicas: usize,
     /// Minimum number of in-sync replicas, including the primary, needed to confirm a message.
@@ -62,8 +62,8 @@ pub struct Arguments {
     /// message can be lost if a replica crashes before writing it and then becomes the primary.
     #[arg(long)]
     pub(super) confirm_transient_from_memory: bool,
-    /// File of settings that are reloaded without a restart. Its lines replicas=N, min-in-sync=N and
-    /// consumer-timeout-ms=N override the flags of the same names.
+    /// File of settings reloaded without a restart. Its lines replicas=N, min-in-sync=N and consumer-timeout-ms=N
+    /// override the flags of the same names.
     #[arg(long, value_name = "FILE")]
     pub(super) settings_file: Option<PathBuf>,
     /// Location of the Lease that records the primary and the in-sync set: kubernetes:NAMESPACE/NAME or
@@ -73,8 +73,8 @@ pub struct Arguments {
     /// Milliseconds without a Lease renewal after which the backups elect a new primary without the operator.
     #[arg(long, default_value_t = 10_000)]
     pub(super) lease_duration_ms: u64,
-    /// Milliseconds without a response after which a primary or backup is considered lost. This is also the longest
-    /// that confirms wait for an unresponsive backup.
+    /// Milliseconds without a response after which a primary or backup is considered lost. Confirms wait at most this
+    /// long for an unresponsive backup.
     #[arg(long, default_value_t = 2000)]
     pub(super) backup_timeout_ms: u64,
     /// Milliseconds without progress in writing its log after which the primary is replaced. This is also the
@@ -92,17 +92,17 @@ pub struct Arguments {
     /// Requires AMQP listeners on loopback addresses. Ignored with --users-file.
     #[arg(long)]
     pub(super) open_guest: bool,
-    /// How this broker handles client connections while it is a backup.
+    /// How this broker handles client connections as a backup.
     #[arg(long, value_enum, default_value_t = BackupConnections::Relay)]
     pub(super) backup_connections: BackupConnections,
     /// Replication mode of queues, exchanges and messages without x-understudy-replicate.
     #[arg(long, value_enum, default_value_t = ReplicateDefault::All)]
     pub(super) replicate: ReplicateDefault,
-    /// Maximum size of a message body in bytes.
+    /// Maximum message body size in bytes.
     #[arg(long, default_value_t = 128 << 20)]
     pub(super) max_message_size: u64,
     /// Bytes of message bodies to keep in memory. Other bodies stay on disk. Default: 40% of the memory limit, or half
-    /// of --memory-watermark if that is lower.
+    /// of --memory-watermark if lower.
     #[arg(long, value_name = "BYTES")]
     pub(super) memory_budget: Option<u64>,
     /// Memory limit in bytes, from which the budget and the watermark are calculated. Default: the container's limit,
@@ -116,8 +116,8 @@ pub struct Arguments {
     /// lower.
     #[arg(long, value_name = "PERCENT", default_value_t = 80)]
     pub(super) memory_watermark: u8,
-    /// Block publishers while the data volume has fewer free bytes than this. Unblock them at 20% above this value. 0
-    /// disables the disk alarm. Default: 10% of the volume, at least 64 MiB and at most 2 GiB.
+    /// Block publishers while the data volume has fewer free bytes than this. Unblock them 20% higher. 0 disables the
+    /// disk alarm. Default: 10% of the volume, at least 64 MiB and at most 2 GiB.
     #[arg(long, value_name = "BYTES")]
     pub(super) disk_free_watermark: Option<u64>,
     /// Size of one log segment file in bytes. Disk space is reclaimed in whole segments.
@@ -162,11 +162,10 @@ pub struct Arguments {
     /// messages do not count. Must be at least 1 MiB times --max-catch-ups, or 0 for no limit.
     #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = 0)]
     pub(super) catch_up_bandwidth: u64,
-    /// Maximum number of backups that resync from a snapshot at the same time, from 1 to 8. Others wait.
+    /// Maximum number of backups that resync from a snapshot concurrently, from 1 to 8. Others wait.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(super) max_catch_ups: usize,
-    /// Where this broker gets the messages of a snapshot: when it resyncs, when it is a standby, and when it produces a backup
-    /// file.
+    /// Where this broker gets a snapshot's messages when it resyncs, is a standby or produces a backup file.
     #[arg(long, value_enum, value_name = "SOURCE", default_value_t = SnapshotSource::Primary)]
     pub(super) snapshot_source: SnapshotSource,
     /// How a lost primary is replaced when no operator does it.

@@ -20,17 +20,17 @@ const MAX_LOGIN_DELAY: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Clients")]
 pub(super) struct ClientArguments {
-    /// Address to listen on for unencrypted AMQP, or `none` to serve only TLS.
+    /// Listen address for unencrypted AMQP, or `none` to serve only TLS.
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:5672")]
     amqp_listen: Listen,
-    /// Address to listen on for AMQP over TLS, such as 0.0.0.0:5671. Requires --amqps-cert and --amqps-key. Default: no
-    /// TLS listener.
+    /// Listen address for AMQP over TLS, such as 0.0.0.0:5671. Requires --amqps-cert and --amqps-key. Default: no TLS
+    /// listener.
     #[arg(long, value_name = "ADDRESS", requires_all = ["amqps_cert", "amqps_key"])]
     amqps_listen: Option<SocketAddr>,
     /// PEM file with the server certificate followed by its chain. Reloaded when it changes.
     #[arg(long, value_name = "FILE", requires = "amqps_listen")]
     amqps_cert: Option<PathBuf>,
-    /// PEM file with the private key of the server certificate. Reloaded when it changes.
+    /// PEM file with the server certificate's private key. Reloaded when it changes.
     #[arg(long, value_name = "FILE", requires = "amqps_listen")]
     amqps_key: Option<PathBuf>,
     /// PEM file with the CA certificates that verify client certificates. Reloaded when it changes. Default: clients
@@ -44,11 +44,11 @@ pub(super) struct ClientArguments {
     /// Minimum TLS version accepted from clients.
     #[arg(long, value_enum, default_value_t = TlsVersion::Tls12)]
     amqps_min_version: TlsVersion,
-    /// Field of the client certificate that SASL EXTERNAL uses as the user name.
+    /// Client certificate field that SASL EXTERNAL uses as the user name.
     #[arg(long, value_enum, default_value_t = LoginFrom::CommonName)]
     amqps_login_from: LoginFrom,
-    /// Comma-separated networks of load balancers. AMQP connections from them must begin with a PROXY protocol header
-    /// of version 1 or 2, which gives the client's address. Default: no headers are accepted.
+    /// Comma-separated networks of load balancers. AMQP connections from them must begin with a PROXY protocol v1 or v2
+    /// header, which gives the client's address. Default: none.
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     proxy_protocol_from: Vec<Network>,
     /// Comma-separated SASL mechanisms to offer to clients.
@@ -60,8 +60,8 @@ pub(super) struct ClientArguments {
     /// Milliseconds to wait before answering a failed login, at most 30000.
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     login_failure_delay_ms: u64,
-    /// Milliseconds allowed for a client to complete the AMQP handshake, up to connection.open. The TLS handshake has a
-    /// separate limit of 5 seconds.
+    /// Milliseconds allowed for a client's AMQP handshake, up to connection.open. The TLS handshake has a separate
+    /// limit of 5 seconds.
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     handshake_timeout_ms: u64,
     /// Milliseconds after which a client that reads none of its pending data is disconnected. Its unacknowledged

@@ -14,7 +14,7 @@ pub(crate) struct GroupArguments {
     #[arg(long, env = "UNDERSTUDY_GROUP_SET", value_name = "NAME", value_parser = set_name)]
     #[arg(requires_all = ["group_listen", "group_tls_dir"])]
     group_set: Option<String>,
-    /// Address to listen on for the other sets of the group, such as 0.0.0.0:7674. A group certificate gives full access.
+    /// Listen address for the other sets of the group, such as 0.0.0.0:7674. A group certificate gives full access.
     #[arg(long, env = "UNDERSTUDY_GROUP_LISTEN", value_name = "ADDRESS", requires = "group_set")]
     group_listen: Option<SocketAddr>,
     /// Directory with ca.crt, tls.crt and tls.key for --group-listen and for calls to the other sets. All sets need the same CA,

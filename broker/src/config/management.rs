@@ -9,8 +9,7 @@ use super::{ConfigError, Users};
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Management")]
 pub(crate) struct Management {
-    /// Address to listen on for the management API and the console over HTTP, such as 0.0.0.0:15672. Default: no
-    /// listener.
+    /// Listen address for the management API and console over HTTP, such as 0.0.0.0:15672. Default: no listener.
     #[arg(
         id = "management_listen",
         long = "management-listen",
@@ -18,8 +17,8 @@ pub(crate) struct Management {
         value_name = "ADDRESS"
     )]
     pub(crate) listen: Option<SocketAddr>,
-    /// Address to listen on for the management API and the console over HTTPS, such as 0.0.0.0:15671. It uses the
-    /// certificate and the TLS settings of --amqps-listen. Default: no listener.
+    /// Listen address for the management API and console over HTTPS, such as 0.0.0.0:15671. It uses the certificate and
+    /// TLS settings of --amqps-listen. Default: no listener.
     #[arg(
         id = "management_tls_listen",
         long = "management-tls-listen",
@@ -27,7 +26,7 @@ pub(crate) struct Management {
         value_name = "ADDRESS"
     )]
     pub(crate) tls_listen: Option<SocketAddr>,
-    /// Number of queues that have metrics of their own, the deepest first. 0 disables per-queue metrics.
+    /// Number of queues with their own metrics, the deepest first. 0 disables per-queue metrics.
     #[arg(long, env = "UNDERSTUDY_QUEUE_METRICS", value_name = "N", default_value_t = 1000)]
     pub(crate) queue_metrics: usize,
     /// Redact the passwords of a shovel or an upstream also for an administrator who reads that one parameter.

@@ -39,19 +39,32 @@ fn tables(text: &mut String, mut command: Command, title: &str) {
             write!(text, "\n{about}\n").unwrap();
         }
         text.push_str(TABLE_HEAD);
-        text.extend(group.iter().copied().map(row));
+        for flag in group {
+            let line = row(flag, text);
+            text.push_str(&line);
+        }
     }
 }
 
-fn row(flag: &Arg) -> String {
+/// Formats one flag. If a row of `page` already has its description or its values, it refers to that row.
+fn row(flag: &Arg, page: &str) -> String {
     let help = flag.get_help().unwrap_or_else(|| panic!("{flag} has no help")).to_string();
     // A default that is computed at startup is the last sentence of the help.
     let (help, computed_default) = help.rsplit_once(". Default: ").unwrap_or((&help, ""));
-    let mut description = format!("{help}.");
+    let mut values = String::new();
     for value in flag.get_possible_values() {
         let help = value.get_help().unwrap_or_else(|| panic!("{flag}: {} has no help", value.get_name()));
-        write!(description, "<br>`{}`: {help}.", value.get_name()).unwrap();
+        write!(values, "<br>`{}`: {help}.", value.get_name()).unwrap();
     }
+    let earlier = |end: String| {
+        let line = page.lines().find(|line| line.ends_with(end.as_str()))?;
+        line.split(['`', ' ']).find(|word| word.starts_with("--"))
+    };
+    let description = match (earlier(format!("| {help}.{values} |")), earlier(format!("{values} |"))) {
+        (Some(other), _) => format!("As the broker's `{other}`."),
+        (None, Some(other)) if !values.is_empty() => format!("{help}. See the broker's `{other}` for values."),
+        _ => format!("{help}.{values}"),
+    };
     let default = match flag.get_default_values() {
         _ if flag.is_required_set() => "required".to_owned(),
         [value] if flag.get_action().takes_values() => format!("`{}`", value.display()),

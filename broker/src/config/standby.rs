@@ -10,7 +10,7 @@ use understudy_journal::StandbyFilter;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Remote standby")]
 pub(crate) struct Standby {
-    /// Address to listen on for remote standbys, such as 0.0.0.0:7673. The port is read-only, but exposes all messages and
+    /// Listen address for remote standbys, such as 0.0.0.0:7673. The port is read-only, but exposes all messages and
     /// password hashes to its clients. Default: no listener.
     #[arg(id = "standby_listen", long = "standby-listen", value_name = "ADDRESS", requires = "standby_tls_dir")]
     pub(crate) listen: Option<SocketAddr>,
@@ -25,8 +25,8 @@ pub(crate) struct Standby {
     /// Directory with ca.crt, tls.crt and tls.key for connecting to --replica-of.
     #[arg(long, value_name = "DIR", requires = "replica_of")]
     pub(crate) source_tls_dir: Option<PathBuf>,
-    /// Copy only the messages of queues whose name matches this regular expression. Other queues exist on the standby, but
-    /// are empty. It cannot be changed once the standby has data. Default: all queues.
+    /// Copy only the messages of queues whose name matches this regular expression. Other queues are empty on the
+    /// standby. It cannot be changed once the standby has data. Default: all queues.
     #[arg(long, value_name = "PATTERN", value_parser = pattern, requires = "replica_of")]
     replica_queues: Option<String>,
     /// Copy only the messages of virtual hosts whose name matches this regular expression. With --replica-queues, both must

@@ -12,7 +12,7 @@ use super::{ConfigError, millis};
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Tokens")]
 pub(super) struct TokenArguments {
-    /// Accept this Kubernetes cluster's ServiceAccount tokens that have this audience. The user name is
+    /// Accept this Kubernetes cluster's ServiceAccount tokens with this audience. The user name is
     /// system:serviceaccount:NAMESPACE:NAME. Default: ServiceAccount tokens are refused.
     #[arg(long, value_name = "AUDIENCE", value_parser = NonEmpty::new())]
     token_kubernetes_audience: Option<String>,
@@ -20,10 +20,10 @@ pub(super) struct TokenArguments {
     /// --token-audience. Default: OIDC tokens are refused.
     #[arg(long, value_name = "URL", requires = "token_audience")]
     token_issuer: Option<String>,
-    /// Audience that OIDC tokens must have in the claim that --token-audience-claim names.
+    /// Audience required in an OIDC token's --token-audience-claim claim.
     #[arg(long, value_name = "AUDIENCE", requires = "token_issuer", value_parser = NonEmpty::new())]
     token_audience: Option<String>,
-    /// Claim of an OIDC token that contains the audience, or a list with it. Amazon Cognito's access tokens have client_id.
+    /// OIDC token claim that contains the audience, or a list with it. Amazon Cognito's access tokens have client_id.
     #[arg(long, value_name = "CLAIM", default_value = "aud", requires = "token_issuer", value_parser = NonEmpty::new())]
     token_audience_claim: String,
     /// The https URL of the OIDC issuer's JSON Web Key Set. Default: jwks_uri in the issuer's discovery document.
@@ -32,17 +32,17 @@ pub(super) struct TokenArguments {
     /// File with the OIDC issuer's JSON Web Key Set. The broker then does not contact the issuer.
     #[arg(long, value_name = "FILE", requires = "token_issuer", conflicts_with_all = ["token_jwks_url", "token_ca_file"])]
     token_jwks_file: Option<PathBuf>,
-    /// PEM file with the only CA certificates to trust when fetching the OIDC issuer's keys. Default: Mozilla's root
-    /// certificates, which are built in.
+    /// PEM file with the only CA certificates to trust when fetching the OIDC issuer's keys. Default: the built-in
+    /// Mozilla root certificates.
     #[arg(long, value_name = "FILE", requires = "token_issuer")]
     token_ca_file: Option<PathBuf>,
-    /// Claim of an OIDC token that contains the user name.
+    /// OIDC token claim that contains the user name.
     #[arg(long, value_name = "CLAIM", default_value = "sub", requires = "token_issuer", value_parser = NonEmpty::new())]
     token_username_claim: String,
     /// Prefix for the user names from OIDC tokens. It may be empty.
     #[arg(long, value_name = "PREFIX", default_value = "oidc:", requires = "token_issuer", allow_hyphen_values = true)]
     token_username_prefix: String,
-    /// Milliseconds between two fetches of an issuer's keys. A token with an unknown key causes an earlier fetch.
+    /// Milliseconds between fetches of an issuer's keys. A token with an unknown key causes an earlier fetch.
     #[arg(long, value_name = "MS", default_value_t = 300_000)]
     token_key_refresh_ms: u64,
 }

@@ -30,7 +30,7 @@ const OF_CLUSTER: [Definition<Totals>; 19] = [
     ("queues", "Queues", |it| it.stats.queues as u64),
     ("consumers", "Consumers", |it| it.stats.consumers as u64),
     ("channel_messages_unconfirmed", "Publishes that wait for their confirm", |it| it.stats.unconfirmed as u64),
-    ("channel_messages_unacked", "Deliveries that are not acknowledged", |it| it.stats.messages_unacked as u64),
+    ("channel_messages_unacked", "Unacknowledged messages", |it| it.stats.messages_unacked as u64),
     ("connections_opened_total", "Connections opened", |it| it.activity.connections_opened),
     ("connections_closed_total", "Connections closed", |it| it.activity.connections_closed),
     ("channels_opened_total", "Channels opened", |it| it.activity.channels_opened),

@@ -55,8 +55,8 @@ pub struct Sidecars {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct DisruptionBudget {
-    /// Whether the operator creates the budget. Turn it off to provide your own, because Kubernetes evicts no pod that two
-    /// budgets select. Default: `true`.
+    /// Create the budget. Disable it to provide your own, because Kubernetes evicts no pod that two budgets select.
+    /// Default: `true`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub enabled: Option<bool>,
     /// Pods that may be evicted at once. `0` blocks node drains. For brokers, a value above 1 is limited to `replicas` minus
@@ -104,11 +104,11 @@ pub struct Tenant {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct NodePorts {
-    /// Node port for unencrypted AMQP, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.
+    /// Node port for unencrypted AMQP. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(range(min = 1, max = 65_535))]
     pub amqp_node_port: Option<i32>,
-    /// Node port for AMQP over TLS, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.
+    /// Node port for AMQP over TLS. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(range(min = 1, max = 65_535))]
     pub amqps_node_port: Option<i32>,
@@ -129,7 +129,7 @@ pub struct Gateway {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct StandbyAccess {
-    /// Node port of that Service, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.
+    /// Node port for standbys. Requires `serviceType` `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(range(min = 1, max = 65_535))]
     pub node_port: Option<i32>,

@@ -59,18 +59,20 @@ use crate::spec::{Backup, BrokerClusterSpec, Gateway, ObjectStoreAccess};
 ))]
 pub struct BrokerGroupSpec {
     /// Number of sets that the group creates from `template`, named `NAME-0`, `NAME-1` and so on. Lowering it drains
-    /// the last sets and then deletes them. Default: `0`.
+    /// and then deletes the last sets. `0` requires an entry in `join`. Default: `0`.
     #[serde(default)]
     #[schemars(range(min = 0, max = 64))]
     pub sets: i32,
     /// Spec of the BrokerClusters that the group creates; see `kubectl explain brokercluster.spec`. `users` and
-    /// `definitions` apply to the first set, and each set appends its name to `backup.destination`. `gateway`, `group`,
-    /// `primary.preferred`, `replicaOf` and `restore` are refused. A change reaches one set at a time.
+    /// `definitions` apply to the first set, and each set appends its name to `backup.destination`. The same validation
+    /// applies, and also refuses `gateway` and `restore` (use the group's), `group`, `primary.preferred` (set it on one
+    /// BrokerCluster) and `replicaOf` (add a promoted standby to `join`). A change reaches one set at a time.
     #[serde(default)]
     pub template: BrokerClusterSpec,
     /// Existing BrokerClusters in this namespace that join the group with their data. They keep their own spec and are
-    /// never deleted with the group. Removing a name drains that cluster and then releases it. If the list is given
-    /// when the group is created, its first entry becomes the first set.
+    /// never deleted with the group. Removing a name drains that cluster and then releases it. When the group is
+    /// created, the first entry becomes the first set. None may have the group's name, because their Secrets
+    /// `NAME-user` would collide.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 40)))]
     pub join: Vec<String>,
@@ -78,8 +80,8 @@ pub struct BrokerGroupSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 40)))]
     pub drain: Vec<String>,
-    /// Rules that place a virtual host when it is created. The first match applies. Without a match, the virtual host
-    /// goes to the least loaded set.
+    /// Rules that place a virtual host when it is created. The first match applies; without one, the least loaded set
+    /// is chosen.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub placement: Vec<PlacementRule>,
@@ -131,7 +133,7 @@ pub struct PlacementRule {
     /// Regular expression that matches any part of the virtual host's name.
     #[schemars(length(max = 255))]
     pub pattern: String,
-    /// Name of the set that gets the virtual host.
+    /// Name of the set that gets the virtual host. Specify either this or `spread: true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 40))]
     pub set: Option<String>,

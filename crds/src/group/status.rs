@@ -47,7 +47,7 @@ pub struct BrokerGroupStatus {
     /// State of the backups that `spec.backup` schedules.
     #[serde(default)]
     pub backup: Option<BackupStatus>,
-    /// Time at which the operator wrote this status.
+    /// When the operator wrote this status.
     #[serde(default)]
     pub updated_at: Option<Timestamp>,
 }
@@ -110,7 +110,7 @@ pub struct VhostStatus {
     pub spread: bool,
     /// Number of messages in its queues.
     pub messages: i64,
-    /// Progress of its move to another set, while one is running.
+    /// Progress of its move to another set, if any.
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
     pub moving: Option<MoveStatus>,
 }

@@ -50,12 +50,12 @@ pub struct ObjectStoreAccess {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub credentials_secret_name: Option<String>,
-    /// Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+    /// Existing ServiceAccount for the pod's workload identity. It needs no Kubernetes permissions. Default: the
     /// namespace's default ServiceAccount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
-    /// Secret with the key `ca.crt`, for an object store whose certificate is from a private CA.
+    /// Secret with the key `ca.crt`, for an object store with a private CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret_name: Option<String>,

@@ -30,24 +30,23 @@ pub struct Broker {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub scrub_interval: Option<String>,
-    /// Time that a client-named auto-delete queue waits for a consumer to return after a change of primary. If none
-    /// does, the queue and its messages are deleted. At most `1440m`; `0s` keeps the queue. Default: `60s`.
+    /// After a change of primary, delete a client-named auto-delete queue with its messages if no consumer returns
+    /// within this time. At most `1440m`; `0s` keeps the queue. Default: `60s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub auto_delete_grace: Option<String>,
-    /// Time that a server-named auto-delete queue waits for a consumer to return after a change of primary. If none
-    /// does, the queue and its messages are deleted. At most `1440m`; `0s` keeps the queue. Default: `5s`.
+    /// After a change of primary, delete a server-named auto-delete queue with its messages if no consumer returns
+    /// within this time. At most `1440m`; `0s` keeps the queue. Default: `5s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub server_named_grace: Option<String>,
-    /// Time allowed for a client to complete the AMQP handshake, up to `connection.open`. From `1s` to `2m`. Default:
-    /// `10s`.
+    /// Time limit for a client's AMQP handshake, up to `connection.open`. From `1s` to `2m`. Default: `10s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub handshake_timeout: Option<String>,
     /// Confirm a transient message once it is in the memory of every in-sync replica, without waiting for a disk. Such
-    /// a message can be lost if a replica crashes before writing it and then becomes the primary. Broker images that do
-    /// not support `--confirm-transient-from-memory` fail to start with it. Default: `false`.
+    /// a message can be lost if a replica crashes before writing it and then becomes the primary. Broker images without
+    /// `--confirm-transient-from-memory` fail to start with it. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirm_transient_from_memory: bool,
     /// Tell clients that the product is Understudy, with its own version, instead of RabbitMQ 3.13.7. Some clients,
@@ -58,8 +57,8 @@ pub struct Broker {
     /// you have chosen which to trust, and unset it after recovery. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_differences: bool,
-    /// Format of the brokers' logs: `Text`, or `Json` for one JSON object per line. `Json` requires a broker image that
-    /// supports `--log-format`; older brokers fail to start. Default: `Text`.
+    /// Format of the brokers' logs. `Json` writes one object per line. Broker images without `--log-format` fail to
+    /// start with it. Default: `Text`.
     #[serde(default, skip_serializing_if = "LogFormat::is_text")]
     pub log_format: LogFormat,
 }

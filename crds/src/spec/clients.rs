@@ -42,7 +42,7 @@ pub struct Clients {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub max_channels_per_connection: Option<i32>,
-    /// Maximum size of a message body in bytes, at most `512Mi`. Default: `128Mi`.
+    /// Maximum message body size in bytes, at most `512Mi`. Default: `128Mi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_message_size: Option<Amount>,
     /// Time that a delivery may stay unacknowledged before its channel is closed with reply code 406. At most `1440m`;
@@ -50,7 +50,7 @@ pub struct Clients {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub consumer_timeout: Option<String>,
-    /// Delay before the broker answers a failed login, at most `30s`. Default: `1s`.
+    /// Delay before answering a failed login, at most `30s`. Default: `1s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub login_failure_delay: Option<String>,
@@ -59,12 +59,13 @@ pub struct Clients {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 3))]
     pub sasl_mechanisms: Vec<SaslMechanism>,
-    /// SASL mechanisms that are offered only on TLS connections. Requires `tls`.
+    /// SASL mechanisms offered only on TLS connections. Requires `tls`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 3))]
     pub sasl_tls_only: Vec<SaslMechanism>,
     /// Lets clients log in with a JSON Web Token as the `PLAIN` password. The token's user must exist in the cluster
-    /// without a password. Requires a broker image that supports tokens. Default: no token logins.
+    /// without a password. Requires `serviceAccounts` or `oidc`, `PLAIN` in `saslMechanisms`, and a broker image that
+    /// supports tokens. Default: no token logins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens: Option<Tokens>,
     /// Reads the client's address from a PROXY protocol header on the brokers' AMQP ports. Requires a broker image that
@@ -126,8 +127,8 @@ pub enum Plaintext {
     )
 )]
 pub struct ClientTls {
-    /// Name of an existing Secret in the cluster's namespace with the server certificate (`tls.crt`) and key
-    /// (`tls.key`). Cannot be combined with `issuer`.
+    /// Existing Secret in the cluster's namespace with the server certificate (`tls.crt`) and key (`tls.key`). Cannot
+    /// be combined with `issuer`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
@@ -140,13 +141,13 @@ pub struct ClientTls {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub common_name: Option<String>,
-    /// DNS names to add to the server certificate besides those of the Services, such as a load balancer's. Has no
-    /// effect with `secretName`.
+    /// DNS names for the server certificate besides the Services', such as a load balancer's. Ignored with
+    /// `secretName`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub dns_names: Vec<String>,
     /// Issue the server certificate for `dnsNames` alone, for issuers that refuse internal names, such as ACME. All TLS
-    /// clients must then verify one of those names. Default: `false`.
+    /// clients must then verify one of those names. Requires a non-empty `dnsNames`. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_dns_names: bool,
     /// DNS domain of the Kubernetes cluster, used for the Services' full names in the server certificate. Default:
@@ -165,8 +166,8 @@ pub struct ClientTls {
     /// `clientAuthority`. Default: `Optional`.
     #[serde(default)]
     pub client_certificates: ClientCertificates,
-    /// Field of the client certificate that SASL `EXTERNAL` uses as the user name. The `San` values use the first
-    /// subject alternative name of that type. Default: `CommonName`.
+    /// Client certificate field that SASL `EXTERNAL` uses as the user name. The `San` values use the first subject
+    /// alternative name of that type. Default: `CommonName`.
     #[serde(default)]
     pub login_from: LoginFrom,
     /// Minimum TLS version accepted from clients. Default: `1.2`.
@@ -181,7 +182,7 @@ pub struct IssuerRef {
     /// Name of the issuer.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Kind of the issuer: `Issuer`, `ClusterIssuer`, or the kind of an external issuer. Default: `Issuer`.
+    /// Kind of the issuer: `Issuer`, `ClusterIssuer` or an external kind. Default: `Issuer`.
     #[serde(default = "default_issuer_kind")]
     #[schemars(length(min = 1, max = 63))]
     pub kind: String,
@@ -205,7 +206,7 @@ pub struct SecretKeyRef {
     /// Name of the Secret, in the cluster's namespace.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
-    /// Key in the Secret that holds the CA certificates. Default: `ca.crt`.
+    /// Secret key that holds the CA certificates. Default: `ca.crt`.
     #[serde(default = "default_authority_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key: String,

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Users {
-    /// Name of an existing Secret in the cluster's namespace with the keys `username` and `password`. Changes apply to
-    /// new connections within two minutes. Default: the operator generates the credentials.
+    /// Existing Secret in the cluster's namespace with the keys `username` and `password`. Changes apply to new
+    /// connections within two minutes. Default: generated credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
@@ -20,7 +20,7 @@ pub struct ConfigMapKeyRef {
     /// Name of the ConfigMap, in the cluster's namespace.
     #[schemars(length(min = 1, max = 253))]
     pub config_map_name: String,
-    /// Key in the ConfigMap that holds the definitions. Default: `definitions.json`.
+    /// ConfigMap key that holds the definitions. Default: `definitions.json`.
     #[serde(default = "default_definitions_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key: String,

@@ -24,8 +24,8 @@ pub struct Failover {
         "failover.leaseDuration must be between 1s and 10m"
     ))]
     pub lease_duration: String,
-    /// Time without a response after which a primary or backup is considered lost. It is also the longest that confirms
-    /// wait for an unresponsive backup. From `200ms` to `5m`, and at most `leaseDuration`. Default: `2s`.
+    /// Time without a response after which a primary or backup is considered lost. Confirms wait at most this long for
+    /// an unresponsive backup. From `200ms` to `5m`, and at most `leaseDuration`. Default: `2s`.
     #[serde(default = "default_backup_timeout")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     #[x_kube(validation = Rule::new("duration(self) >= duration('200ms') && duration(self) <= duration('5m')").message(
@@ -48,7 +48,7 @@ pub struct Failover {
     pub promotion: Promotion,
     /// Replaces a backup whose node stays unavailable, if enough intact copies of the data exist. The operator deletes
     /// the backup's pod and PersistentVolumeClaim, and the new pod resyncs from the primary. `{}` uses the default
-    /// delay. Default: lost backups are not replaced.
+    /// delay. Default: off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_lost_backups: Option<ReplaceLostBackups>,
 }
@@ -56,8 +56,7 @@ pub struct Failover {
 /// Automatic replacement of lost backups.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplaceLostBackups {
-    /// Time for which a backup must be unavailable before it is replaced. From `30s` to `10080m` (one week). Default:
-    /// `10m`.
+    /// How long a backup must be unavailable before it is replaced. From `30s` to `10080m` (one week). Default: `10m`.
     #[serde(default = "default_replace_after")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     #[x_kube(validation = Rule::new("duration(self) >= duration('30s') && duration(self) <= duration('10080m')").message(
@@ -105,9 +104,9 @@ impl Default for Failover {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Primary {
-    /// Name of the pod that should be the primary, such as `orders-0`. It wins an election among equally up-to-date
-    /// replicas. If another pod is the primary, the operator switches over once this pod has been in sync for 30
-    /// seconds and the primary has not changed for one minute. Default: no preference.
+    /// Name of the preferred primary pod, such as `orders-0`. It wins an election among equally up-to-date replicas.
+    /// The operator switches over to it once it has been in sync for 30 seconds and the primary has not changed for one
+    /// minute. Default: no preference.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub preferred: Option<String>,
@@ -121,18 +120,18 @@ pub struct Replication {
     /// Must be at least `1Mi` times `maxCatchUps`. Default: unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up_bandwidth: Option<Amount>,
-    /// Maximum number of backups that resync from a snapshot at the same time. Others wait. Default: `1`.
+    /// Maximum number of backups that resync from a snapshot concurrently. Others wait. Default: `1`.
     #[serde(default = "default_max_catch_ups")]
     #[schemars(range(min = 1, max = 8))]
     pub max_catch_ups: i32,
     /// Replication mode of queues and exchanges declared without `x-understudy-replicate`. `all` replicates definitions
     /// and messages, `persistent` definitions and persistent messages, `configuration` only definitions, and `none`
     /// nothing. A failover or switchover loses whatever is not replicated, including confirmed messages. Broker images
-    /// that do not support `persistent` fail to start with it. Default: `all`.
+    /// without `persistent` fail to start with it. Default: `all`.
     #[serde(default)]
     pub default: Replicate,
-    /// The replica that sends a snapshot's messages: `Primary`, or `Backup` for an in-sync backup. Broker images that do
-    /// not support `--snapshot-source` fail to start with `Backup`. Default: `Primary`.
+    /// The replica that sends a snapshot's messages: the primary or an in-sync backup. Broker images without
+    /// `--snapshot-source` fail to start with `Backup`. Default: `Primary`.
     #[serde(default, skip_serializing_if = "SnapshotSource::is_primary")]
     pub snapshot_source: SnapshotSource,
 }

@@ -20,17 +20,15 @@ pub struct Gateway {
     #[schemars(range(min = 1, max = 100))]
     pub replicas: i32,
     /// Container image of the gateways: a broker image, which contains `understudy-gateway`. A change replaces the
-    /// gateway pods, whose clients must reconnect. Default: the brokers' image until a gateway is first ready, and the
-    /// gateways' current image afterwards.
+    /// gateway pods, whose clients must reconnect. Default: the brokers' image, pinned once a gateway is first ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// Pull policy for the gateway image. Default: the brokers' policy until a gateway is first ready, and the
-    /// gateways' current policy afterwards.
+    /// Pull policy for the gateway image. Default: the brokers' policy, pinned once a gateway is first ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<PullPolicy>,
-    /// Secrets in the cluster's namespace that hold credentials for pulling the gateway image. Default: the brokers'
-    /// Secrets until a gateway is first ready, and the gateways' current Secrets afterwards.
+    /// Secrets in the cluster's namespace for pulling the gateway image. Default: the brokers' Secrets, pinned once a
+    /// gateway is first ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 8))]
     pub image_pull_secrets: Option<Vec<LocalRef>>,
@@ -38,13 +36,13 @@ pub struct Gateway {
     /// messages exceed a quarter of the memory limit.
     #[serde(default)]
     pub resources: GatewayResources,
-    /// Time for which the primary keeps a client's session after losing its gateway. If a gateway dies, its clients'
+    /// How long the primary keeps a client's session after losing its gateway. If a gateway dies, its clients'
     /// unacknowledged messages and exclusive queues stay reserved for this long. From `1s` to `5m`. Default: `10s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub session_timeout: Option<String>,
-    /// Time for which a gateway keeps its clients waiting for a primary before it closes their connections with reply
-    /// code 320. From `1s` to `60m`. Default: `60s`.
+    /// How long a gateway keeps its clients waiting for a primary before disconnecting them with reply code 320. From
+    /// `1s` to `60m`. Default: `60s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub resume_timeout: Option<String>,
@@ -53,8 +51,8 @@ pub struct Gateway {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub drain_timeout: Option<String>,
-    /// Time for which a terminating gateway still accepts connections and closes none, so that a load balancer can remove
-    /// it first. At most half of `drainTimeout`. Default: `2s`, or a quarter of `drainTimeout` if that is less.
+    /// How long a terminating gateway still accepts connections and closes none, so that a load balancer can remove it
+    /// first. At most half of `drainTimeout`. Default: `2s`, or a quarter of `drainTimeout` if less.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub accept_delay: Option<String>,
@@ -63,7 +61,7 @@ pub struct Gateway {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_048_576))]
     pub max_connections: Option<i32>,
-    /// Format of the gateways' logs: `Text`, or `Json` for one JSON object per line. Default: `Text`.
+    /// Format of the gateways' logs. `Json` writes one object per line. Default: `Text`.
     #[serde(default)]
     pub log_format: LogFormat,
     /// Secret key with the PEM-encoded CA certificates that verify the brokers' server certificate. Used only with
@@ -83,8 +81,8 @@ pub struct Gateway {
     /// Settings of the Service `NAME-gateway`.
     #[serde(default)]
     pub service: Service,
-    /// Overrides merged into the gateways' pod template, by the same rules as `spec.podTemplate`. Use it for node
-    /// selectors, tolerations and affinity: gateways do not inherit `spec.scheduling`.
+    /// Overrides merged into the gateways' pod template, as in `spec.podTemplate`. Use it for node selectors,
+    /// tolerations and affinity: gateways do not inherit `spec.scheduling`.
     #[serde(default)]
     pub pod_template: PodTemplate,
 }
@@ -123,15 +121,13 @@ impl Default for Gateway {
     "resources cannot have both omitCpuLimit and limits.cpu: remove one"
 ))]
 pub struct GatewayResources {
-    /// Resources reserved for the gateway container, by resource name. Default: `cpu: 100m` and `memory: 128Mi`, or the
-    /// limit if that is lower.
+    /// Resource requests of the gateway container. Default: `cpu: 100m` and `memory: 128Mi`, or the limit if lower.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub requests: BTreeMap<String, Amount>,
-    /// Maximum resources that the gateway container may use, by resource name. Default: `cpu: 2` and `memory: 1Gi`, or
-    /// the request if that is higher.
+    /// Resource limits of the gateway container. Default: `cpu: 2` and `memory: 1Gi`, or the request if higher.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub limits: BTreeMap<String, Amount>,
-    /// Run the container without a CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.
+    /// Set no CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omit_cpu_limit: bool,
 }

@@ -12,13 +12,13 @@ pub struct Management {
     /// starts a rolling update. Default: true, unless `clients.saslMechanisms` allows no password logins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// Add the management ports to the Service that routes to the primary. If that Service is reachable from outside
-    /// Kubernetes, this exposes the API there. Default: true only for a ClusterIP Service without external IPs and
-    /// without `service.annotations` or `service.labels`.
+    /// Add the management ports to the primary's Service. This exposes the API wherever that Service is reachable, even
+    /// outside Kubernetes. Default: true only for a ClusterIP Service without external IPs, `service.annotations` or
+    /// `service.labels`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub add_to_service: Option<bool>,
-    /// Maximum number of queues with their own Prometheus metrics. The queues with the most messages are chosen, and
-    /// `0` turns these metrics off. Independent of `enabled`. A change starts a rolling update. Default: `1000`.
+    /// Maximum number of queues with their own Prometheus metrics. Those with the most messages are chosen; `0`
+    /// disables these metrics. Independent of `enabled`. A change starts a rolling update. Default: `1000`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100_000))]
     pub queue_metrics: Option<i32>,

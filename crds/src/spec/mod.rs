@@ -136,9 +136,10 @@ pub use tokens::{OidcTokens, ServiceAccountTokens, Tokens};
     "mode SharedStore has no backups to replace: remove failover.replaceLostBackups"
 ))]
 pub struct BrokerClusterSpec {
-    /// How the cluster survives the loss of a node. `HotStandby`: backups replicate the log and take over. `SharedStore`:
-    /// one broker uses one ReadWriteOncePod volume, and restarts on another node once the old one is fenced; this
-    /// requires `replicas: 1` and `durability: Fsync`. Default: `HotStandby`.
+    /// How the cluster survives the loss of a node. `HotStandby`: backups replicate the log and take over.
+    /// `SharedStore`: one broker uses one ReadWriteOncePod volume, and restarts on another node once the old one is
+    /// fenced; this requires `replicas: 1`, `durability: Fsync` and no `failover.replaceLostBackups`. To switch modes,
+    /// create a new cluster from a backup or as a standby. Default: `HotStandby`.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self == oldSelf").message(
         "mode cannot be changed: create a new cluster from a backup, or as a standby of this one"
@@ -156,7 +157,7 @@ pub struct BrokerClusterSpec {
     /// Pull policy for the broker image. Default: `IfNotPresent`.
     #[serde(default)]
     pub image_pull_policy: PullPolicy,
-    /// Secrets in the cluster's namespace that hold credentials for pulling the broker image.
+    /// Secrets in the cluster's namespace for pulling the broker image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub image_pull_secrets: Vec<LocalRef>,
@@ -168,7 +169,7 @@ pub struct BrokerClusterSpec {
     pub min_in_sync: Option<i32>,
     /// When a persistent message is confirmed. `Fsync`: once it is on the disk of every in-sync replica. `Replicated`:
     /// once it is in the memory of every in-sync replica; confirmed messages can be lost if all of them crash together.
-    /// Default: `Fsync`.
+    /// To switch, move the messages to a new cluster. Default: `Fsync`.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self == oldSelf").message(
         "durability cannot be changed: create a new cluster and move the messages to it"
@@ -190,9 +191,9 @@ pub struct BrokerClusterSpec {
     /// Placement of the broker pods on nodes.
     #[serde(default)]
     pub scheduling: Scheduling,
-    /// Overrides merged into the pod template that the operator generates. Objects merge field by field. Containers,
-    /// volumes, environment variables and image pull Secrets merge by name, ports by number, volume mounts by path and
-    /// host aliases by IP address. Other lists are replaced.
+    /// Overrides merged into the generated pod template. Objects merge field by field. Containers, volumes, environment
+    /// variables and image pull Secrets merge by name, ports by number, volume mounts by path and host aliases by IP
+    /// address. Other lists are replaced.
     #[serde(default)]
     pub pod_template: PodTemplate,
     /// Labels and annotations for the objects that the operator creates, including pods and PersistentVolumeClaims but
@@ -211,9 +212,10 @@ pub struct BrokerClusterSpec {
     /// Listeners, authentication and limits for AMQP clients.
     #[serde(default)]
     pub clients: Clients,
-    /// Runs gateways behind the Service `NAME-gateway`. A client that connects through a gateway keeps its connection
-    /// during a failover, a switchover or a rolling update of the brokers. `{}` uses the defaults. Removing the field
-    /// deletes the gateways. Default: no gateways.
+    /// Runs gateways behind the Service `NAME-gateway`. Their clients stay connected during a failover, a switchover or
+    /// a rolling update of the brokers. Gateways cannot present a client's certificate, so
+    /// `clients.tls.clientCertificates` must not be `Required`. `{}` uses the defaults. Removing the field deletes the
+    /// gateways. Default: no gateways.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Gateway>,
     /// The management API, the web console and per-queue metrics.
@@ -224,8 +226,8 @@ pub struct BrokerClusterSpec {
     #[serde(default)]
     pub users: Users,
     /// ConfigMap with virtual hosts, users, permissions, policies, exchanges, queues and bindings in RabbitMQ's JSON
-    /// definitions format. It is imported when a primary first serves and whenever it changes. Objects that it does not
-    /// list are left unchanged.
+    /// definitions format. It is imported when a primary first serves and whenever it changes. Unlisted objects are
+    /// unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definitions: Option<ConfigMapKeyRef>,
     /// Namespaces that may manage this cluster's contents with topology resources, such as Vhost, User and Queue.
@@ -257,20 +259,20 @@ pub struct BrokerClusterSpec {
     /// started. Default: the cluster starts empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
-    /// Makes a new cluster a standby of another one. One pod follows the source and serves no clients; `replicas`
-    /// applies after the promotion. Set its field `promote`, or run `kubectl understudy promote`.
-    /// Default: not a standby.
+    /// Makes a new cluster with empty volumes a standby of another one. One pod follows the source and serves no
+    /// clients; `replicas` applies after the promotion. Set its field `promote`, or run `kubectl understudy promote`.
+    /// Cannot be combined with `restore`, or added to a cluster that has data. Default: not a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_of: Option<ReplicaOf>,
     /// Accepts remote standbys at the Service `NAME-replication`, port 7673. They need a copy of the Secret
     /// `NAME-standby-client`, which gives read access to all messages and password hashes. `{}` uses the defaults.
-    /// Adding or removing the field starts a rolling update. Default: no standbys are accepted.
+    /// Adding or removing the field starts a rolling update. Default: no standbys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_access: Option<StandbyAccess>,
     /// Credentials for shovels and federation links.
     #[serde(default)]
     pub links: Links,
-    /// The BrokerGroup that this cluster is a set of. The operator sets this field: to join a group, add the cluster to
+    /// The BrokerGroup that this cluster belongs to. The operator sets this field: to join a group, add the cluster to
     /// the group's `spec.join`. Adding or removing it starts a rolling update. Default: no group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupMembership>,

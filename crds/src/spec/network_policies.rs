@@ -18,13 +18,13 @@ pub struct NetworkPolicies {
     /// other ports to `clientsFrom` and `metricsFrom`. Gateways get a similar NetworkPolicy. Default: `true`.
     #[serde(default = "enabled")]
     pub enabled: bool,
-    /// Sources that may connect to the AMQP and management ports, in the format of a NetworkPolicy's `from`. An empty
-    /// list admits only the cluster's own pods. Default: all sources.
+    /// Sources that may connect to the AMQP and management ports, as in a NetworkPolicy's `from`. An empty list admits
+    /// only the cluster's own pods. Default: all sources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub clients_from: Option<Vec<TrafficSource>>,
-    /// Sources that may connect to the metrics port, in the format of a NetworkPolicy's `from`. An empty list admits
-    /// none. Default: all sources.
+    /// Sources that may connect to the metrics port, as in a NetworkPolicy's `from`. An empty list admits none.
+    /// Default: all sources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub metrics_from: Option<Vec<TrafficSource>>,

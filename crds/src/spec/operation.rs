@@ -26,11 +26,11 @@ pub struct Update {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceWindow {
-    /// Days of the week on which the window opens, in UTC. Default: every day.
+    /// Days on which the window opens, in UTC. Default: every day.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 7))]
     pub days: Vec<Day>,
-    /// Time of day at which the window opens, as `HH:MM` in UTC, such as `02:30`.
+    /// Opening time of the window, as `HH:MM` in UTC, such as `02:30`.
     #[schemars(regex(pattern = "^([01][0-9]|2[0-3]):[0-5][0-9]$"))]
     pub start: String,
     /// Length of the window in minutes, from `10m` to `1440m`.

@@ -56,12 +56,12 @@ pub struct Scheduling {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub topology_spread_constraints: Vec<TopologySpread>,
-    /// Affinity of the broker pods, in the format of a Pod's `spec.affinity`. A `podAntiAffinity` here replaces the
-    /// rule generated from `spread` and the default preference for different zones.
+    /// Affinity of the broker pods, as in a Pod's `spec.affinity`. A `podAntiAffinity` here replaces the rule generated
+    /// from `spread` and the default preference for different zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "any_object")]
     pub affinity: Option<Value>,
-    /// Name of the PriorityClass of the broker pods.
+    /// PriorityClass of the broker pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
@@ -153,7 +153,7 @@ impl WhenUnsatisfiable {
 #[serde(rename_all = "camelCase")]
 pub struct PodTemplate {
     /// Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
-    /// and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+    /// and `app.kubernetes.io/managed-by` and the prefix `understudy.dev/` are reserved.
     #[serde(default)]
     pub metadata: Metadata,
     /// Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
@@ -166,10 +166,10 @@ pub struct PodTemplate {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Metadata {
-    /// Labels to add to the pods.
+    /// Additional pod labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Annotations to add to the pods.
+    /// Additional pod annotations.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }

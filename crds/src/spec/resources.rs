@@ -17,15 +17,13 @@ use crate::amount::Amount;
     "resources cannot have both omitCpuLimit and limits.cpu: remove one"
 ))]
 pub struct Resources {
-    /// Resources reserved for the broker container, by resource name. Default: `cpu: 200m` and `memory: 512Mi`, or the
-    /// limit if that is lower.
+    /// Resource requests of the broker container. Default: `cpu: 200m` and `memory: 512Mi`, or the limit if lower.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub requests: BTreeMap<String, Amount>,
-    /// Maximum resources that the broker container may use, by resource name. Default: `cpu: 2` and `memory: 1Gi`, or
-    /// the request if that is higher.
+    /// Resource limits of the broker container. Default: `cpu: 2` and `memory: 1Gi`, or the request if higher.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub limits: BTreeMap<String, Amount>,
-    /// Run the container without a CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.
+    /// Set no CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omit_cpu_limit: bool,
 }
@@ -36,7 +34,7 @@ pub struct Resources {
 pub struct Memory {
     /// Bytes of message bodies to keep in memory. Other bodies stay on disk and are read ahead of their consumers. Must
     /// be below `watermarkPercent` of the memory limit. Default: 40% of the memory limit, or half of `watermarkPercent`
-    /// if that is lower.
+    /// if lower.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<Amount>,
     /// Block publishers while the primary or an in-sync backup uses more than this percentage of its memory limit. They

@@ -26,22 +26,22 @@ pub struct Service {
     /// Type of the Service. Default: `ClusterIP`.
     #[serde(default, rename = "type")]
     pub kind: ServiceType,
-    /// Annotations to add to the Service, for example to configure a cloud load balancer.
+    /// Additional Service annotations, for example to configure a cloud load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Labels to add to the Service.
+    /// Additional Service labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on
-    /// nodes that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
+    /// Routing of external traffic. Requires type `NodePort` or `LoadBalancer`. `Local` accepts traffic only on nodes
+    /// that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,
-    /// Load balancer implementation to use, for the type `LoadBalancer`. Default: the Kubernetes cluster's default
+    /// Load balancer implementation. Requires type `LoadBalancer`. Default: the Kubernetes cluster's default
     /// implementation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
-    /// CIDR ranges that may connect to the load balancer, for the type `LoadBalancer`. Default: no restriction.
+    /// CIDR ranges that may connect. Requires type `LoadBalancer`. Default: no restriction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub load_balancer_source_ranges: Vec<String>,
@@ -53,13 +53,13 @@ pub struct Service {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub amqps_port: Option<i32>,
-    /// Whether Services have addresses of one IP family or of both. `spec.service` sets this for all of the cluster's
-    /// Services, unless `spec.anyService` or `spec.gateway.service` sets one of the two IP family fields. Default:
-    /// `SingleStack`.
+    /// Whether Services use one IP family or both. `spec.service` sets this for all the cluster's Services, unless
+    /// `spec.anyService` or `spec.gateway.service` sets this or `ipFamilies`. Default: `SingleStack`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
-    /// IP families of the Services, with the primary family first. Applies to the same Services as `ipFamilyPolicy`.
-    /// Kubernetes does not change the primary family of an existing Service. Default: chosen by Kubernetes.
+    /// IP families of the Services that `ipFamilyPolicy` covers, with the primary family first. Two entries must differ
+    /// and require a dual-stack policy. Kubernetes does not change the primary family of an existing Service. Default:
+    /// chosen by Kubernetes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2))]
     pub ip_families: Vec<IpFamily>,

@@ -25,12 +25,12 @@ pub struct ReplicaOf {
     /// `HOST:PORT` addresses of the source's standby port, such as its Service `NAME-replication` with port 7673.
     #[schemars(length(min = 1, max = 16), inner(length(min = 3, max = 260)))]
     pub addresses: Vec<String>,
-    /// Secret in this namespace with the keys `ca.crt`, `tls.crt` and `tls.key`: a copy of the source's Secret
+    /// Secret in the cluster's namespace with the keys `ca.crt`, `tls.crt` and `tls.key`: a copy of the source's Secret
     /// `NAME-standby-client`.
     #[schemars(length(min = 1, max = 253))]
     pub tls_secret_name: String,
-    /// Copy only the messages of queues whose name matches this regular expression. Other queues exist on the standby,
-    /// but are empty, so a promotion loses their messages. Cannot be changed. Default: all queues.
+    /// Copy only the messages of queues whose name matches this regular expression. Other queues are empty on the
+    /// standby, so a promotion loses their messages. Cannot be changed. Default: all queues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub queues: Option<String>,
@@ -48,7 +48,7 @@ pub struct StandbyAccess {
     /// Type of the Service `NAME-replication`. Default: `ClusterIP`.
     #[serde(default)]
     pub service_type: ServiceType,
-    /// Annotations to add to that Service, for example to request an internal load balancer.
+    /// Additional Service annotations, for example to request an internal load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub service_annotations: BTreeMap<String, String>,
     /// Sources that the NetworkPolicy admits to the standby port. An empty list admits none. Default: all sources.

@@ -27,11 +27,11 @@ pub struct Storage {
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
     /// Block publishers while the primary or an in-sync backup has fewer free bytes than this on its volume. They are
-    /// unblocked at 20% above this value. Deliveries and acknowledgements continue. At most half of `size`; `0`
-    /// disables the disk alarm. Default: 10% of the volume, at least `64Mi` and at most `2Gi`.
+    /// unblocked 20% higher. Deliveries and acknowledgements continue. At most half of `size`; `0` disables the disk
+    /// alarm. Default: 10% of the volume, at least `64Mi` and at most `2Gi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_watermark: Option<Amount>,
-    /// Whether PersistentVolumeClaims are kept when the cluster is deleted or scaled down.
+    /// Retention policy for the PersistentVolumeClaims.
     #[serde(default)]
     pub retention: Retention,
 }
@@ -40,12 +40,11 @@ pub struct Storage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Retention {
-    /// What happens to the PersistentVolumeClaims when the BrokerCluster is deleted. `Retain` keeps them, and a new
-    /// cluster of the same name recovers their messages. `Delete` deletes them with all messages. Default: `Retain`.
+    /// Whether deleting the BrokerCluster deletes its PersistentVolumeClaims with all messages. With `Retain`, a new
+    /// cluster of the same name recovers the messages. Default: `Retain`.
     #[serde(default)]
     pub when_deleted: WhatToDo,
-    /// Whether the PersistentVolumeClaims of removed replicas are kept or deleted when `replicas` is reduced. Default:
-    /// `Retain`.
+    /// Whether reducing `replicas` deletes the removed replicas' PersistentVolumeClaims. Default: `Retain`.
     #[serde(default)]
     pub when_scaled: WhatToDo,
 }

@@ -17,8 +17,7 @@ pub struct Tokens {
     /// `system:serviceaccount:NAMESPACE:ACCOUNT`. `{}` uses the default audience. Default: not accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_accounts: Option<ServiceAccountTokens>,
-    /// Accepts tokens of an OpenID Connect provider. The brokers must be able to reach the provider. Default: not
-    /// accepted.
+    /// Accepts tokens of an OpenID Connect provider, which must be reachable from the brokers. Default: not accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oidc: Option<OidcTokens>,
 }
@@ -26,8 +25,8 @@ pub struct Tokens {
 /// Settings for ServiceAccount tokens.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceAccountTokens {
-    /// Audience that a token must have. Do not use the API server's audience: the tokens that clients send would also
-    /// be valid for Kubernetes. Default: `understudy.dev/NAMESPACE/NAME`.
+    /// Audience that a token must have. Do not use the API server's audience: clients' tokens would also be valid for
+    /// Kubernetes. Default: `understudy.dev/NAMESPACE/NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
     pub audience: Option<String>,
@@ -37,13 +36,13 @@ pub struct ServiceAccountTokens {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OidcTokens {
-    /// HTTPS URL of the provider, exactly as in the `iss` claim of its tokens.
+    /// HTTPS URL of the provider, exactly as in its tokens' `iss` claim, without credentials, query or fragment.
     #[schemars(length(min = 1, max = 512))]
     #[x_kube(validation = Rule::new("self.matches('^https://[^/?#@ ]+(/[^?# ]*)?$') && isURL(self)").message(
         "clients.tokens.oidc.issuer must be an https:// URL without credentials, query or fragment"
     ))]
     pub issuer: String,
-    /// Audience that a token must have in the claim that `audienceClaim` names.
+    /// Audience required in a token's `audienceClaim` claim.
     #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
     pub audience: String,
     /// Claim that holds the audience, such as `client_id` for Amazon Cognito. Requires brokers of version 0.2.0. Default:
@@ -51,7 +50,8 @@ pub struct OidcTokens {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
     pub audience_claim: Option<String>,
-    /// HTTPS URL of the provider's signing keys. Default: `jwks_uri` from the issuer's discovery document.
+    /// HTTPS URL of the provider's signing keys, without credentials or fragment. Default: `jwks_uri` from the issuer's
+    /// discovery document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[x_kube(validation = Rule::new("self.matches('^https://[^/?#@ ]+([/?][^# ]*)?$') && isURL(self)").message(
@@ -62,8 +62,9 @@ pub struct OidcTokens {
     #[serde(default = "default_username_claim")]
     #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
     pub username_claim: String,
-    /// Prefix added to the claim's value to form the user name. With an empty prefix, the provider can issue a token
-    /// for any user that has no password. Default: `oidc:`.
+    /// Prefix added to the claim's value to form the user name. Must not start with `system:`, which is reserved for
+    /// ServiceAccounts. With an empty prefix, the provider can issue a token for any user without a password. Default:
+    /// `oidc:`.
     #[serde(default = "default_username_prefix")]
     #[schemars(regex(pattern = "^[!-~]*$"), length(max = 63))]
     #[x_kube(validation = Rule::new("!self.startsWith('system:')").message(

@@ -17,7 +17,9 @@ descriptions. See also [BrokerGroup](#brokergroup).
 - Fields are optional unless marked *Required* in their object.
 - A duration is an integer followed by `ms`, `s` or `m`, such as `500ms`.
 - A quantity is a Kubernetes quantity, such as `500m`, `2` or `8Gi`.
-- `NAME` stands for the name of the BrokerCluster.
+- `NAME` stands for the BrokerCluster's name, which is used in Service and pod names. It has at most 40 lowercase
+  letters, digits and hyphens, starts with a letter and does not end with a hyphen.
+- Secrets, ConfigMaps and groups that you name must be in the cluster's namespace.
 - Objects of the same type link to one table.
 ";
 
@@ -34,7 +36,8 @@ const KUBERNETES_HEAD: &str = "
 ## Kubernetes types
 
 The [Kubernetes API reference](https://kubernetes.io/docs/reference/kubernetes-api/) describes these types.
-Understudy adds limits:
+A NetworkPolicyPeer needs either `ipBlock` or at least one selector. `matchExpressions` needs `values` with `In` and
+`NotIn`, and none with `Exists` and `DoesNotExist`. Understudy adds limits:
 
 | Field | Type |
 | --- | --- |
@@ -43,8 +46,8 @@ Understudy adds limits:
 const GROUP_HEAD: &str = "
 ## BrokerGroup
 
-API version `understudy.dev/v1alpha1`, short name `ubg`. Here `NAME` stands for the name of the BrokerGroup. See
-[Groups on Kubernetes](groups-kubernetes.md).
+API version `understudy.dev/v1alpha1`, short name `ubg`. Here `NAME` stands for the BrokerGroup's name, which follows
+the same rules with at most 36 characters. See [Groups on Kubernetes](groups-kubernetes.md).
 ";
 
 #[test]
@@ -72,17 +75,11 @@ fn the_reference_is_current() {
         write!(text, "\n## {part}\n\n{}\n", one_line(fields["description"].as_str().unwrap_or_default())).unwrap();
         tables(&mut text, &types, part, fields);
     }
-    text.push_str("\n## Validation rules\n\nBesides checking types and ranges, the API server rejects a BrokerCluster with these messages:\n\n");
-    rules(&mut text, cluster);
     text.push_str(GROUP_HEAD);
     for part in ["spec", "status"] {
         write!(text, "\n### BrokerGroup.{part}\n").unwrap();
         tables(&mut text, &types, &format!("BrokerGroup.{part}"), &group["properties"][part]);
     }
-    text.push_str(
-        "\n### BrokerGroup validation rules\n\nThe rules of a BrokerCluster apply to the template, and also these:\n\n",
-    );
-    rules(&mut text, group);
     text.push_str(KUBERNETES_HEAD);
     for (name, _) in KUBERNETES_TYPES {
         limits(&mut text, name, types.keys().find(|fields| kubernetes_type(fields) == Some(name)).unwrap());
@@ -151,6 +148,9 @@ fn rows(text: &mut String, types: &Types, path: &str, prefix: &str, schema: &Val
         if is_fixed(schema, name, field) {
             description = format!("{} **Cannot be changed.**", description.trim_end_matches(" Cannot be changed."));
         }
+        if path == "BrokerGroup.spec" && name == "sidecars" {
+            description = "As for a [BrokerCluster](#spec).".to_owned();
+        }
         let (path, mut label, mut kind) = (format!("{path}.{name}"), format!("`{prefix}{name}`"), type_of(field));
         let mut small = None;
         if let Some(inner) = inner(field) {
@@ -187,6 +187,8 @@ fn rows(text: &mut String, types: &Types, path: &str, prefix: &str, schema: &Val
 /// Splits off the closing "Default: ..." sentence, which descriptions carry for `kubectl explain`.
 fn description_and_default(field: &Value) -> (String, String) {
     let text = one_line(field["description"].as_str().unwrap_or_default());
+    // The introduction states this once.
+    let text = text.replace(", in the cluster's namespace", "").replace(" in the cluster's namespace", "");
     let (description, default) = text.rsplit_once(" Default: ").unwrap_or((&text, ""));
     (description.to_owned(), default.trim_end_matches('.').to_owned())
 }
@@ -237,20 +239,6 @@ fn is_fixed(object: &Value, name: &str, field: &Value) -> bool {
     };
     has_rule(field, &|rule| rule.contains("oldSelf") && !rule.contains("oldSelf."))
         || has_rule(object, &|rule| rule.contains(&format!("oldSelf.{name}")))
-}
-
-fn rules(text: &mut String, schema: &Value) {
-    for rule in schema["x-kubernetes-validations"].as_array().into_iter().flatten() {
-        let line = format!("- {}\n", one_line(rule["message"].as_str().unwrap()));
-        // A type that two fields share has its rules twice, and the tables already give the ranges.
-        if !text.contains(&line) && !line.contains(" must be between ") {
-            text.push_str(&line);
-        }
-    }
-    for (_, field) in schema["properties"].as_object().into_iter().flatten() {
-        rules(text, field);
-        rules(text, &field["items"]);
-    }
 }
 
 fn one_line(text: &str) -> String {

@@ -183,7 +183,8 @@ Brokers serve Prometheus metrics at `/metrics` on port 15692, and the operator o
 - A metric with labels appears once it has a value. The `understudy_amqps_` metrics appear only with TLS for clients.
 - A broker has the `understudy_group_` metrics only as a set of a [group](groups.md).
 - A [gateway](gateway.md) serves its metrics on `--http-listen`. Its `amqps_` metrics appear only with `--tls-listen`.
-- The label `follower` is the name of a backup.
+- The label `follower` is the name of a backup. Only `rabbitmq_global_` metrics have the label `protocol`.
+- The operator repeats the labels `cluster` and `namespace` as `broker_cluster` and `broker_namespace`.
 - A histogram is exported as `_bucket`, `_sum` and `_count` series.
 ";
 
@@ -199,20 +200,42 @@ fn the_metric_reference_is_current() {
     ] {
         let scrape = std::fs::read_to_string(std::env::var(variable).expect("use `make generate`")).unwrap();
         write!(text, "\n## {title}\n\n| Metric | Type | Labels | Description |\n| --- | --- | --- | --- |\n").unwrap();
-        text.extend(scrape.split("# HELP ").skip(1).map(metric_row));
+        let mut rows: Vec<MetricRow> = Vec::new();
+        for row in scrape.split("# HELP ").skip(1).map(metric_row) {
+            // RabbitMQ has several names for some values. They share a row.
+            let is_alias = |it: &&mut MetricRow| it.help == row.help && it.kind == row.kind;
+            match rows.iter_mut().find(is_alias).filter(|_| row.names.starts_with("`rabbitmq_")) {
+                Some(first) => {
+                    write!(first.names, ", {}", row.names).unwrap();
+                    first.labels.extend(row.labels);
+                }
+                None => rows.push(row),
+            }
+        }
+        for MetricRow { names, kind, labels, help } in rows {
+            writeln!(text, "| {names} | {kind} | {} | {help}. |", labels.join(", ")).unwrap();
+        }
     }
     expect_file![root().join("docs/metrics.md")].assert_eq(&text);
 }
 
-/// Formats one metric family of a scrape: its help line, its type line and its samples.
-fn metric_row(family: &str) -> String {
+struct MetricRow<'a> {
+    names: String,
+    kind: &'a str,
+    labels: Vec<String>,
+    help: &'a str,
+}
+
+/// Parses one metric family of a scrape: its help line, its type line and its samples.
+fn metric_row(family: &str) -> MetricRow<'_> {
     let mut lines = family.lines();
     let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
     let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
     let (_, pairs) = lines.next().unwrap().split_once('{').unwrap_or_default();
-    let labels = pairs.split(',').filter_map(|pair| Some(pair.split_once('=')?.0)).filter(|label| *label != "le");
+    let labels = pairs.split(',').filter_map(|pair| Some(pair.split_once('=')?.0));
+    let labels = labels.filter(|label| !matches!(*label, "le" | "broker_cluster" | "broker_namespace"));
     let labels: Vec<String> = labels.map(|label| format!("`{label}`")).collect();
-    format!("| `{name}` | {kind} | {} | {}. |\n", labels.join(", "), help.trim_end_matches('.'))
+    MetricRow { names: format!("`{name}`"), kind, labels, help: help.trim_end_matches('.') }
 }
 
 #[test]
