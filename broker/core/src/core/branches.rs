@@ -12,7 +12,7 @@ use crate::state::branches::Branch;
 const LISTED_QUEUES: usize = 16;
 
 impl Core {
-    /// By virtual host and XID. There are at most [`crate::MAX_BRANCHES`].
+    /// By virtual host and XID. There are at most [`crate::MAX_BRANCHES`] in each virtual host.
     pub fn branches(&self) -> impl Iterator<Item = BranchDescription> {
         self.state().branches().iter().map(|branch| self.describe_branch(branch))
     }
