@@ -53,6 +53,8 @@ pub(crate) enum NextStep {
 /// The target's IDs by those of the source.
 #[derive(Debug, Default)]
 pub(crate) struct Import {
+    /// The source runs 0.2.0 or later, so a message whose key it does not announce has none in the cache.
+    pub(crate) announces_keys: bool,
     pub(crate) queues: BTreeMap<QueueId, ImportedQueue>,
     /// Parts whose message has not arrived yet.
     pub(crate) parts: BTreeMap<Index, PartRef>,

@@ -7,8 +7,11 @@ use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::queue::Queue;
-use crate::routing::dedup_keys::headers_of;
+use crate::routing::dedup_keys::{Keys, headers_of};
 use crate::state::incoming::{Deadlines, Placement, release_time};
+
+/// The expiry of a key that has left the source's cache.
+const LONG_AGO_MS: u64 = 1;
 
 impl Primary {
     /// `key_ms` is `None` if the source has announced no cached key for the message.
@@ -18,15 +21,19 @@ impl Primary {
         message: Message,
         message_ms: u64,
         key_ms: Option<u64>,
+        announces_keys: bool,
         out: &mut Outputs,
     ) -> Index {
         if self.cx.cluster_version < EXTENDED_RECORDS_SINCE {
             return self.write_at_derived_time(id, message, Deadlines { message_ms, key_ms: key_ms.unwrap_or(0) }, out);
         }
         let queue: Option<&Queue> = self.state.queue(id);
-        // The key has left the source's cache. A TTL that counts from the time 0 does not bring it back.
-        let lapsed = || Some(queue?.key_cache()?.expiry(&headers_of(&message.properties), 0));
-        let key_ms: Option<u64> = key_ms.or_else(lapsed);
+        let unannounced = |cache: &Keys| match announces_keys {
+            true => LONG_AGO_MS,
+            // A source of 0.1.1 may still have the key. Counting from the time 0 keeps it only if it has no TTL.
+            false => cache.expiry(&headers_of(&message.properties), 0),
+        };
+        let key_ms: Option<u64> = key_ms.or_else(|| queue?.key_cache().map(unannounced));
         let has_ttl: bool = queue.is_some_and(|queue| lifetime_ms(queue, &message).is_some());
         if (message_ms > 0 || has_ttl || key_ms.is_some()) && !ExtraVariant::MoveWithoutDeadlines.is_enabled() {
             self.state.write(ExtendedRecord::Deadlines { message_ms, key_ms: key_ms.unwrap_or(0) }.into(), out);

@@ -110,6 +110,8 @@ impl Primary {
         }
         let mut import = self.transfers.take_import(vhost).ok_or(RESTARTED)?;
         let outcome = records.into_iter().try_for_each(|next| {
+            // From 0.2.0, a source opens every copy with a session record.
+            import.announces_keys |= matches!(next.record, Record::Session(_));
             match import.arriving.is_some() || matches!(next.record, Record::Session(_)) {
                 true => self.import_session_record(vhost, &mut import, next, out).map_err(unexpected),
                 false => self.import_record(vhost, &mut import, next, out),
@@ -271,7 +273,7 @@ impl Primary {
             .check_publish(self.state.last_index().next(), &[id], &[], &message)
             .map_err(|error| unexpected(&error.to_string()))?;
         claimed.iter().flat_map(|parts| parts.iter()).for_each(|part| _ = import.parts.remove(&part.index));
-        let index = self.write_with_deadlines(id, message, message_ms, key_ms, out);
+        let index = self.write_with_deadlines(id, message, message_ms, key_ms, import.announces_keys, out);
         self.note_published(id, index);
         Ok(index)
     }

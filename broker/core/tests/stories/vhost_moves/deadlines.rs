@@ -242,3 +242,16 @@ fn no_checkpoint_separates_deadlines_from_their_message() {
     assert_eq!([index, index.next()].map(|last| pair.b.replica_at(last).is_amid_transaction()), [true, false]);
     assert!(!pair.b.taken_over_by(pair.b.replica_at(index)).core.is_amid_transaction());
 }
+
+#[test]
+fn from_version_6_the_evicted_key_of_a_queued_message_stays_evicted() {
+    let mut pair = pair_at(6);
+    let headers = |key: &str| FieldTable::new().with("x-deduplication-header", key).with("x-cache-ttl", 100_i32);
+    pair.a.say(1, 1, [cached(2, &[]), keyed("evicted")]).say(1, 1, [get("q", "")]);
+    pair.a.say(1, 1, ["one", "two"].map(|key| with_headers("", "q", key, headers(key))));
+    pair.wait(200);
+    assert_eq!(accepted(&mut pair.a, &["last"]), ["one", "two", "last"]);
+    pair.start().finish();
+    assert_eq!(drain(&mut pair.b, "q"), ["evicted"]);
+    assert_eq!(accepted(&mut pair.b, &["evicted", "last"]), ["evicted"]);
+}
