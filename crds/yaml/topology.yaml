@@ -115,7 +115,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -316,7 +316,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -522,7 +522,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -718,7 +718,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -913,7 +913,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -1102,7 +1102,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -1283,7 +1283,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -1479,7 +1479,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -1662,7 +1662,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -1867,7 +1867,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -2145,7 +2145,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -2388,7 +2388,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:

@@ -54,7 +54,7 @@ spec:
                 nullable: true
                 properties:
                   amqpNodePort:
-                    description: 'Node port for unencrypted AMQP, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.'
+                    description: 'Node port for unencrypted AMQP. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.'
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -68,7 +68,7 @@ spec:
                     nullable: true
                     type: integer
                   amqpsNodePort:
-                    description: 'Node port for AMQP over TLS, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.'
+                    description: 'Node port for AMQP over TLS. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.'
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -84,12 +84,12 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations to add to the Service, for example to configure a cloud load balancer.
+                    description: Additional Service annotations, for example to configure a cloud load balancer.
                     type: object
                   externalTrafficPolicy:
                     description: |-
-                      Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on
-                      nodes that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
+                      Routing of external traffic. Requires type `NodePort` or `LoadBalancer`. `Local` accepts traffic only on nodes
+                      that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
                     enum:
                     - Cluster
                     - Local
@@ -98,8 +98,9 @@ spec:
                     type: string
                   ipFamilies:
                     description: |-
-                      IP families of the Services, with the primary family first. Applies to the same Services as `ipFamilyPolicy`.
-                      Kubernetes does not change the primary family of an existing Service. Default: chosen by Kubernetes.
+                      IP families of the Services that `ipFamilyPolicy` covers, with the primary family first. Two entries must differ
+                      and require a dual-stack policy. Kubernetes does not change the primary family of an existing Service. Default:
+                      chosen by Kubernetes.
                     items:
                       enum:
                       - IPv4
@@ -109,9 +110,8 @@ spec:
                     type: array
                   ipFamilyPolicy:
                     description: |-
-                      Whether Services have addresses of one IP family or of both. `spec.service` sets this for all of the cluster's
-                      Services, unless `spec.anyService` or `spec.gateway.service` sets one of the two IP family fields. Default:
-                      `SingleStack`.
+                      Whether Services use one IP family or both. `spec.service` sets this for all the cluster's Services, unless
+                      `spec.anyService` or `spec.gateway.service` sets this or `ipFamilies`. Default: `SingleStack`.
                     enum:
                     - SingleStack
                     - PreferDualStack
@@ -122,18 +122,18 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels to add to the Service.
+                    description: Additional Service labels.
                     type: object
                   loadBalancerClass:
                     description: |-
-                      Load balancer implementation to use, for the type `LoadBalancer`. Default: the Kubernetes cluster's default
+                      Load balancer implementation. Requires type `LoadBalancer`. Default: the Kubernetes cluster's default
                       implementation.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   loadBalancerSourceRanges:
-                    description: 'CIDR ranges that may connect to the load balancer, for the type `LoadBalancer`. Default: no restriction.'
+                    description: 'CIDR ranges that may connect. Requires type `LoadBalancer`. Default: no restriction.'
                     items:
                       type: string
                     maxItems: 64
@@ -167,7 +167,7 @@ spec:
                     description: Access to the object store.
                     properties:
                       caSecretName:
-                        description: Secret with the key `ca.crt`, for an object store whose certificate is from a private CA.
+                        description: Secret with the key `ca.crt`, for an object store with a private CA.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -191,17 +191,17 @@ spec:
                             default: {}
                             description: |-
                               Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
-                              and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                              and `app.kubernetes.io/managed-by` and the prefix `understudy.dev/` are reserved.
                             properties:
                               annotations:
                                 additionalProperties:
                                   type: string
-                                description: Annotations to add to the pods.
+                                description: Additional pod annotations.
                                 type: object
                               labels:
                                 additionalProperties:
                                   type: string
-                                description: Labels to add to the pods.
+                                description: Additional pod labels.
                                 type: object
                             type: object
                           spec:
@@ -213,7 +213,7 @@ spec:
                         type: object
                       serviceAccountName:
                         description: |-
-                          Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+                          Existing ServiceAccount for the pod's workload identity. It needs no Kubernetes permissions. Default: the
                           namespace's default ServiceAccount.
                         maxLength: 253
                         minLength: 1
@@ -264,8 +264,8 @@ spec:
                     type: boolean
                   autoDeleteGrace:
                     description: |-
-                      Time that a client-named auto-delete queue waits for a consumer to return after a change of primary. If none
-                      does, the queue and its messages are deleted. At most `1440m`; `0s` keeps the queue. Default: `60s`.
+                      After a change of primary, delete a client-named auto-delete queue with its messages if no consumer returns
+                      within this time. At most `1440m`; `0s` keeps the queue. Default: `60s`.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
@@ -285,21 +285,19 @@ spec:
                   confirmTransientFromMemory:
                     description: |-
                       Confirm a transient message once it is in the memory of every in-sync replica, without waiting for a disk. Such
-                      a message can be lost if a replica crashes before writing it and then becomes the primary. Broker images that do
-                      not support `--confirm-transient-from-memory` fail to start with it. Default: `false`.
+                      a message can be lost if a replica crashes before writing it and then becomes the primary. Broker images without
+                      `--confirm-transient-from-memory` fail to start with it. Default: `false`.
                     type: boolean
                   handshakeTimeout:
-                    description: |-
-                      Time allowed for a client to complete the AMQP handshake, up to `connection.open`. From `1s` to `2m`. Default:
-                      `10s`.
+                    description: 'Time limit for a client''s AMQP handshake, up to `connection.open`. From `1s` to `2m`. Default: `10s`.'
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                   logFormat:
                     description: |-
-                      Format of the brokers' logs: `Text`, or `Json` for one JSON object per line. `Json` requires a broker image that
-                      supports `--log-format`; older brokers fail to start. Default: `Text`.
+                      Format of the brokers' logs. `Json` writes one object per line. Broker images without `--log-format` fail to
+                      start with it. Default: `Text`.
                     enum:
                     - Text
                     - Json
@@ -330,8 +328,8 @@ spec:
                     x-kubernetes-int-or-string: true
                   serverNamedGrace:
                     description: |-
-                      Time that a server-named auto-delete queue waits for a consumer to return after a change of primary. If none
-                      does, the queue and its messages are deleted. At most `1440m`; `0s` keeps the queue. Default: `5s`.
+                      After a change of primary, delete a server-named auto-delete queue with its messages if no consumer returns
+                      within this time. At most `1440m`; `0s` keeps the queue. Default: `5s`.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
@@ -361,7 +359,7 @@ spec:
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                   loginFailureDelay:
-                    description: 'Delay before the broker answers a failed login, at most `30s`. Default: `1s`.'
+                    description: 'Delay before answering a failed login, at most `30s`. Default: `1s`.'
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
@@ -383,7 +381,7 @@ spec:
                     nullable: true
                     type: integer
                   maxMessageSize:
-                    description: 'Maximum size of a message body in bytes, at most `512Mi`. Default: `128Mi`.'
+                    description: 'Maximum message body size in bytes, at most `512Mi`. Default: `128Mi`.'
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
@@ -427,7 +425,7 @@ spec:
                     maxItems: 3
                     type: array
                   saslTlsOnly:
-                    description: SASL mechanisms that are offered only on TLS connections. Requires `tls`.
+                    description: SASL mechanisms offered only on TLS connections. Requires `tls`.
                     items:
                       enum:
                       - PLAIN
@@ -451,7 +449,7 @@ spec:
                         properties:
                           key:
                             default: ca.crt
-                            description: 'Key in the Secret that holds the CA certificates. Default: `ca.crt`.'
+                            description: 'Secret key that holds the CA certificates. Default: `ca.crt`.'
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -490,8 +488,8 @@ spec:
                         type: string
                       dnsNames:
                         description: |-
-                          DNS names to add to the server certificate besides those of the Services, such as a load balancer's. Has no
-                          effect with `secretName`.
+                          DNS names for the server certificate besides the Services', such as a load balancer's. Ignored with
+                          `secretName`.
                         items:
                           type: string
                         maxItems: 32
@@ -510,7 +508,7 @@ spec:
                             type: string
                           kind:
                             default: Issuer
-                            description: 'Kind of the issuer: `Issuer`, `ClusterIssuer`, or the kind of an external issuer. Default: `Issuer`.'
+                            description: 'Kind of the issuer: `Issuer`, `ClusterIssuer` or an external kind. Default: `Issuer`.'
                             maxLength: 63
                             minLength: 1
                             type: string
@@ -525,8 +523,8 @@ spec:
                       loginFrom:
                         default: CommonName
                         description: |-
-                          Field of the client certificate that SASL `EXTERNAL` uses as the user name. The `San` values use the first
-                          subject alternative name of that type. Default: `CommonName`.
+                          Client certificate field that SASL `EXTERNAL` uses as the user name. The `San` values use the first subject
+                          alternative name of that type. Default: `CommonName`.
                         enum:
                         - CommonName
                         - DistinguishedName
@@ -544,12 +542,12 @@ spec:
                       onlyDnsNames:
                         description: |-
                           Issue the server certificate for `dnsNames` alone, for issuers that refuse internal names, such as ACME. All TLS
-                          clients must then verify one of those names. Default: `false`.
+                          clients must then verify one of those names. Requires a non-empty `dnsNames`. Default: `false`.
                         type: boolean
                       secretName:
                         description: |-
-                          Name of an existing Secret in the cluster's namespace with the server certificate (`tls.crt`) and key
-                          (`tls.key`). Cannot be combined with `issuer`.
+                          Existing Secret in the cluster's namespace with the server certificate (`tls.crt`) and key (`tls.key`). Cannot
+                          be combined with `issuer`.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -567,17 +565,16 @@ spec:
                   tokens:
                     description: |-
                       Lets clients log in with a JSON Web Token as the `PLAIN` password. The token's user must exist in the cluster
-                      without a password. Requires a broker image that supports tokens. Default: no token logins.
+                      without a password. Requires `serviceAccounts` or `oidc`, `PLAIN` in `saslMechanisms`, and a broker image that
+                      supports tokens. Default: no token logins.
                     nullable: true
                     properties:
                       oidc:
-                        description: |-
-                          Accepts tokens of an OpenID Connect provider. The brokers must be able to reach the provider. Default: not
-                          accepted.
+                        description: 'Accepts tokens of an OpenID Connect provider, which must be reachable from the brokers. Default: not accepted.'
                         nullable: true
                         properties:
                           audience:
-                            description: Audience that a token must have in the claim that `audienceClaim` names.
+                            description: Audience required in a token's `audienceClaim` claim.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[!-~]+$
@@ -600,7 +597,7 @@ spec:
                             nullable: true
                             type: string
                           issuer:
-                            description: HTTPS URL of the provider, exactly as in the `iss` claim of its tokens.
+                            description: HTTPS URL of the provider, exactly as in its tokens' `iss` claim, without credentials, query or fragment.
                             maxLength: 512
                             minLength: 1
                             type: string
@@ -608,7 +605,9 @@ spec:
                             - message: clients.tokens.oidc.issuer must be an https:// URL without credentials, query or fragment
                               rule: self.matches('^https://[^/?#@ ]+(/[^?# ]*)?$') && isURL(self)
                           jwksUri:
-                            description: 'HTTPS URL of the provider''s signing keys. Default: `jwks_uri` from the issuer''s discovery document.'
+                            description: |-
+                              HTTPS URL of the provider's signing keys, without credentials or fragment. Default: `jwks_uri` from the issuer's
+                              discovery document.
                             maxLength: 512
                             minLength: 1
                             nullable: true
@@ -626,8 +625,9 @@ spec:
                           usernamePrefix:
                             default: 'oidc:'
                             description: |-
-                              Prefix added to the claim's value to form the user name. With an empty prefix, the provider can issue a token
-                              for any user that has no password. Default: `oidc:`.
+                              Prefix added to the claim's value to form the user name. Must not start with `system:`, which is reserved for
+                              ServiceAccounts. With an empty prefix, the provider can issue a token for any user without a password. Default:
+                              `oidc:`.
                             maxLength: 63
                             pattern: ^[!-~]*$
                             type: string
@@ -646,8 +646,8 @@ spec:
                         properties:
                           audience:
                             description: |-
-                              Audience that a token must have. Do not use the API server's audience: the tokens that clients send would also
-                              be valid for Kubernetes. Default: `understudy.dev/NAMESPACE/NAME`.
+                              Audience that a token must have. Do not use the API server's audience: clients' tokens would also be valid for
+                              Kubernetes. Default: `understudy.dev/NAMESPACE/NAME`.
                             maxLength: 253
                             minLength: 1
                             nullable: true
@@ -697,8 +697,8 @@ spec:
               definitions:
                 description: |-
                   ConfigMap with virtual hosts, users, permissions, policies, exchanges, queues and bindings in RabbitMQ's JSON
-                  definitions format. It is imported when a primary first serves and whenever it changes. Objects that it does not
-                  list are left unchanged.
+                  definitions format. It is imported when a primary first serves and whenever it changes. Unlisted objects are
+                  unchanged.
                 nullable: true
                 properties:
                   configMapName:
@@ -708,7 +708,7 @@ spec:
                     type: string
                   key:
                     default: definitions.json
-                    description: 'Key in the ConfigMap that holds the definitions. Default: `definitions.json`.'
+                    description: 'ConfigMap key that holds the definitions. Default: `definitions.json`.'
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -721,8 +721,8 @@ spec:
                 properties:
                   enabled:
                     description: |-
-                      Whether the operator creates the budget. Turn it off to provide your own, because Kubernetes evicts no pod that two
-                      budgets select. Default: `true`.
+                      Create the budget. Disable it to provide your own, because Kubernetes evicts no pod that two budgets select.
+                      Default: `true`.
                     nullable: true
                     type: boolean
                   maxUnavailable:
@@ -740,7 +740,7 @@ spec:
                 description: |-
                   When a persistent message is confirmed. `Fsync`: once it is on the disk of every in-sync replica. `Replicated`:
                   once it is in the memory of every in-sync replica; confirmed messages can be lost if all of them crash together.
-                  Default: `Fsync`.
+                  To switch, move the messages to a new cluster. Default: `Fsync`.
                 enum:
                 - Fsync
                 - Replicated
@@ -759,8 +759,8 @@ spec:
                   backupTimeout:
                     default: 2s
                     description: |-
-                      Time without a response after which a primary or backup is considered lost. It is also the longest that confirms
-                      wait for an unresponsive backup. From `200ms` to `5m`, and at most `leaseDuration`. Default: `2s`.
+                      Time without a response after which a primary or backup is considered lost. Confirms wait at most this long for
+                      an unresponsive backup. From `200ms` to `5m`, and at most `leaseDuration`. Default: `2s`.
                     maxLength: 10
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
@@ -794,14 +794,12 @@ spec:
                     description: |-
                       Replaces a backup whose node stays unavailable, if enough intact copies of the data exist. The operator deletes
                       the backup's pod and PersistentVolumeClaim, and the new pod resyncs from the primary. `{}` uses the default
-                      delay. Default: lost backups are not replaced.
+                      delay. Default: off.
                     nullable: true
                     properties:
                       after:
                         default: 10m
-                        description: |-
-                          Time for which a backup must be unavailable before it is replaced. From `30s` to `10080m` (one week). Default:
-                          `10m`.
+                        description: 'How long a backup must be unavailable before it is replaced. From `30s` to `10080m` (one week). Default: `10m`.'
                         maxLength: 10
                         pattern: ^[0-9]+(ms|s|m)$
                         type: string
@@ -826,15 +824,16 @@ spec:
                   rule: duration(self.backupTimeout) <= duration(self.leaseDuration)
               gateway:
                 description: |-
-                  Runs gateways behind the Service `NAME-gateway`. A client that connects through a gateway keeps its connection
-                  during a failover, a switchover or a rolling update of the brokers. `{}` uses the defaults. Removing the field
-                  deletes the gateways. Default: no gateways.
+                  Runs gateways behind the Service `NAME-gateway`. Their clients stay connected during a failover, a switchover or
+                  a rolling update of the brokers. Gateways cannot present a client's certificate, so
+                  `clients.tls.clientCertificates` must not be `Required`. `{}` uses the defaults. Removing the field deletes the
+                  gateways. Default: no gateways.
                 nullable: true
                 properties:
                   acceptDelay:
                     description: |-
-                      Time for which a terminating gateway still accepts connections and closes none, so that a load balancer can remove
-                      it first. At most half of `drainTimeout`. Default: `2s`, or a quarter of `drainTimeout` if that is less.
+                      How long a terminating gateway still accepts connections and closes none, so that a load balancer can remove it
+                      first. At most half of `drainTimeout`. Default: `2s`, or a quarter of `drainTimeout` if less.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
@@ -847,7 +846,7 @@ spec:
                     properties:
                       key:
                         default: ca.crt
-                        description: 'Key in the Secret that holds the CA certificates. Default: `ca.crt`.'
+                        description: 'Secret key that holds the CA certificates. Default: `ca.crt`.'
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -874,8 +873,8 @@ spec:
                     properties:
                       enabled:
                         description: |-
-                          Whether the operator creates the budget. Turn it off to provide your own, because Kubernetes evicts no pod that two
-                          budgets select. Default: `true`.
+                          Create the budget. Disable it to provide your own, because Kubernetes evicts no pod that two budgets select.
+                          Default: `true`.
                         nullable: true
                         type: boolean
                       maxUnavailable:
@@ -899,16 +898,13 @@ spec:
                   image:
                     description: |-
                       Container image of the gateways: a broker image, which contains `understudy-gateway`. A change replaces the
-                      gateway pods, whose clients must reconnect. Default: the brokers' image until a gateway is first ready, and the
-                      gateways' current image afterwards.
+                      gateway pods, whose clients must reconnect. Default: the brokers' image, pinned once a gateway is first ready.
                     maxLength: 512
                     minLength: 1
                     nullable: true
                     type: string
                   imagePullPolicy:
-                    description: |-
-                      Pull policy for the gateway image. Default: the brokers' policy until a gateway is first ready, and the
-                      gateways' current policy afterwards.
+                    description: 'Pull policy for the gateway image. Default: the brokers'' policy, pinned once a gateway is first ready.'
                     enum:
                     - Always
                     - IfNotPresent
@@ -918,8 +914,8 @@ spec:
                     type: string
                   imagePullSecrets:
                     description: |-
-                      Secrets in the cluster's namespace that hold credentials for pulling the gateway image. Default: the brokers'
-                      Secrets until a gateway is first ready, and the gateways' current Secrets afterwards.
+                      Secrets in the cluster's namespace for pulling the gateway image. Default: the brokers' Secrets, pinned once a
+                      gateway is first ready.
                     items:
                       description: Reference to an object in the cluster's namespace.
                       properties:
@@ -936,7 +932,7 @@ spec:
                     type: array
                   logFormat:
                     default: Text
-                    description: 'Format of the gateways'' logs: `Text`, or `Json` for one JSON object per line. Default: `Text`.'
+                    description: 'Format of the gateways'' logs. `Json` writes one object per line. Default: `Text`.'
                     enum:
                     - Text
                     - Json
@@ -954,24 +950,24 @@ spec:
                     default:
                       metadata: {}
                     description: |-
-                      Overrides merged into the gateways' pod template, by the same rules as `spec.podTemplate`. Use it for node
-                      selectors, tolerations and affinity: gateways do not inherit `spec.scheduling`.
+                      Overrides merged into the gateways' pod template, as in `spec.podTemplate`. Use it for node selectors,
+                      tolerations and affinity: gateways do not inherit `spec.scheduling`.
                     properties:
                       metadata:
                         default: {}
                         description: |-
                           Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
-                          and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                          and `app.kubernetes.io/managed-by` and the prefix `understudy.dev/` are reserved.
                         properties:
                           annotations:
                             additionalProperties:
                               type: string
-                            description: Annotations to add to the pods.
+                            description: Additional pod annotations.
                             type: object
                           labels:
                             additionalProperties:
                               type: string
-                            description: Labels to add to the pods.
+                            description: Additional pod labels.
                             type: object
                         type: object
                       spec:
@@ -1019,21 +1015,17 @@ spec:
                           maxLength: 32
                           pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           x-kubernetes-int-or-string: true
-                        description: |-
-                          Maximum resources that the gateway container may use, by resource name. Default: `cpu: 2` and `memory: 1Gi`, or
-                          the request if that is higher.
+                        description: 'Resource limits of the gateway container. Default: `cpu: 2` and `memory: 1Gi`, or the request if higher.'
                         type: object
                       omitCpuLimit:
-                        description: 'Run the container without a CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.'
+                        description: 'Set no CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.'
                         type: boolean
                       requests:
                         additionalProperties:
                           maxLength: 32
                           pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           x-kubernetes-int-or-string: true
-                        description: |-
-                          Resources reserved for the gateway container, by resource name. Default: `cpu: 100m` and `memory: 128Mi`, or the
-                          limit if that is lower.
+                        description: 'Resource requests of the gateway container. Default: `cpu: 100m` and `memory: 128Mi`, or the limit if lower.'
                         type: object
                     type: object
                     x-kubernetes-validations:
@@ -1041,8 +1033,8 @@ spec:
                       rule: '!has(self.omitCpuLimit) || !self.omitCpuLimit || !has(self.limits) || !(''cpu'' in self.limits)'
                   resumeTimeout:
                     description: |-
-                      Time for which a gateway keeps its clients waiting for a primary before it closes their connections with reply
-                      code 320. From `1s` to `60m`. Default: `60s`.
+                      How long a gateway keeps its clients waiting for a primary before disconnecting them with reply code 320. From
+                      `1s` to `60m`. Default: `60s`.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
@@ -1053,7 +1045,7 @@ spec:
                     description: Settings of the Service `NAME-gateway`.
                     properties:
                       amqpNodePort:
-                        description: 'Node port for unencrypted AMQP, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.'
+                        description: 'Node port for unencrypted AMQP. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.'
                         format: int32
                         maximum: 65535.0
                         minimum: 1.0
@@ -1067,7 +1059,7 @@ spec:
                         nullable: true
                         type: integer
                       amqpsNodePort:
-                        description: 'Node port for AMQP over TLS, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.'
+                        description: 'Node port for AMQP over TLS. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.'
                         format: int32
                         maximum: 65535.0
                         minimum: 1.0
@@ -1083,12 +1075,12 @@ spec:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations to add to the Service, for example to configure a cloud load balancer.
+                        description: Additional Service annotations, for example to configure a cloud load balancer.
                         type: object
                       externalTrafficPolicy:
                         description: |-
-                          Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on
-                          nodes that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
+                          Routing of external traffic. Requires type `NodePort` or `LoadBalancer`. `Local` accepts traffic only on nodes
+                          that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
                         enum:
                         - Cluster
                         - Local
@@ -1097,8 +1089,9 @@ spec:
                         type: string
                       ipFamilies:
                         description: |-
-                          IP families of the Services, with the primary family first. Applies to the same Services as `ipFamilyPolicy`.
-                          Kubernetes does not change the primary family of an existing Service. Default: chosen by Kubernetes.
+                          IP families of the Services that `ipFamilyPolicy` covers, with the primary family first. Two entries must differ
+                          and require a dual-stack policy. Kubernetes does not change the primary family of an existing Service. Default:
+                          chosen by Kubernetes.
                         items:
                           enum:
                           - IPv4
@@ -1108,9 +1101,8 @@ spec:
                         type: array
                       ipFamilyPolicy:
                         description: |-
-                          Whether Services have addresses of one IP family or of both. `spec.service` sets this for all of the cluster's
-                          Services, unless `spec.anyService` or `spec.gateway.service` sets one of the two IP family fields. Default:
-                          `SingleStack`.
+                          Whether Services use one IP family or both. `spec.service` sets this for all the cluster's Services, unless
+                          `spec.anyService` or `spec.gateway.service` sets this or `ipFamilies`. Default: `SingleStack`.
                         enum:
                         - SingleStack
                         - PreferDualStack
@@ -1121,18 +1113,18 @@ spec:
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels to add to the Service.
+                        description: Additional Service labels.
                         type: object
                       loadBalancerClass:
                         description: |-
-                          Load balancer implementation to use, for the type `LoadBalancer`. Default: the Kubernetes cluster's default
+                          Load balancer implementation. Requires type `LoadBalancer`. Default: the Kubernetes cluster's default
                           implementation.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       loadBalancerSourceRanges:
-                        description: 'CIDR ranges that may connect to the load balancer, for the type `LoadBalancer`. Default: no restriction.'
+                        description: 'CIDR ranges that may connect. Requires type `LoadBalancer`. Default: no restriction.'
                         items:
                           type: string
                         maxItems: 64
@@ -1157,7 +1149,7 @@ spec:
                       rule: (!has(self.amqpNodePort) && !has(self.amqpsNodePort)) || (has(self.type) && self.type != 'ClusterIP')
                   sessionTimeout:
                     description: |-
-                      Time for which the primary keeps a client's session after losing its gateway. If a gateway dies, its clients'
+                      How long the primary keeps a client's session after losing its gateway. If a gateway dies, its clients'
                       unacknowledged messages and exclusive queues stay reserved for this long. From `1s` to `5m`. Default: `10s`.
                     maxLength: 10
                     nullable: true
@@ -1166,7 +1158,7 @@ spec:
                 type: object
               group:
                 description: |-
-                  The BrokerGroup that this cluster is a set of. The operator sets this field: to join a group, add the cluster to
+                  The BrokerGroup that this cluster belongs to. The operator sets this field: to join a group, add the cluster to
                   the group's `spec.join`. Adding or removing it starts a rolling update. Default: no group.
                 nullable: true
                 properties:
@@ -1199,7 +1191,7 @@ spec:
                 - Never
                 type: string
               imagePullSecrets:
-                description: Secrets in the cluster's namespace that hold credentials for pulling the broker image.
+                description: Secrets in the cluster's namespace for pulling the broker image.
                 items:
                   description: Reference to an object in the cluster's namespace.
                   properties:
@@ -1220,8 +1212,8 @@ spec:
                   credentialSecrets:
                     description: |-
                       Secrets in the cluster's namespace that links can name as their credentials. Each may have the keys `username`,
-                      `password`, `ca.crt`, `tls.crt` and `tls.key`. A change of the list starts a rolling update; a change of a
-                      Secret does not.
+                      `password`, `ca.crt`, `tls.crt` and `tls.key`. Changing the list starts a rolling update; changing a Secret does
+                      not.
                     items:
                       maxLength: 253
                       minLength: 1
@@ -1235,9 +1227,9 @@ spec:
                 properties:
                   addToService:
                     description: |-
-                      Add the management ports to the Service that routes to the primary. If that Service is reachable from outside
-                      Kubernetes, this exposes the API there. Default: true only for a ClusterIP Service without external IPs and
-                      without `service.annotations` or `service.labels`.
+                      Add the management ports to the primary's Service. This exposes the API wherever that Service is reachable, even
+                      outside Kubernetes. Default: true only for a ClusterIP Service without external IPs, `service.annotations` or
+                      `service.labels`.
                     nullable: true
                     type: boolean
                   enabled:
@@ -1249,8 +1241,8 @@ spec:
                     type: boolean
                   queueMetrics:
                     description: |-
-                      Maximum number of queues with their own Prometheus metrics. The queues with the most messages are chosen, and
-                      `0` turns these metrics off. Independent of `enabled`. A change starts a rolling update. Default: `1000`.
+                      Maximum number of queues with their own Prometheus metrics. Those with the most messages are chosen; `0`
+                      disables these metrics. Independent of `enabled`. A change starts a rolling update. Default: `1000`.
                     format: int32
                     maximum: 100000.0
                     minimum: 0.0
@@ -1266,7 +1258,7 @@ spec:
                     description: |-
                       Bytes of message bodies to keep in memory. Other bodies stay on disk and are read ahead of their consumers. Must
                       be below `watermarkPercent` of the memory limit. Default: 40% of the memory limit, or half of `watermarkPercent`
-                      if that is lower.
+                      if lower.
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
@@ -1293,9 +1285,10 @@ spec:
               mode:
                 default: HotStandby
                 description: |-
-                  How the cluster survives the loss of a node. `HotStandby`: backups replicate the log and take over. `SharedStore`:
-                  one broker uses one ReadWriteOncePod volume, and restarts on another node once the old one is fenced; this
-                  requires `replicas: 1` and `durability: Fsync`. Default: `HotStandby`.
+                  How the cluster survives the loss of a node. `HotStandby`: backups replicate the log and take over.
+                  `SharedStore`: one broker uses one ReadWriteOncePod volume, and restarts on another node once the old one is
+                  fenced; this requires `replicas: 1`, `durability: Fsync` and no `failover.replaceLostBackups`. To switch modes,
+                  create a new cluster from a backup or as a standby. Default: `HotStandby`.
                 enum:
                 - HotStandby
                 - SharedStore
@@ -1333,8 +1326,8 @@ spec:
                 properties:
                   clientsFrom:
                     description: |-
-                      Sources that may connect to the AMQP and management ports, in the format of a NetworkPolicy's `from`. An empty
-                      list admits only the cluster's own pods. Default: all sources.
+                      Sources that may connect to the AMQP and management ports, as in a NetworkPolicy's `from`. An empty list admits
+                      only the cluster's own pods. Default: all sources.
                     items:
                       description: Pods or an IP range that traffic may come from.
                       properties:
@@ -1459,8 +1452,8 @@ spec:
                     type: boolean
                   metricsFrom:
                     description: |-
-                      Sources that may connect to the metrics port, in the format of a NetworkPolicy's `from`. An empty list admits
-                      none. Default: all sources.
+                      Sources that may connect to the metrics port, as in a NetworkPolicy's `from`. An empty list admits none.
+                      Default: all sources.
                     items:
                       description: Pods or an IP range that traffic may come from.
                       properties:
@@ -1582,25 +1575,25 @@ spec:
                 default:
                   metadata: {}
                 description: |-
-                  Overrides merged into the pod template that the operator generates. Objects merge field by field. Containers,
-                  volumes, environment variables and image pull Secrets merge by name, ports by number, volume mounts by path and
-                  host aliases by IP address. Other lists are replaced.
+                  Overrides merged into the generated pod template. Objects merge field by field. Containers, volumes, environment
+                  variables and image pull Secrets merge by name, ports by number, volume mounts by path and host aliases by IP
+                  address. Other lists are replaced.
                 properties:
                   metadata:
                     default: {}
                     description: |-
                       Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
-                      and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                      and `app.kubernetes.io/managed-by` and the prefix `understudy.dev/` are reserved.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations to add to the pods.
+                        description: Additional pod annotations.
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels to add to the pods.
+                        description: Additional pod labels.
                         type: object
                     type: object
                   spec:
@@ -1616,9 +1609,9 @@ spec:
                 properties:
                   preferred:
                     description: |-
-                      Name of the pod that should be the primary, such as `orders-0`. It wins an election among equally up-to-date
-                      replicas. If another pod is the primary, the operator switches over once this pod has been in sync for 30
-                      seconds and the primary has not changed for one minute. Default: no preference.
+                      Name of the preferred primary pod, such as `orders-0`. It wins an election among equally up-to-date replicas.
+                      The operator switches over to it once it has been in sync for 30 seconds and the primary has not changed for one
+                      minute. Default: no preference.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -1626,9 +1619,9 @@ spec:
                 type: object
               replicaOf:
                 description: |-
-                  Makes a new cluster a standby of another one. One pod follows the source and serves no clients; `replicas`
-                  applies after the promotion. Set its field `promote`, or run `kubectl understudy promote`.
-                  Default: not a standby.
+                  Makes a new cluster with empty volumes a standby of another one. One pod follows the source and serves no
+                  clients; `replicas` applies after the promotion. Set its field `promote`, or run `kubectl understudy promote`.
+                  Cannot be combined with `restore`, or added to a cluster that has data. Default: not a standby.
                 nullable: true
                 properties:
                   addresses:
@@ -1653,15 +1646,15 @@ spec:
                     type: string
                   queues:
                     description: |-
-                      Copy only the messages of queues whose name matches this regular expression. Other queues exist on the standby,
-                      but are empty, so a promotion loses their messages. Cannot be changed. Default: all queues.
+                      Copy only the messages of queues whose name matches this regular expression. Other queues are empty on the
+                      standby, so a promotion loses their messages. Cannot be changed. Default: all queues.
                     maxLength: 1024
                     minLength: 1
                     nullable: true
                     type: string
                   tlsSecretName:
                     description: |-
-                      Secret in this namespace with the keys `ca.crt`, `tls.crt` and `tls.key`: a copy of the source's Secret
+                      Secret in the cluster's namespace with the keys `ca.crt`, `tls.crt` and `tls.key`: a copy of the source's Secret
                       `NAME-standby-client`.
                     maxLength: 253
                     minLength: 1
@@ -1711,7 +1704,7 @@ spec:
                       Replication mode of queues and exchanges declared without `x-understudy-replicate`. `all` replicates definitions
                       and messages, `persistent` definitions and persistent messages, `configuration` only definitions, and `none`
                       nothing. A failover or switchover loses whatever is not replicated, including confirmed messages. Broker images
-                      that do not support `persistent` fail to start with it. Default: `all`.
+                      without `persistent` fail to start with it. Default: `all`.
                     enum:
                     - all
                     - configuration
@@ -1720,15 +1713,15 @@ spec:
                     type: string
                   maxCatchUps:
                     default: 1
-                    description: 'Maximum number of backups that resync from a snapshot at the same time. Others wait. Default: `1`.'
+                    description: 'Maximum number of backups that resync from a snapshot concurrently. Others wait. Default: `1`.'
                     format: int32
                     maximum: 8.0
                     minimum: 1.0
                     type: integer
                   snapshotSource:
                     description: |-
-                      The replica that sends a snapshot's messages: `Primary`, or `Backup` for an in-sync backup. Broker images that do
-                      not support `--snapshot-source` fail to start with `Backup`. Default: `Primary`.
+                      The replica that sends a snapshot's messages: the primary or an in-sync backup. Broker images without
+                      `--snapshot-source` fail to start with `Backup`. Default: `Primary`.
                     enum:
                     - Primary
                     - Backup
@@ -1745,21 +1738,17 @@ spec:
                       maxLength: 32
                       pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       x-kubernetes-int-or-string: true
-                    description: |-
-                      Maximum resources that the broker container may use, by resource name. Default: `cpu: 2` and `memory: 1Gi`, or
-                      the request if that is higher.
+                    description: 'Resource limits of the broker container. Default: `cpu: 2` and `memory: 1Gi`, or the request if higher.'
                     type: object
                   omitCpuLimit:
-                    description: 'Run the container without a CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.'
+                    description: 'Set no CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.'
                     type: boolean
                   requests:
                     additionalProperties:
                       maxLength: 32
                       pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       x-kubernetes-int-or-string: true
-                    description: |-
-                      Resources reserved for the broker container, by resource name. Default: `cpu: 200m` and `memory: 512Mi`, or the
-                      limit if that is lower.
+                    description: 'Resource requests of the broker container. Default: `cpu: 200m` and `memory: 512Mi`, or the limit if lower.'
                     type: object
                 type: object
                 x-kubernetes-validations:
@@ -1778,7 +1767,7 @@ spec:
                     description: Access to the object store.
                     properties:
                       caSecretName:
-                        description: Secret with the key `ca.crt`, for an object store whose certificate is from a private CA.
+                        description: Secret with the key `ca.crt`, for an object store with a private CA.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -1802,17 +1791,17 @@ spec:
                             default: {}
                             description: |-
                               Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
-                              and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                              and `app.kubernetes.io/managed-by` and the prefix `understudy.dev/` are reserved.
                             properties:
                               annotations:
                                 additionalProperties:
                                   type: string
-                                description: Annotations to add to the pods.
+                                description: Additional pod annotations.
                                 type: object
                               labels:
                                 additionalProperties:
                                   type: string
-                                description: Labels to add to the pods.
+                                description: Additional pod labels.
                                 type: object
                             type: object
                           spec:
@@ -1824,7 +1813,7 @@ spec:
                         type: object
                       serviceAccountName:
                         description: |-
-                          Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+                          Existing ServiceAccount for the pod's workload identity. It needs no Kubernetes permissions. Default: the
                           namespace's default ServiceAccount.
                         maxLength: 253
                         minLength: 1
@@ -1849,8 +1838,8 @@ spec:
                 properties:
                   affinity:
                     description: |-
-                      Affinity of the broker pods, in the format of a Pod's `spec.affinity`. A `podAntiAffinity` here replaces the
-                      rule generated from `spread` and the default preference for different zones.
+                      Affinity of the broker pods, as in a Pod's `spec.affinity`. A `podAntiAffinity` here replaces the rule generated
+                      from `spread` and the default preference for different zones.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   nodeSelector:
@@ -1859,7 +1848,7 @@ spec:
                     description: Labels that a node must have to run a broker pod.
                     type: object
                   priorityClassName:
-                    description: Name of the PriorityClass of the broker pods.
+                    description: PriorityClass of the broker pods.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1954,7 +1943,7 @@ spec:
                   `anyService` instead.
                 properties:
                   amqpNodePort:
-                    description: 'Node port for unencrypted AMQP, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.'
+                    description: 'Node port for unencrypted AMQP. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.'
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -1968,7 +1957,7 @@ spec:
                     nullable: true
                     type: integer
                   amqpsNodePort:
-                    description: 'Node port for AMQP over TLS, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.'
+                    description: 'Node port for AMQP over TLS. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.'
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -1984,12 +1973,12 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations to add to the Service, for example to configure a cloud load balancer.
+                    description: Additional Service annotations, for example to configure a cloud load balancer.
                     type: object
                   externalTrafficPolicy:
                     description: |-
-                      Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on
-                      nodes that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
+                      Routing of external traffic. Requires type `NodePort` or `LoadBalancer`. `Local` accepts traffic only on nodes
+                      that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
                     enum:
                     - Cluster
                     - Local
@@ -1998,8 +1987,9 @@ spec:
                     type: string
                   ipFamilies:
                     description: |-
-                      IP families of the Services, with the primary family first. Applies to the same Services as `ipFamilyPolicy`.
-                      Kubernetes does not change the primary family of an existing Service. Default: chosen by Kubernetes.
+                      IP families of the Services that `ipFamilyPolicy` covers, with the primary family first. Two entries must differ
+                      and require a dual-stack policy. Kubernetes does not change the primary family of an existing Service. Default:
+                      chosen by Kubernetes.
                     items:
                       enum:
                       - IPv4
@@ -2009,9 +1999,8 @@ spec:
                     type: array
                   ipFamilyPolicy:
                     description: |-
-                      Whether Services have addresses of one IP family or of both. `spec.service` sets this for all of the cluster's
-                      Services, unless `spec.anyService` or `spec.gateway.service` sets one of the two IP family fields. Default:
-                      `SingleStack`.
+                      Whether Services use one IP family or both. `spec.service` sets this for all the cluster's Services, unless
+                      `spec.anyService` or `spec.gateway.service` sets this or `ipFamilies`. Default: `SingleStack`.
                     enum:
                     - SingleStack
                     - PreferDualStack
@@ -2022,18 +2011,18 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels to add to the Service.
+                    description: Additional Service labels.
                     type: object
                   loadBalancerClass:
                     description: |-
-                      Load balancer implementation to use, for the type `LoadBalancer`. Default: the Kubernetes cluster's default
+                      Load balancer implementation. Requires type `LoadBalancer`. Default: the Kubernetes cluster's default
                       implementation.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   loadBalancerSourceRanges:
-                    description: 'CIDR ranges that may connect to the load balancer, for the type `LoadBalancer`. Default: no restriction.'
+                    description: 'CIDR ranges that may connect. Requires type `LoadBalancer`. Default: no restriction.'
                     items:
                       type: string
                     maxItems: 64
@@ -2068,7 +2057,7 @@ spec:
                     properties:
                       key:
                         default: ca.crt
-                        description: 'Key in the Secret that holds the CA certificates. Default: `ca.crt`.'
+                        description: 'Secret key that holds the CA certificates. Default: `ca.crt`.'
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -2103,11 +2092,11 @@ spec:
                 description: |-
                   Accepts remote standbys at the Service `NAME-replication`, port 7673. They need a copy of the Secret
                   `NAME-standby-client`, which gives read access to all messages and password hashes. `{}` uses the defaults.
-                  Adding or removing the field starts a rolling update. Default: no standbys are accepted.
+                  Adding or removing the field starts a rolling update. Default: no standbys.
                 nullable: true
                 properties:
                   nodePort:
-                    description: 'Node port of that Service, for the types `NodePort` and `LoadBalancer`. Default: chosen by Kubernetes.'
+                    description: 'Node port for standbys. Requires `serviceType` `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.'
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -2116,7 +2105,7 @@ spec:
                   serviceAnnotations:
                     additionalProperties:
                       type: string
-                    description: Annotations to add to that Service, for example to request an internal load balancer.
+                    description: Additional Service annotations, for example to request an internal load balancer.
                     type: object
                   serviceType:
                     default: ClusterIP
@@ -2259,8 +2248,8 @@ spec:
                   freeWatermark:
                     description: |-
                       Block publishers while the primary or an in-sync backup has fewer free bytes than this on its volume. They are
-                      unblocked at 20% above this value. Deliveries and acknowledgements continue. At most half of `size`; `0`
-                      disables the disk alarm. Default: 10% of the volume, at least `64Mi` and at most `2Gi`.
+                      unblocked 20% higher. Deliveries and acknowledgements continue. At most half of `size`; `0` disables the disk
+                      alarm. Default: 10% of the volume, at least `64Mi` and at most `2Gi`.
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
@@ -2274,22 +2263,20 @@ spec:
                     default:
                       whenDeleted: Retain
                       whenScaled: Retain
-                    description: Whether PersistentVolumeClaims are kept when the cluster is deleted or scaled down.
+                    description: Retention policy for the PersistentVolumeClaims.
                     properties:
                       whenDeleted:
                         default: Retain
                         description: |-
-                          What happens to the PersistentVolumeClaims when the BrokerCluster is deleted. `Retain` keeps them, and a new
-                          cluster of the same name recovers their messages. `Delete` deletes them with all messages. Default: `Retain`.
+                          Whether deleting the BrokerCluster deletes its PersistentVolumeClaims with all messages. With `Retain`, a new
+                          cluster of the same name recovers the messages. Default: `Retain`.
                         enum:
                         - Retain
                         - Delete
                         type: string
                       whenScaled:
                         default: Retain
-                        description: |-
-                          Whether the PersistentVolumeClaims of removed replicas are kept or deleted when `replicas` is reduced. Default:
-                          `Retain`.
+                        description: 'Whether reducing `replicas` deletes the removed replicas'' PersistentVolumeClaims. Default: `Retain`.'
                         enum:
                         - Retain
                         - Delete
@@ -2382,7 +2369,7 @@ spec:
                       description: A weekly maintenance window, in UTC.
                       properties:
                         days:
-                          description: 'Days of the week on which the window opens, in UTC. Default: every day.'
+                          description: 'Days on which the window opens, in UTC. Default: every day.'
                           items:
                             enum:
                             - Monday
@@ -2401,7 +2388,7 @@ spec:
                           pattern: ^[0-9]+m$
                           type: string
                         start:
-                          description: Time of day at which the window opens, as `HH:MM` in UTC, such as `02:30`.
+                          description: Opening time of the window, as `HH:MM` in UTC, such as `02:30`.
                           pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
                           type: string
                       required:
@@ -2419,8 +2406,8 @@ spec:
                 properties:
                   secretName:
                     description: |-
-                      Name of an existing Secret in the cluster's namespace with the keys `username` and `password`. Changes apply to
-                      new connections within two minutes. Default: the operator generates the credentials.
+                      Existing Secret in the cluster's namespace with the keys `username` and `password`. Changes apply to new
+                      connections within two minutes. Default: generated credentials.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -2453,12 +2440,12 @@ spec:
                 nullable: true
                 properties:
                   lastScheduleTime:
-                    description: Time for which the last backup was scheduled.
+                    description: Scheduled time of the last backup.
                     format: date-time
                     nullable: true
                     type: string
                   lastSuccessTime:
-                    description: Time at which the last successful backup finished.
+                    description: When the last successful backup finished.
                     format: date-time
                     nullable: true
                     type: string
@@ -2485,7 +2472,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -2529,7 +2516,7 @@ spec:
                     format: date-time
                     type: string
                   changed:
-                    description: Number of entries that were created or updated.
+                    description: Number of entries created or updated.
                     format: int64
                     type: integer
                   hash:
@@ -2563,19 +2550,19 @@ spec:
                     detectMs:
                       description: |-
                         Milliseconds from the last contact with the previous primary to the operator's decision to replace it. Omitted
-                        if the operator did not run the election.
+                        unless the operator ran the election.
                       format: int64
                       nullable: true
                       type: integer
                     electMs:
                       description: |-
-                        Milliseconds from the operator's decision until the Lease named the new primary. Omitted if the operator did not
-                        run the election.
+                        Milliseconds from the operator's decision until the Lease named the new primary. Omitted unless the operator ran
+                        the election.
                       format: int64
                       nullable: true
                       type: integer
                     electedAt:
-                      description: Time at which the operator saw the new primary in the Lease. Omitted if no operator was running.
+                      description: When the operator saw the new primary in the Lease. Omitted if no operator was running.
                       format: date-time
                       nullable: true
                       type: string
@@ -2584,19 +2571,17 @@ spec:
                       format: int64
                       type: integer
                     from:
-                      description: Pod name of the previous primary, if there was one.
+                      description: Pod name of the previous primary, if any.
                       nullable: true
                       type: string
                     noticedAt:
-                      description: |-
-                        Time at which the operator noticed that the previous primary was lost. Omitted if the operator did not notice
-                        it.
+                      description: When the operator noticed the loss of the previous primary, if it did.
                       format: date-time
                       nullable: true
                       type: string
                     promoteMs:
                       description: |-
-                        Milliseconds from the Lease update until the new primary served clients. Omitted if the operator did not observe
+                        Milliseconds from the Lease update until the new primary served clients. Omitted unless the operator observed
                         both.
                       format: int64
                       nullable: true
@@ -2606,13 +2591,13 @@ spec:
                       type: string
                     routeMs:
                       description: |-
-                        Milliseconds from the Lease update until the Service routed to the new primary. Omitted if the operator did not
-                        observe both.
+                        Milliseconds from the Lease update until the Service routed to the new primary. Omitted unless the operator
+                        observed both.
                       format: int64
                       nullable: true
                       type: integer
                     servingAt:
-                      description: Time at which the new primary reported that it serves clients.
+                      description: When the new primary reported that it serves clients.
                       format: date-time
                       nullable: true
                       type: string
@@ -2639,24 +2624,24 @@ spec:
                     type: string
                   readyReplicas:
                     default: 0
-                    description: Number of gateway pods that are ready to accept clients.
+                    description: Number of gateway pods ready to accept clients.
                     format: int32
                     type: integer
                   replicas:
                     default: 0
-                    description: Number of gateway pods, not counting those that are terminating.
+                    description: Number of gateway pods, excluding terminating ones.
                     format: int32
                     type: integer
                 type: object
               inSync:
                 default: []
-                description: Names of the pods in the in-sync set. Each holds every confirmed message and can be elected primary.
+                description: Names of the in-sync pods. Each holds every confirmed message and can be elected primary.
                 items:
                   type: string
                 type: array
               inSyncReplicas:
                 default: 0
-                description: Number of replicas in the in-sync set, including the primary.
+                description: Number of in-sync replicas, including the primary.
                 format: int32
                 type: integer
               lastFailover:
@@ -2666,19 +2651,19 @@ spec:
                   detectMs:
                     description: |-
                       Milliseconds from the last contact with the previous primary to the operator's decision to replace it. Omitted
-                      if the operator did not run the election.
+                      unless the operator ran the election.
                     format: int64
                     nullable: true
                     type: integer
                   electMs:
                     description: |-
-                      Milliseconds from the operator's decision until the Lease named the new primary. Omitted if the operator did not
-                      run the election.
+                      Milliseconds from the operator's decision until the Lease named the new primary. Omitted unless the operator ran
+                      the election.
                     format: int64
                     nullable: true
                     type: integer
                   electedAt:
-                    description: Time at which the operator saw the new primary in the Lease. Omitted if no operator was running.
+                    description: When the operator saw the new primary in the Lease. Omitted if no operator was running.
                     format: date-time
                     nullable: true
                     type: string
@@ -2687,19 +2672,17 @@ spec:
                     format: int64
                     type: integer
                   from:
-                    description: Pod name of the previous primary, if there was one.
+                    description: Pod name of the previous primary, if any.
                     nullable: true
                     type: string
                   noticedAt:
-                    description: |-
-                      Time at which the operator noticed that the previous primary was lost. Omitted if the operator did not notice
-                      it.
+                    description: When the operator noticed the loss of the previous primary, if it did.
                     format: date-time
                     nullable: true
                     type: string
                   promoteMs:
                     description: |-
-                      Milliseconds from the Lease update until the new primary served clients. Omitted if the operator did not observe
+                      Milliseconds from the Lease update until the new primary served clients. Omitted unless the operator observed
                       both.
                     format: int64
                     nullable: true
@@ -2709,13 +2692,13 @@ spec:
                     type: string
                   routeMs:
                     description: |-
-                      Milliseconds from the Lease update until the Service routed to the new primary. Omitted if the operator did not
-                      observe both.
+                      Milliseconds from the Lease update until the Service routed to the new primary. Omitted unless the operator
+                      observed both.
                     format: int64
                     nullable: true
                     type: integer
                   servingAt:
-                    description: Time at which the new primary reported that it serves clients.
+                    description: When the new primary reported that it serves clients.
                     format: date-time
                     nullable: true
                     type: string
@@ -2734,7 +2717,7 @@ spec:
                 nullable: true
                 properties:
                   at:
-                    description: Time at which the operator answered the request.
+                    description: When the operator answered the request.
                     format: date-time
                     type: string
                   gapMs:
@@ -2755,7 +2738,7 @@ spec:
                     - Unknown
                     type: string
                   to:
-                    description: Name of the pod that was requested as primary.
+                    description: Name of the pod requested as primary.
                     type: string
                 required:
                 - at
@@ -2826,7 +2809,7 @@ spec:
                 items:
                   properties:
                     catchUp:
-                      description: Progress of the replica's catch-up, while one is running.
+                      description: Progress of the replica's catch-up, if any.
                       nullable: true
                       properties:
                         bytes:
@@ -2844,20 +2827,20 @@ spec:
                           type: integer
                         messages:
                           default: 0
-                          description: Total number of messages to copy.
+                          description: Total messages to copy.
                           format: int64
                           type: integer
                         messagesDone:
                           default: 0
-                          description: Number of messages copied so far.
+                          description: Messages copied so far.
                           format: int64
                           type: integer
                         queues:
-                          description: Total number of queues to copy.
+                          description: Total queues to copy.
                           format: int64
                           type: integer
                         queuesDone:
-                          description: Number of queues copied so far.
+                          description: Queues copied so far.
                           format: int64
                           type: integer
                         remainingSeconds:
@@ -2887,7 +2870,7 @@ spec:
                       description: Name of the replica's pod.
                       type: string
                     node:
-                      description: Node that the replica's pod is scheduled on. Reported only if the cluster is a set of a group.
+                      description: Node of the replica's pod. Reported only in a group.
                       nullable: true
                       type: string
                     position:
@@ -2896,8 +2879,8 @@ spec:
                       type: string
                     role:
                       description: |-
-                        Role of the replica: `Primary`, `Backup`, `CatchingUp`, `Recovering` (reading its log), `Idle` (following no
-                        primary), `Ended` (shutting down or failed), `Unreachable` (from the operator) or `Absent` (no pod).
+                        Role of the replica, such as `Recovering` (reading its log), `Idle` (following no primary), `Ended` (shutting
+                        down or failed), `Unreachable` (from the operator) or `Absent` (no pod).
                       enum:
                       - Primary
                       - Backup

@@ -63,7 +63,7 @@ spec:
                     description: Access to the object store.
                     properties:
                       caSecretName:
-                        description: Secret with the key `ca.crt`, for an object store whose certificate is from a private CA.
+                        description: Secret with the key `ca.crt`, for an object store with a private CA.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -87,17 +87,17 @@ spec:
                             default: {}
                             description: |-
                               Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
-                              and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                              and `app.kubernetes.io/managed-by` and the prefix `understudy.dev/` are reserved.
                             properties:
                               annotations:
                                 additionalProperties:
                                   type: string
-                                description: Annotations to add to the pods.
+                                description: Additional pod annotations.
                                 type: object
                               labels:
                                 additionalProperties:
                                   type: string
-                                description: Labels to add to the pods.
+                                description: Additional pod labels.
                                 type: object
                             type: object
                           spec:
@@ -109,7 +109,7 @@ spec:
                         type: object
                       serviceAccountName:
                         description: |-
-                          Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+                          Existing ServiceAccount for the pod's workload identity. It needs no Kubernetes permissions. Default: the
                           namespace's default ServiceAccount.
                         maxLength: 253
                         minLength: 1
@@ -407,8 +407,9 @@ spec:
               join:
                 description: |-
                   Existing BrokerClusters in this namespace that join the group with their data. They keep their own spec and are
-                  never deleted with the group. Removing a name drains that cluster and then releases it. If the list is given
-                  when the group is created, its first entry becomes the first set.
+                  never deleted with the group. Removing a name drains that cluster and then releases it. When the group is
+                  created, the first entry becomes the first set. None may have the group's name, because their Secrets
+                  `NAME-user` would collide.
                 items:
                   maxLength: 40
                   minLength: 1
@@ -417,8 +418,8 @@ spec:
                 type: array
               placement:
                 description: |-
-                  Rules that place a virtual host when it is created. The first match applies. Without a match, the virtual host
-                  goes to the least loaded set.
+                  Rules that place a virtual host when it is created. The first match applies; without one, the least loaded set
+                  is chosen.
                 items:
                   description: Where new virtual hosts with a matching name go.
                   properties:
@@ -427,7 +428,7 @@ spec:
                       maxLength: 255
                       type: string
                     set:
-                      description: Name of the set that gets the virtual host.
+                      description: 'Name of the set that gets the virtual host. Specify either this or `spread: true`.'
                       maxLength: 40
                       minLength: 1
                       nullable: true
@@ -456,7 +457,7 @@ spec:
                     description: Access to the object store.
                     properties:
                       caSecretName:
-                        description: Secret with the key `ca.crt`, for an object store whose certificate is from a private CA.
+                        description: Secret with the key `ca.crt`, for an object store with a private CA.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -480,17 +481,17 @@ spec:
                             default: {}
                             description: |-
                               Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
-                              and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                              and `app.kubernetes.io/managed-by` and the prefix `understudy.dev/` are reserved.
                             properties:
                               annotations:
                                 additionalProperties:
                                   type: string
-                                description: Annotations to add to the pods.
+                                description: Additional pod annotations.
                                 type: object
                               labels:
                                 additionalProperties:
                                   type: string
-                                description: Labels to add to the pods.
+                                description: Additional pod labels.
                                 type: object
                             type: object
                           spec:
@@ -502,7 +503,7 @@ spec:
                         type: object
                       serviceAccountName:
                         description: |-
-                          Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+                          Existing ServiceAccount for the pod's workload identity. It needs no Kubernetes permissions. Default: the
                           namespace's default ServiceAccount.
                         maxLength: 253
                         minLength: 1
@@ -534,7 +535,7 @@ spec:
                 default: 0
                 description: |-
                   Number of sets that the group creates from `template`, named `NAME-0`, `NAME-1` and so on. Lowering it drains
-                  the last sets and then deletes them. Default: `0`.
+                  and then deletes the last sets. `0` requires an entry in `join`. Default: `0`.
                 format: int32
                 maximum: 64.0
                 minimum: 0.0
@@ -551,7 +552,7 @@ spec:
                     properties:
                       key:
                         default: ca.crt
-                        description: 'Key in the Secret that holds the CA certificates. Default: `ca.crt`.'
+                        description: 'Secret key that holds the CA certificates. Default: `ca.crt`.'
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -631,8 +632,9 @@ spec:
                   users: {}
                 description: |-
                   Spec of the BrokerClusters that the group creates; see `kubectl explain brokercluster.spec`. `users` and
-                  `definitions` apply to the first set, and each set appends its name to `backup.destination`. `gateway`, `group`,
-                  `primary.preferred`, `replicaOf` and `restore` are refused. A change reaches one set at a time.
+                  `definitions` apply to the first set, and each set appends its name to `backup.destination`. The same validation
+                  applies, and also refuses `gateway` and `restore` (use the group's), `group`, `primary.preferred` (set it on one
+                  BrokerCluster) and `replicaOf` (add a promoted standby to `join`). A change reaches one set at a time.
                 properties:
                   anyService:
                     nullable: true
@@ -2310,12 +2312,12 @@ spec:
                 nullable: true
                 properties:
                   lastScheduleTime:
-                    description: Time for which the last backup was scheduled.
+                    description: Scheduled time of the last backup.
                     format: date-time
                     nullable: true
                     type: string
                   lastSuccessTime:
-                    description: Time at which the last successful backup finished.
+                    description: When the last successful backup finished.
                     format: date-time
                     nullable: true
                     type: string
@@ -2336,7 +2338,7 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Time at which the status last changed.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -2385,12 +2387,12 @@ spec:
                     type: string
                   readyReplicas:
                     default: 0
-                    description: Number of gateway pods that are ready to accept clients.
+                    description: Number of gateway pods ready to accept clients.
                     format: int32
                     type: integer
                   replicas:
                     default: 0
-                    description: Number of gateway pods, not counting those that are terminating.
+                    description: Number of gateway pods, excluding terminating ones.
                     format: int32
                     type: integer
                 type: object
@@ -2481,7 +2483,7 @@ spec:
                   type: object
                 type: array
               updatedAt:
-                description: Time at which the operator wrote this status.
+                description: When the operator wrote this status.
                 format: date-time
                 nullable: true
                 type: string
@@ -2501,7 +2503,7 @@ spec:
                       format: int64
                       type: integer
                     move:
-                      description: Progress of its move to another set, while one is running.
+                      description: Progress of its move to another set, if any.
                       nullable: true
                       properties:
                         bytesCopied:
