@@ -428,9 +428,30 @@ fn a_length_limit_drops_nothing_that_a_sessions_consumer_would_have_taken() {
         attach(&mut story, 3, "ben", 2);
         let (queue, tag, arguments) = (short("q"), short("c"), arguments(&[]));
         let consumer =
+            Restore::Consumer { queue, tag, prefetch: 4, no_ack: false, exclusive: false, paused: false, arguments };
+        story.say(3, 1, [Command::Session(SessionCommand::Restore(consumer))]);
+        let mut out = Outputs::default();
+        story.core.handle(ConnectionId(3), ChannelId(1), start(2), &mut out);
+        story.core.handle_writable(ConnectionId(3), false, &mut out);
+        assert_eq!(depths(story.end_step(out).wait(10).commit()), [(4, 0)], "{is_on_its_way}");
+        assert_eq!(depths(story.writable(3, true).commit()), [(0, 4)], "{is_on_its_way}");
+    }
+}
+
+#[test]
+fn a_length_limit_spares_no_more_than_a_resumed_consumer_has_room_for() {
+    for limit in [("x-max-length", 1_i32.into()), ("x-max-length-bytes", 4_i32.into())] {
+        let queue = declare_with("q", "durable", arguments(&[limit]));
+        let mut story = of_ben([queue], [qos(2, false), consume("q", "c", "")]);
+        story.auto_commit(false).say(1, 1, [(); 5].map(|()| persistent("q", "four")));
+        let mut next = story.taken_over_by(story.replica());
+        attach(&mut next, 3, "ben", 2);
+        let (queue, tag, arguments) = (short("q"), short("c"), arguments(&[]));
+        let consumer =
             Restore::Consumer { queue, tag, prefetch: 2, no_ack: false, exclusive: false, paused: false, arguments };
-        story.say(3, 1, [Command::Session(SessionCommand::Restore(consumer)), start(2)]);
-        assert_eq!(depths(story.wait(10).commit()), [(2, 2)], "{is_on_its_way}");
+        next.say(3, 1, [Command::Session(SessionCommand::Restore(consumer)), start(2)]);
+        assert_eq!(depths(story.commit().commit()), [(1, 2)], "without a failover");
+        assert_eq!(depths(next.wait(10).commit()), [(1, 2)]);
     }
 }
 

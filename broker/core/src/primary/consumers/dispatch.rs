@@ -223,6 +223,11 @@ impl Consumers {
         Some(credit.min(MAX_LOOK_AHEAD))
     }
 
+    /// Whether [`Self::client_credit`] may omit some consumers.
+    pub(crate) fn has_too_many_to_count(&self, id: QueueId) -> bool {
+        self.queues.get(&id).is_some_and(|queue| queue.all.len() > MAX_COUNTED_CONSUMERS)
+    }
+
     /// Whether a consumer may take the queue's new messages once they are committed. A direct client counts even while it is
     /// at its limit, and so do consumers that are too many to examine.
     pub(crate) fn may_take_at_commit(&self, queue: QueueId, connections: &Connections) -> bool {

@@ -49,6 +49,8 @@ struct Excess {
     added_messages: u64,
     /// The same in bytes.
     added_bytes: u64,
+    /// How many ready messages no failure can have returned. They count against either limit.
+    undelivered: usize,
 }
 
 impl Excess {
@@ -75,7 +77,8 @@ impl LengthLimits {
             if is_broken(Variant::DropAtPromotion) {
                 self.watched.insert(queue.id);
             } else if let Some(limits) = queue.rules.limits {
-                let excess = Excess { limits, counted_up_to: state.last_index(), added_messages: 0, added_bytes: 0 };
+                let counted_up_to: Index = state.last_index();
+                let excess = Excess { limits, counted_up_to, added_messages: 0, added_bytes: 0, undelivered: 0 };
                 self.excesses.insert(queue.id, excess);
             }
         }
@@ -83,18 +86,20 @@ impl LengthLimits {
 
     /// The same for a queue that has taken back a message. Drops that are due for earlier publishes stay due.
     pub(crate) fn keep_returned(&mut self, queue: &Queue, state: &State) {
-        if !self.excesses.contains_key(&queue.id) {
-            self.keep_excess(std::iter::once(queue), state);
+        match self.excesses.get_mut(&queue.id) {
+            Some(excess) => excess.undelivered = 0,
+            None => self.keep_excess(std::iter::once(queue), state),
         }
     }
 
-    /// Ends the excess if it consisted of messages that sessions have now claimed. `has_returned`: whether the queue may still
-    /// have a message that a failure has returned to it.
-    pub(crate) fn review_excess(&mut self, queue: &Queue, has_returned: bool) {
+    /// Ends the excess if it consisted of messages that sessions have now claimed. `returned`: at most how many of the ready
+    /// messages a failure has returned to the queue.
+    pub(crate) fn review_excess(&mut self, queue: &Queue, returned: usize) {
         let Some(excess) = self.excesses.get_mut(&queue.id) else { return };
         excess.count_added(queue);
+        excess.undelivered = queue.ready().saturating_sub(returned);
         let messages = (queue.ready() as u64).saturating_sub(excess.added_messages);
-        if !has_returned || !excess.limits.are_passed(messages, queue.ready_bytes().saturating_sub(excess.added_bytes))
+        if returned == 0 || !excess.limits.are_passed(messages, queue.ready_bytes().saturating_sub(excess.added_bytes))
         {
             self.forget_queue(queue.id);
         }
@@ -169,6 +174,7 @@ impl LengthLimits {
             if let Some(excess) = self.excesses.get_mut(&queue.id) {
                 let bytes = u64::from(entry.bytes() - queue.property_size(index));
                 excess.added_messages = excess.added_messages.saturating_sub(1);
+                excess.undelivered = excess.undelivered.saturating_sub(1);
                 excess.added_bytes = excess.added_bytes.saturating_sub(bytes);
             }
             queue.hand_out(index);
@@ -181,7 +187,8 @@ impl LengthLimits {
     fn must_drop(&self, queue: &Queue) -> bool {
         let Some(excess) = self.excesses.get(&queue.id) else { return queue.is_too_long() };
         let is_over = excess.added_messages > 0 && excess.limits.are_passed(queue.ready() as u64, 0)
-            || excess.added_bytes > 0 && excess.limits.are_passed(0, queue.ready_bytes());
+            || excess.added_bytes > 0 && excess.limits.are_passed(0, queue.ready_bytes())
+            || excess.undelivered > 0 && queue.is_too_long();
         is_over && !is_broken(Variant::UnboundedExcess)
     }
 

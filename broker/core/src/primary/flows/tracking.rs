@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId, Record, SessionChange, SessionId};
 
-use crate::bounds::MAX_SESSION_QUEUES;
+use crate::bounds::{MAX_LOOK_AHEAD, MAX_SESSION_QUEUES};
 use crate::command::ConnectionId;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
@@ -80,10 +80,12 @@ impl Primary {
         self.marks.withdraw(queue);
         let is_flagged = |(index, _)| index <= self.marks.flag_up_to();
         // A consumer with room may have had deliveries on their way.
-        let has_returned = queue.has_inherited()
+        let credit: usize = self.consumers.client_credit(id, &self.connections).unwrap_or(0);
+        let is_unknown: bool = queue.has_inherited()
             || queue.entries_from(Index(0)).next().is_some_and(is_flagged)
-            || self.consumers.client_credit(id, &self.connections).is_some_and(|credit| credit > 0);
-        self.length_limits.review_excess(queue, has_returned);
+            || credit >= MAX_LOOK_AHEAD
+            || credit > 0 && self.consumers.has_too_many_to_count(id);
+        self.length_limits.review_excess(queue, if is_unknown { usize::MAX } else { credit });
     }
 
     /// Where the tracking of the session's queues can continue after its end: above the messages that its connection holds. Only
