@@ -422,9 +422,9 @@ fn a_length_limit_drops_nothing_that_a_sessions_consumer_would_have_taken() {
         let mut story = of_ben([declare_with("q", "durable", limit)], [qos(4, false), consume("q", "c", "")]);
         assert!(is_on_its_way || story.core.detach(ConnectionId(2)));
         (0..4).for_each(|_| _ = story.say(1, 1, [persistent("q", "kept")]));
-        if !is_on_its_way {
-            assert_eq!(depths(story.say(1, 1, [persistent("q", "beyond the prefetch")])), [(4, 0)]);
-        }
+        let before = if is_on_its_way { (1, 4) } else { (4, 0) };
+        assert_eq!(depths(story.say(1, 1, [persistent("q", "beyond the prefetch")])), [before]);
+        let kept = before.0 + before.1;
         attach(&mut story, 3, "ben", 2);
         let (queue, tag, arguments) = (short("q"), short("c"), arguments(&[]));
         let consumer =
@@ -433,8 +433,8 @@ fn a_length_limit_drops_nothing_that_a_sessions_consumer_would_have_taken() {
         let mut out = Outputs::default();
         story.core.handle(ConnectionId(3), ChannelId(1), start(2), &mut out);
         story.core.handle_writable(ConnectionId(3), false, &mut out);
-        assert_eq!(depths(story.end_step(out).wait(10).commit()), [(4, 0)], "{is_on_its_way}");
-        assert_eq!(depths(story.writable(3, true).commit()), [(0, 4)], "{is_on_its_way}");
+        assert_eq!(depths(story.end_step(out).wait(10).commit()), [(kept, 0)], "{is_on_its_way}");
+        assert_eq!(depths(story.writable(3, true).commit()), [(kept - 4, 4)], "{is_on_its_way}");
     }
 }
 

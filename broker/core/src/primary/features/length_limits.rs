@@ -49,8 +49,8 @@ struct Excess {
     added_messages: u64,
     /// The same in bytes.
     added_bytes: u64,
-    /// How many ready messages no failure can have returned. They count against either limit.
-    undelivered: usize,
+    /// With this many messages handed out, consumers have taken all that a failure can have returned, and the excess ends.
+    ends_at_unacked: usize,
 }
 
 impl Excess {
@@ -78,7 +78,8 @@ impl LengthLimits {
                 self.watched.insert(queue.id);
             } else if let Some(limits) = queue.rules.limits {
                 let counted_up_to: Index = state.last_index();
-                let excess = Excess { limits, counted_up_to, added_messages: 0, added_bytes: 0, undelivered: 0 };
+                let excess =
+                    Excess { limits, counted_up_to, added_messages: 0, added_bytes: 0, ends_at_unacked: usize::MAX };
                 self.excesses.insert(queue.id, excess);
             }
         }
@@ -87,7 +88,7 @@ impl LengthLimits {
     /// The same for a queue that has taken back a message. Drops that are due for earlier publishes stay due.
     pub(crate) fn keep_returned(&mut self, queue: &Queue, state: &State) {
         match self.excesses.get_mut(&queue.id) {
-            Some(excess) => excess.undelivered = 0,
+            Some(excess) => excess.ends_at_unacked = usize::MAX,
             None => self.keep_excess(std::iter::once(queue), state),
         }
     }
@@ -97,7 +98,7 @@ impl LengthLimits {
     pub(crate) fn review_excess(&mut self, queue: &Queue, returned: usize) {
         let Some(excess) = self.excesses.get_mut(&queue.id) else { return };
         excess.count_added(queue);
-        excess.undelivered = queue.ready().saturating_sub(returned);
+        excess.ends_at_unacked = queue.unacked().saturating_add(returned);
         let messages = (queue.ready() as u64).saturating_sub(excess.added_messages);
         if returned == 0 || !excess.limits.are_passed(messages, queue.ready_bytes().saturating_sub(excess.added_bytes))
         {
@@ -174,7 +175,7 @@ impl LengthLimits {
             if let Some(excess) = self.excesses.get_mut(&queue.id) {
                 let bytes = u64::from(entry.bytes() - queue.property_size(index));
                 excess.added_messages = excess.added_messages.saturating_sub(1);
-                excess.undelivered = excess.undelivered.saturating_sub(1);
+                excess.ends_at_unacked = usize::MAX; // it counts as handed out too
                 excess.added_bytes = excess.added_bytes.saturating_sub(bytes);
             }
             queue.hand_out(index);
@@ -187,15 +188,17 @@ impl LengthLimits {
     fn must_drop(&self, queue: &Queue) -> bool {
         let Some(excess) = self.excesses.get(&queue.id) else { return queue.is_too_long() };
         let is_over = excess.added_messages > 0 && excess.limits.are_passed(queue.ready() as u64, 0)
-            || excess.added_bytes > 0 && excess.limits.are_passed(0, queue.ready_bytes())
-            || excess.undelivered > 0 && queue.is_too_long();
+            || excess.added_bytes > 0 && excess.limits.are_passed(0, queue.ready_bytes());
         is_over && !is_broken(Variant::UnboundedExcess)
     }
 
     /// Counts the messages added since the last call, or ends the excess.
     fn update_excess(&mut self, queue: &Queue) {
         let Some(excess) = self.excesses.get_mut(&queue.id) else { return };
-        if queue.rules.limits != Some(excess.limits) || !queue.is_too_long() {
+        if queue.rules.limits != Some(excess.limits)
+            || !queue.is_too_long()
+            || queue.unacked() >= excess.ends_at_unacked
+        {
             return self.forget_queue(queue.id);
         }
         excess.count_added(queue);
