@@ -105,8 +105,8 @@ impl QueueRules {
             let own_age = || interval_ms(table.get(MAX_AGE)?.as_str()?);
             let segment = least(SEGMENT_SIZE, keys::SEGMENT_SIZE);
             let stream = StreamRules {
-                max_age_ms: settings.text(keys::MAX_AGE).and_then(interval_ms).into_iter().chain(own_age()).min(),
-                max_bytes: bytes,
+                max_age_ms: settings.text(keys::MAX_AGE).and_then(interval_ms).or_else(own_age),
+                max_bytes: settings.number(keys::MAX_LENGTH_BYTES).or(bytes),
                 chunk_bytes: segment.map_or(CHUNK_BYTES, |bytes| bytes.min(CHUNK_BYTES)),
             };
             return Self { stream: Some(Box::new(stream)), consumer_timeout, ..Self::default() };

@@ -336,3 +336,14 @@ fn the_offset_never_makes_properties_too_large_for_a_frame() {
     let EffectKind::BasicDeliver { message, .. } = out.effects.pop().unwrap().kind else { panic!() };
     assert_eq!(message.properties.len(), properties.encode().as_bytes().len());
 }
+
+#[test]
+fn a_policy_extends_the_retention_of_the_arguments() {
+    let age = (("x-max-age", text_value("2s")), ("max-age", text_value("1h")));
+    let size = (("x-max-length-bytes", FieldValue::I32(100)), ("max-length-bytes", FieldValue::I32(100_000)));
+    for (argument, key) in [age, size] {
+        let mut story = with_stream(&[argument]);
+        append(story.administer([policy("longer", "", 0, &[key])]), 0..50);
+        assert_eq!(bounds(&story.wait(3000).core), 0..50);
+    }
+}
