@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "proto/fragments.proto",
             "proto/backups.proto",
             "proto/statistics.proto",
+            "proto/repairs.proto",
         ],
         ["proto"],
     )?;

@@ -1,6 +1,5 @@
 //! The thread that writes checkpoints and compacts the log. Its rate is limited, so that it barely delays the journal.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc;
@@ -10,7 +9,8 @@ use tokio::sync::mpsc::Sender;
 use understudy_journal::Checkpointer;
 use understudy_node::{CheckpointCommand, CheckpointId, CheckpointWorker, Event, Throttles};
 
-use crate::resources;
+use crate::config::Config;
+use crate::resources::{self, Watermarks};
 
 /// Queued commands that keep the thread busy. Each holds a few thousand messages at most, so they use little memory.
 const INBOX: usize = 8;
@@ -30,19 +30,13 @@ pub(crate) struct CheckpointHandle {
 }
 
 impl CheckpointHandle {
-    /// Starts the thread, which writes at most `rate` bytes per second.
-    pub(crate) fn start(
-        maker: Checkpointer,
-        rate: u64,
-        data_dir: PathBuf,
-        events: Sender<Event>,
-    ) -> std::io::Result<Self> {
+    pub(crate) fn start(maker: Checkpointer, config: Arc<Config>, events: Sender<Event>) -> std::io::Result<Self> {
         let (orders, inbox) = mpsc::channel();
         let (waiting, given_up) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicU64::new(0)));
-        let pace = Pace { rate, unpaced: 0, since: Instant::now(), given_up: given_up.clone() };
+        let pace = Pace { rate: config.checkpoint_rate, unpaced: 0, since: Instant::now(), given_up: given_up.clone() };
         let thread =
             CheckpointThread { worker: CheckpointWorker::new(maker), inbox, events, waiting: waiting.clone(), pace };
-        std::thread::Builder::new().name("checkpoint".into()).spawn(move || thread.run(&data_dir))?;
+        std::thread::Builder::new().name("checkpoint".into()).spawn(move || thread.run(&config))?;
         Ok(Self { orders, waiting, given_up })
     }
 
@@ -72,15 +66,16 @@ struct CheckpointThread {
 }
 
 impl CheckpointThread {
-    fn run(self, data_dir: &Path) {
+    fn run(self, config: &Config) {
         let Self { mut worker, inbox, events, waiting, mut pace } = self;
         while let Ok((id, order)) = inbox.recv() {
             waiting.fetch_sub(1, Ordering::Relaxed);
             // Measured each time, because a volume can be expanded while it is in use.
             if matches!(order, CheckpointCommand::Begin)
-                && let Ok(volume) = resources::volume(data_dir)
+                && let Ok(volume) = resources::volume(&config.data_dir)
             {
                 worker.set_volume_bytes(volume.total);
+                worker.set_free_watermark(Watermarks::of(config).disk_free(volume.total));
             }
             let mut throttles =
                 Throttles { keep: |bytes| pace.keep(id, bytes), rest: || std::thread::sleep(REMOVE_PAUSE) };

@@ -11,6 +11,7 @@ use understudy_proto::disaster_recovery_server::DisasterRecoveryServer;
 use understudy_proto::hibernation_server::HibernationServer;
 use understudy_proto::observation_server::ObservationServer;
 use understudy_proto::relays_server::RelaysServer;
+use understudy_proto::repairs_server::RepairsServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_proto::set_backups_server::SetBackupsServer;
 use understudy_proto::spread_commands_server::SpreadCommandsServer;
@@ -21,14 +22,13 @@ use crate::control::{ControlService, DisasterRecoveryService, HibernationService
 use crate::group::{CatalogService, TransferService};
 use crate::links::{self, BacklogService, FragmentService};
 use crate::management::{Management, ViaGroupPort};
-use crate::peers::{MAX_MESSAGE_BYTES, PacketService, ReplicaService, Tls, relay_server_builder, server_builder};
+use crate::peers::{Incoming, MAX_MESSAGE_BYTES, RepairService, ReplicaService, relay_server_builder, server_builder};
 
 /// Serves the other replicas, the operator and the CLI.
 pub(crate) fn serve_cluster(
-    listener: TcpListener,
-    tls: &Tls,
+    incoming: Incoming,
     replica: ReplicaService,
-    packets: PacketService,
+    repairs: RepairsServer<RepairService>,
     control: ControlService,
     recovery: DisasterRecoveryService,
     management: Arc<Management>,
@@ -38,6 +38,7 @@ pub(crate) fn serve_cluster(
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let router = relay_server_builder()
         .add_service(replication)
+        .add_service(repairs)
         .add_service(BacklogsServer::new(replica.clone()))
         .add_service(RelaysServer::new(replica.clone()))
         .add_service(TunnelsServer::new(replica.clone()))
@@ -48,7 +49,6 @@ pub(crate) fn serve_cluster(
         .add_service(StatisticsServer::from_arc(management.clone()))
         .add_service(management.into_service())
         .add_service(ControlServer::new(control));
-    let incoming = tls.incoming_with(listener, packets);
     tokio::spawn(async move {
         if let Err(error) = router.serve_with_incoming(incoming).await {
             tracing::error!(

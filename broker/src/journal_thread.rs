@@ -8,17 +8,26 @@ use std::time::Instant;
 
 use tokio::sync::Notify;
 use tokio::sync::mpsc::Sender;
-use understudy_journal::Journal;
+use understudy_journal::{Journal, Quarantine};
 use understudy_node::{Event, JournalCommand, JournalEvent, JournalWorker};
 use understudy_record::Frame;
+
+use crate::resources::AlarmBoard;
 
 /// The core thread's handle to the journal thread.
 #[derive(Debug)]
 pub(crate) struct JournalHandle {
-    orders: mpsc::Sender<JournalCommand>,
+    orders: mpsc::Sender<Order>,
+    alarms: Arc<AlarmBoard>,
     queued: Arc<Queued>,
     busy_since_ms: Arc<AtomicU64>,
     started: Instant,
+}
+
+enum Order {
+    Command(JournalCommand),
+    /// A quarantined log is an old one too.
+    ReleaseOldLog(Quarantine),
 }
 
 /// Counts the bytes of frames that wait in memory for the journal to write them.
@@ -53,7 +62,7 @@ const IDLE: u64 = u64::MAX;
 
 impl JournalHandle {
     /// Starts the thread, which reports to `events`.
-    pub(crate) fn start(journal: Journal, events: Sender<Event>) -> std::io::Result<Self> {
+    pub(crate) fn start(journal: Journal, events: Sender<Event>, alarms: Arc<AlarmBoard>) -> std::io::Result<Self> {
         let (orders, inbox) = mpsc::channel();
         let busy_since_ms = Arc::new(AtomicU64::new(IDLE));
         let started = Instant::now();
@@ -67,8 +76,9 @@ impl JournalHandle {
             busy_since_ms: busy,
             started,
         };
-        std::thread::Builder::new().name("journal".into()).spawn(move || thread.run())?;
-        Ok(Self { orders, queued, busy_since_ms, started })
+        let board: Arc<AlarmBoard> = alarms.clone();
+        std::thread::Builder::new().name("journal".into()).spawn(move || thread.run(&board))?;
+        Ok(Self { orders, alarms, queued, busy_since_ms, started })
     }
 
     pub(crate) fn queued(&self) -> Arc<Queued> {
@@ -80,7 +90,16 @@ impl JournalHandle {
         if let JournalCommand::Append(_, frames) = &order {
             self.queued.bytes.fetch_add(frames.iter().map(Frame::len).sum(), Ordering::AcqRel);
         }
-        _ = self.orders.send(order);
+        _ = self.orders.send(Order::Command(order));
+    }
+
+    pub(crate) fn release_old_log(&self, quarantine: Quarantine) {
+        _ = self.orders.send(Order::ReleaseOldLog(quarantine));
+    }
+
+    /// About what will be free once the queued frames are written.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.alarms.free_bytes().saturating_sub(self.queued.bytes.load(Ordering::Acquire) as u64)
     }
 
     /// Milliseconds spent on the current batch, or 0 if there is none. Lease renewal and elections use this to detect a
@@ -95,7 +114,7 @@ impl JournalHandle {
 
 struct JournalThread {
     worker: JournalWorker,
-    inbox: mpsc::Receiver<JournalCommand>,
+    inbox: mpsc::Receiver<Order>,
     events: Sender<Event>,
     queued: Arc<Queued>,
     busy_since_ms: Arc<AtomicU64>,
@@ -103,12 +122,33 @@ struct JournalThread {
 }
 
 impl JournalThread {
-    fn run(&mut self) {
-        while let Ok(first) = self.inbox.recv() {
+    fn run(&mut self, alarms: &AlarmBoard) {
+        let mut bytes_until_check: u64 = 0;
+        // An order that has ended the previous batch.
+        let mut held: Option<Order> = None;
+        while let Some(first) = held.take().or_else(|| self.inbox.recv().ok()) {
             self.busy_since_ms.store(self.started.elapsed().as_millis() as u64, Ordering::Relaxed);
             let Self { worker, inbox, events, queued, .. } = self;
             let mut report = |event| _ = events.blocking_send(Event::Journal(event));
-            let outcome = worker.batch(first, || inbox.try_recv().ok(), |bytes| queued.remove(bytes), &mut report);
+            let written = |bytes: usize| {
+                bytes_until_check = bytes_until_check.checked_sub(bytes as u64).unwrap_or_else(|| alarms.check_disk());
+                queued.remove(bytes);
+            };
+            let next = || match inbox.try_recv().ok()? {
+                Order::Command(command) => Some(command),
+                other => {
+                    held = Some(other);
+                    None
+                }
+            };
+            let outcome = match first {
+                Order::Command(first) => worker.batch(first, next, written, &mut report),
+                Order::ReleaseOldLog(quarantine) => {
+                    // After a failure it is deleted, or reported, once the replica is in sync.
+                    _ = quarantine.is_removable().then(|| quarantine.remove());
+                    worker.release_old_log().map(|()| bytes_until_check = alarms.check_disk())
+                }
+            };
             self.busy_since_ms.store(IDLE, Ordering::Relaxed);
             if let Err(error) = outcome {
                 _ = self.events.blocking_send(Event::Journal(JournalEvent::Failed(error)));

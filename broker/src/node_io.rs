@@ -8,10 +8,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{Semaphore, oneshot};
 use understudy_core::{Load, PartLoad};
-use understudy_journal::{Flaw, LogReader};
+use understudy_journal::{DamageReport, Flaw, LogReader, Quarantine};
 use understudy_node::{
     BacklogReply, BacklogSender, CheckpointCommand, CheckpointId, ChunkToSend, Event, FollowerEvent, JournalCommand,
-    NodeIo, Target, read_log, read_messages, read_part,
+    NodeIo, Target, read_available, read_log, read_part,
 };
 use understudy_record::{Epoch, Frame, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
@@ -56,6 +56,18 @@ impl NodeIo for ProcessIo {
 
     fn mark_flawed(&mut self, flaw: Flaw) {
         self.journal.order(JournalCommand::MarkFlawed(flaw, self.damage_noted.clone()));
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.journal.free_bytes()
+    }
+
+    fn release_old_log(&mut self) {
+        self.journal.release_old_log(Quarantine::of(&self.config.data_dir));
+    }
+
+    fn damage(&self) -> DamageReport {
+        self.log_reads.reader.damage()
     }
 
     fn stopped(&self) -> Vec<ProcessId> {
@@ -153,7 +165,7 @@ impl LogReads {
     pub(crate) fn load(&self, epoch: Epoch, load: Load) {
         self.spawn_load(move |reader| {
             let messages = load.indexes.chunks(RECORDS_PER_READ).try_fold(Vec::new(), |mut messages, indexes| {
-                messages.extend(read_messages(reader, indexes)?);
+                messages.extend(read_available(reader, indexes)?);
                 Ok(messages)
             });
             Event::Loaded(epoch, load.queue, messages)

@@ -10,6 +10,7 @@ use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared, fork};
 use understudy_record::{Epoch, Frame, Index, LogId, StoreId};
 
 use crate::config::Config;
+use crate::resources::{reserve, volume};
 
 /// Writing this many zeros delays one sync by about a millisecond.
 const PREALLOCATION_BYTES: u64 = 256 << 10;
@@ -22,6 +23,7 @@ pub(crate) async fn open(config: &Arc<Config>, shared: &Arc<Shared>) -> anyhow::
 fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal, Recovered)> {
     let directory = &config.data_dir;
     let storage = Arc::new(DirStorage::open(directory)?);
+    volume(directory).iter().for_each(|volume| reserve::release_if_needed(directory, volume.free));
     let mut rebuild = Rebuild::new(config.seed, config.accept_differences);
     let fresh = StoreId(rand::random());
     // Keep one segment before the checkpoint, so that a backup that was briefly away needs no snapshot.
@@ -85,21 +87,23 @@ pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
     error.downcast_ref::<OpenError>().is_some_and(OpenError::is_damage)
 }
 
-/// Moves the damaged log into quarantine if the Lease has an in-sync set without this replica. Otherwise the log may
-/// hold the only copy of a confirmed message (rule 3), and `damage` is returned.
-pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: anyhow::Error) -> anyhow::Result<()> {
+/// Whether the Lease has an in-sync set without this replica. Otherwise its log may hold the only copy of a confirmed
+/// message (rule 3).
+pub(crate) async fn is_dispensable(config: &Config, lease: &dyn LeaseStore) -> bool {
     // A standby's log may be the last copy of a lost cluster.
     if config.standby.is_standby() {
-        return Err(damage);
+        return false;
     }
-    let stored = match lease.read().await {
-        Ok(stored) => stored,
-        Err(error) => {
-            tracing::warn!("cannot tell whether other replicas are in sync: {error}");
-            return Err(damage);
-        }
-    };
-    if stored.lease().is_none_or(|lease| lease.in_sync().iter().any(|member| member.name == config.name)) {
+    let read = lease
+        .read()
+        .await
+        .inspect_err(|error| tracing::warn!("cannot tell whether other replicas are in sync: {error}"));
+    read.is_ok_and(|it| it.lease().is_some_and(|lease| lease.in_sync().iter().all(|member| member.name != config.name)))
+}
+
+/// Moves the damaged log into quarantine if it [is dispensable](is_dispensable), and otherwise returns `damage`.
+pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: anyhow::Error) -> anyhow::Result<()> {
+    if !is_dispensable(config, lease).await {
         return Err(damage);
     }
     let quarantine = Quarantine::of(&config.data_dir);
@@ -125,6 +129,9 @@ pub(crate) async fn clear_quarantine(config: Arc<Config>, shared: Arc<Shared>) {
     let mut statuses = shared.status.subscribe();
     let ready = statuses.wait_for(NodeStatus::is_ready).await;
     let Ok(is_backup) = ready.map(|status| matches!(status.role, RoleStatus::Backup { .. })) else { return };
+    if !quarantine.is_removable() {
+        return; // the resync needed its space
+    }
     let path = quarantine.path().display().to_string();
     let done = tokio::task::spawn_blocking(move || if is_backup { quarantine.remove() } else { quarantine.keep() });
     match done.await.unwrap_or_else(|error| Err(error.into())) {

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
-use understudy_journal::{Journal, LogReader, Mark, OpenError};
+use understudy_journal::{Journal, LogReader, Mark, OpenError, Peers};
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
 use understudy_management::{Connections, Replica};
 use understudy_net::memory::MemoryAccount;
@@ -37,15 +37,17 @@ use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
 use crate::links::{LinkMetrics, Links};
 use crate::management::{Management, Process, QueueMetrics};
+use crate::mend_log::Mender;
 use crate::metrics::Metrics;
 use crate::node_io::{LogReads, ProcessIo};
 use crate::open_log;
 use crate::peers::{
-    AddressBook, Bandwidth, Dialer, PacketService, RelayPool, ReplicaService, Route, Source, Tls, Upstream,
-    serve_standbys,
+    AddressBook, Bandwidth, ClusterPeers, Dialer, PacketService, RelayPool, RepairService, ReplicaService, Route,
+    Source, SourcePeer, Tls, Upstream, serve_standbys,
 };
-use crate::resources::Sampler;
+use crate::resources::{AlarmBoard, Sampler};
 use crate::runtimes::Runtimes;
+use crate::scrub_thread::{self, ScrubMetrics};
 
 /// Capacity for events that must not wait behind clients' commands, such as acknowledgements and journal reports.
 const EVENT_INBOX: usize = 4096;
@@ -92,7 +94,7 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
     // Report a port conflict before the data directory is touched.
     drop(ClientListeners::bind(&config)?);
 
-    let (journal, recovered) = match broker.open_log().await? {
+    let (journal, recovered) = match broker.open_log(&ports.cluster).await? {
         Ok(opened) => opened,
         Err(why) => return broker.stay_inactive(why, ports.cluster, event_inbox).await,
     };
@@ -162,6 +164,8 @@ struct Broker {
     shared: Arc<Shared>,
     /// The sampler sets its limit.
     client_memory: Arc<MemoryAccount>,
+    alarms: Arc<AlarmBoard>,
+    settings: watch::Sender<Settings>,
     heartbeat: Arc<AtomicU64>,
     events: mpsc::Sender<Event>,
     event_loop: EventLoop,
@@ -210,6 +214,8 @@ impl Broker {
             Group::new(LocalNode::new(CoreHandle::new(shared.clone(), events.clone())), membership.transpose()?);
         let heartbeat = Arc::default();
         let broker = Self {
+            alarms: AlarmBoard::new(&config, events.clone()).into(),
+            settings: watch::Sender::new(config.settings.clone()),
             config,
             started,
             process,
@@ -235,7 +241,7 @@ impl Broker {
     fn start_sampler(&self) -> std::io::Result<()> {
         let management = Arc::downgrade(&self.queue_metrics);
         let api_bytes = move || management.upgrade()?.get().map(QueueMetrics::api_bytes);
-        Sampler::new(&self.config, self.shared.clone(), self.client_memory.clone(), self.events.clone())
+        Sampler::new(&self.config, self.shared.clone(), self.client_memory.clone(), self.alarms.clone())
             .start(api_bytes)
     }
 
@@ -253,13 +259,25 @@ impl Broker {
         Ok(())
     }
 
-    /// Opens the log, replacing a damaged one if that is safe. The inner error is the reason to stay inactive instead.
-    async fn open_log(&self) -> anyhow::Result<Result<(Journal, Recovered), Inactive>> {
+    /// Opens the log. A damaged one is repaired, or else replaced if that is safe.
+    /// The inner error is the reason to stay inactive instead.
+    async fn open_log(&self, grpc: &TcpListener) -> anyhow::Result<Result<(Journal, Recovered), Inactive>> {
         let Self { config, shared, .. } = self;
         if Mark::Fenced.is_set(&config.data_dir) {
             return Ok(Err(Inactive::Fenced));
         }
+        let peers: Arc<dyn Peers> = match self.source() {
+            Some(source) => Arc::new(SourcePeer::new(source)),
+            None => Arc::new(ClusterPeers::new(config.clone(), self.settings.subscribe(), self.dialer.clone())),
+        };
         let opened = match open_log::open(config, shared).await {
+            Err(damage) if open_log::is_damage(&damage) => {
+                let (lease, _) = self.lease_store().await?;
+                Mender { config, shared, lease: &*lease, peers: peers.clone() }.open(damage, &self.tls, grpc).await
+            }
+            opened => opened,
+        };
+        let (mut journal, recovered) = match opened {
             Err(error) if error.downcast_ref::<OpenError>().is_some_and(OpenError::needs_upgrade) => {
                 return Ok(Err(Inactive::Outdated(format!("{error:#}"))));
             }
@@ -271,7 +289,14 @@ impl Broker {
             opened => opened?,
         };
         tokio::spawn(open_log::clear_quarantine(config.clone(), shared.clone()));
-        Ok(Ok(opened))
+        journal.set_peers(peers);
+        Ok(Ok((journal, recovered)))
+    }
+
+    /// `None` unless this is a standby.
+    fn source(&self) -> Option<Source> {
+        let standby = &self.config.standby;
+        self.source_tls.clone().map(|tls| Source::new(standby.replica_of.clone(), standby.filter(), tls))
     }
 
     async fn stay_inactive(
@@ -316,7 +341,7 @@ impl Broker {
         }
     }
 
-    /// Starts the journal and checkpoint threads. Returns the node's I/O and [`CoreThread::damage_noted`].
+    /// Starts the journal, checkpoint and scrub threads. Returns the node's I/O and [`CoreThread::damage_noted`].
     fn start_io(
         &self,
         journal: Journal,
@@ -327,13 +352,11 @@ impl Broker {
         let Self { config, events, .. } = self;
         let runtime = Handle::current();
         let (reader, checkpointer, stopped) = (journal.reader(), journal.checkpointer(), journal.stopped());
-        let journal = JournalHandle::start(journal, events.clone())?;
-        let checkpoints =
-            CheckpointHandle::start(checkpointer, config.checkpoint_rate, config.data_dir.clone(), events.clone())?;
-        let route = match &self.source_tls {
-            Some(tls) => {
-                Route::Standby(Source::new(config.standby.replica_of.clone(), config.standby.filter(), tls.clone()))
-            }
+        let journal = JournalHandle::start(journal, events.clone(), self.alarms.clone())?;
+        let checkpoints = CheckpointHandle::start(checkpointer, config.clone(), events.clone())?;
+        scrub_thread::start(reader.clone(), config.scrub_interval, ScrubMetrics::register(self.metrics.registry())?)?;
+        let route = match self.source() {
+            Some(source) => Route::Standby(source),
             None => Route::Backup(self.dialer.clone(), self.event_loop.clone()),
         };
         let upstream = Upstream::new(
@@ -399,7 +422,8 @@ impl Broker {
         let management = Management::start(process, local, connections);
         self.queue_metrics.get_or_init(|| management.queue_metrics());
 
-        self.group.start(reader);
+        self.group.start(reader.clone());
+        let repairs = RepairService::server(config.name.clone(), Arc::new(move |it| reader.clone().copies(it).ok()));
         if let Some(listener) = ports.group {
             grpc_ports::serve_group(listener, &link_host, management.clone());
         }
@@ -414,21 +438,22 @@ impl Broker {
             link_host.group.older_backups(),
         );
         if let Some((listener, tls)) = ports.standby.zip(self.standby_tls.as_ref()) {
-            serve_standbys(&replica, tls, listener);
+            serve_standbys(&replica, repairs.clone(), tls, listener);
         }
         let log = management.event_log();
         let recovery =
             DisasterRecoveryService { config: config.clone(), core, links, dialer: dialer.clone(), received, log };
         let event_loop = (config.io_threads == 0).then(|| self.event_loop.clone());
         let packets = PacketService::new(replica.clone(), config.namespace(), event_loop);
-        grpc_ports::serve_cluster(ports.cluster, &self.tls, replica, packets, control, recovery, management.clone());
+        let incoming = self.tls.incoming_with(ports.cluster, packets);
+        grpc_ports::serve_cluster(incoming, replica, repairs, control, recovery, management.clone());
         Ok((amqp, management))
     }
 
     /// Starts the elector, and the watches of the Lease and the settings file, which also feed the core thread.
     fn start_elector(&self, lease: Arc<dyn LeaseStore>) {
         tokio::spawn(lease_requests::watch(lease.clone(), self.events.clone()));
-        let (settings, changes) = watch::channel(self.config.settings.clone());
+        let (settings, changes) = (self.settings.clone(), self.settings.subscribe());
         if let Some(file) = self.config.settings_file.clone() {
             tokio::spawn(file.reload_on_change(settings));
         }

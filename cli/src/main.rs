@@ -66,6 +66,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Top(options) => runtime.block_on(management::top::run(options)),
         Command::Consumer(options) => runtime.block_on(management::list(Kind::Consumers, options)),
         Command::Transaction(options) => runtime.block_on(management::transactions::run(options)),
+        Command::Damage(command) => runtime.block_on(management::damage::run(command)),
         Command::Vhost(options) => runtime.block_on(admin::vhost(options)),
         Command::Group(options) => runtime.block_on(management::group::run(options)),
         Command::User(options) => runtime.block_on(admin::user(options)),

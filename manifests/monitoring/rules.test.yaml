@@ -575,3 +575,28 @@ tests:
               runbook_url: https://understudy.dev/docs/troubleshooting.md#branches-near-limit
       - { eval_time: 35m, alertname: UnderstudyBranchesNearLimit, exp_alerts: *near-limit }
       - { eval_time: 55m, alertname: UnderstudyBranchesNearLimit, exp_alerts: *near-limit }
+  - name: damage warns for an hour, and a message without a good copy is critical
+    interval: 1m
+    input_series:
+      - { series: 'understudy_damage_found_total{broker_namespace="a", broker_cluster="b", pod="b-1"}', values: 0 1x80 }
+      - { series: 'understudy_damaged_files{broker_namespace="a", broker_cluster="b", pod="b-1"}', values: 0 1x5 0x74 }
+      - { series: 'understudy_unreadable_messages{broker_namespace="a", broker_cluster="b", pod="b-1"}', values: 0 1x5 0x74 }
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: UnderstudyStoreDamaged
+        exp_alerts:
+          - exp_labels: { broker_namespace: a, broker_cluster: b, pod: b-1, severity: warning }
+            exp_annotations:
+              summary: a/b-1 has found damage on its disk
+              description: The replica repairs its files from the other replicas. Check its disk, and replace the volume if this recurs.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#damaged-data
+      - { eval_time: 70m, alertname: UnderstudyStoreDamaged, exp_alerts: [] }
+      - { eval_time: 2m, alertname: UnderstudyMessagesUnreadable, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: UnderstudyMessagesUnreadable
+        exp_alerts:
+          - exp_labels: { broker_namespace: a, broker_cluster: b, pod: b-1, severity: critical }
+            exp_annotations:
+              summary: a/b-1 has damaged messages that no reachable replica can supply
+              description: Their readers wait. Bring back any missing replica. The command understudy damage list names the messages.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#damaged-data

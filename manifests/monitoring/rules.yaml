@@ -166,6 +166,21 @@ spec:
             summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} diverged from its primary"
             description: The replica leaves the in-sync set and resyncs. This indicates a disk fault or a bug, so save its log and the primary's.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#inconsistency
+        - alert: UnderstudyStoreDamaged
+          expr: increase(understudy_damage_found_total[1h]) + understudy_damaged_files > 0
+          labels: { severity: warning }
+          annotations:
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} has found damage on its disk"
+            description: The replica repairs its files from the other replicas. Check its disk, and replace the volume if this recurs.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#damaged-data
+        - alert: UnderstudyMessagesUnreadable
+          expr: understudy_unreadable_messages > 0
+          for: 2m
+          labels: { severity: critical }
+          annotations:
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.pod }} has damaged messages that no reachable replica can supply"
+            description: Their readers wait. Bring back any missing replica. The command understudy damage list names the messages.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#damaged-data
         - alert: UnderstudyUpgradeNeeded
           expr: understudy_needs_upgrade == 1
           for: 15m

@@ -4,6 +4,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use understudy_core::SingleBodies;
 use understudy_journal::{Journal, Options, StandbyState, Storage};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Admin, Frame, Position, Record, StoreId};
@@ -53,7 +54,8 @@ impl PendingStore {
         }
         journal.persist_standby_state(Some(StandbyState::Following))?;
         journal.begin_base()?;
-        let contents = replay(input, progress, &mut |frames| Ok(journal.append(frames)?))?;
+        let mut bodies: SingleBodies = SingleBodies::default();
+        let contents = replay(input, progress, &mut |frames| Ok(journal.append(&bodies.reduce(frames.to_vec()))?))?;
         journal.persist_version(ClusterVersion(contents.summary.trailer.cluster_version))?;
         journal.complete_base()?;
         Ok(Self { journal, contents })

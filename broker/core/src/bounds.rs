@@ -350,3 +350,6 @@ pub(crate) const KEYS_PER_HORIZON: usize = 1 << 14;
 /// The displaced messages that replicas remember: the drops of a full step, in 64 KiB. A new primary keeps earlier ones in
 /// their queues. The number is part of the log format and must never change.
 pub(crate) const MAX_DISPLACED: usize = 4096;
+
+/// The records whose queues one step looks for.
+pub const RECORDS_PER_LOOKUP: usize = 64;

@@ -30,6 +30,17 @@ impl AutoDeleteGrace {
     pub const DEFAULT: Self = Self { named: Duration::from_secs(60), server_named: Duration::from_secs(5) };
 }
 
+/// The state of the fullest disk in the in-sync set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DiskLevel {
+    Normal,
+    /// Streams are not packed.
+    Alarm,
+    /// Dead letters and delayed messages wait too.
+    Critical,
+}
+
 /// The setters of [`crate::Core`] describe the fields.
 #[derive(Debug)]
 pub(crate) struct Context {
@@ -51,6 +62,12 @@ pub(crate) struct Context {
     pub(crate) state_allowance: u64,
     pub(crate) transaction_allowance: u64,
     pub(crate) has_memory_alarm: bool,
+    /// The value of [`State::written_bytes`](crate::state::State::written_bytes) at which publishes wait.
+    pub(crate) disk_limit: u64,
+    /// The value that no transaction or dead letter may pass.
+    pub(crate) disk_end: u64,
+    pub(crate) disk_level: DiskLevel,
+    pub(crate) disk_grants: u64,
     /// The source of generated names.
     pub(crate) rng: StdRng,
 }
@@ -75,6 +92,10 @@ impl Context {
             state_allowance: u64::MAX,
             transaction_allowance: u64::MAX,
             has_memory_alarm: false,
+            disk_limit: u64::MAX,
+            disk_end: u64::MAX,
+            disk_level: DiskLevel::Normal,
+            disk_grants: 0,
             rng: StdRng::seed_from_u64(seed),
         }
     }

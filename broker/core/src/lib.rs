@@ -125,9 +125,10 @@ pub use command::{
     Account, Attach, BRIDGE_ID, Command, ConnectionId, ConnectionInfo, DEFAULT_VHOST, LINK_USER, Publish, Restore,
     SessionCommand, bridge_name, bridged_name,
 };
-pub use context::{AutoDeleteGrace, Time};
+pub use context::{AutoDeleteGrace, DiskLevel, Time};
 pub use core::Core;
 pub use core::consumption::{DeliveryScan, HeldDelivery};
+pub use core::disk::RecordUse;
 pub use core::queue_filter::QueueFilter;
 pub use core::stats::{QueueStats, Stats};
 pub use definitions::{
@@ -160,6 +161,7 @@ pub use state::divergence::Difference;
 pub use state::error::ApplyError;
 pub use state::parameters::is_internal_component;
 pub use state::scrub::ScrubPass;
+pub use state::single_bodies::SingleBodies;
 pub use state::topology::TopologyReader;
 pub use transfer::{
     Assignment, Holding, MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferItem, TransferRecord,

@@ -2,6 +2,8 @@
 //! records as they arrive. Once it is complete, one rename of the `store` file switches to it. A crash before that
 //! leaves the old log in effect, and recovery deletes the partial one.
 
+use std::sync::{Arc, Mutex};
+
 use understudy_record::Position;
 
 use crate::Journal;
@@ -13,7 +15,7 @@ use crate::reader::{Segment, lock};
 use crate::recovery::create_segment;
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentId};
 use crate::state::{Base, LogState};
-use crate::store::StoreMeta;
+use crate::store::{Flaw, StoreMeta};
 use crate::store_map::StoreMap;
 use crate::tail::Tail;
 
@@ -33,7 +35,7 @@ impl Journal {
             return Err(JournalError::BaseInProgress);
         }
         self.sync()?;
-        let begun = self.new_log();
+        let begun = self.new_log(self.log.tail.id().generation + 1, LogState::awaiting_base());
         let log = self.or_fail(begun)?;
         self.switch_to(log);
         Ok(())
@@ -64,14 +66,39 @@ impl Journal {
         self.or_fail(written)?;
         self.meta = meta;
         // Sort the snapshot's message index now. Otherwise a reader would sort it while the writer waits for the lock.
-        lock(&self.shared).older.base();
-        let Some(old) = self.previous.take() else { return Ok(durable) };
+        let mut shared = lock(&self.shared);
+        shared.older.base();
+        shared.previous = None;
+        shared.forget_removed();
+        drop(shared);
+        self.remove_previous().map(|()| durable)
+    }
+
+    /// Makes room for a full resync: marks the store as damaged, and replaces its current log by an empty one. Does nothing
+    /// outside a full resync. The caller must have checked rule 17. A crash meanwhile can leave a store that does not open.
+    pub fn release_previous(&mut self) -> Result<(), JournalError> {
+        if self.previous.as_ref().is_none_or(|previous| previous.log.state.head.last == Position::default()) {
+            return Ok(());
+        }
+        self.mark_flawed(Flaw::Unreadable)?;
+        lock(&self.shared).previous = None;
+        self.remove_previous()?;
+        // Only the first generation can be without a snapshot.
+        let created = self.new_log(0, LogState::default());
+        let created = created.and_then(|mut log| log.make_durable(&*self.storage).map(|()| log));
+        let log: Log = self.or_fail(created)?;
+        let segments: Vec<Segment> = vec![Segment::new(log.tail.id(), log.state.first())];
+        self.previous = Some(PreviousLog { log, segments, older: StoreMap::default(), checkpoint: None });
+        self.replace_meta(StoreMeta { generation: 0, ..self.meta.clone() })
+    }
+
+    fn remove_previous(&mut self) -> Result<(), JournalError> {
+        let Some(old) = self.previous.take() else { return Ok(()) };
         let ids = old.segments.iter().map(|segment| segment.id).chain(old.older.ids());
         ids.clone().for_each(|id| index_file::remove(&*self.storage, id));
         let names = ids.map(SegmentId::name).chain(old.checkpoint.map(|_| CHECKPOINT_NAME.to_owned()));
         let removed = self.remove_files(names.collect());
-        self.or_fail(removed)?;
-        Ok(durable)
+        self.or_fail(removed)
     }
 
     /// Cancels a full resync: returns to the current log and deletes the partial one.
@@ -82,20 +109,21 @@ impl Journal {
         let half = {
             let mut shared = lock(&self.shared);
             shared.version += 1;
-            (shared.first, shared.last) = (self.log.state.first(), self.log.state.head.last);
-            (shared.older, shared.checkpoint) = (previous.older, previous.checkpoint);
-            std::mem::replace(&mut shared.segments, previous.segments)
+            shared.follow(&self.log.state);
+            (shared.older, shared.checkpoint, shared.previous) = (previous.older, previous.checkpoint, None);
+            let half: Vec<Segment> = std::mem::replace(&mut shared.segments, previous.segments);
+            shared.forget_removed();
+            half
         };
         let removed = self.remove_files(half.iter().map(|segment| segment.id.name()).collect());
         self.or_fail(removed)
     }
 
-    fn new_log(&self) -> Result<Log, Failure> {
-        let tail_id = SegmentId::log(self.log.tail.id().generation + 1, 0);
+    fn new_log(&self, generation: u32, state: LogState) -> Result<Log, Failure> {
+        let tail_id = SegmentId::log(generation, 0);
         let tail = create_segment(&*self.storage, self.meta.id, tail_id, Position::default())?;
         let tail = Tail::new(tail_id, tail, SEGMENT_HEADER_BYTES);
-        let mut log =
-            Log { state: LogState::awaiting_base(), durable: Position::default(), tail, names_unsynced: false };
+        let mut log = Log { state, durable: Position::default(), tail, names_unsynced: false };
         log.require_sync();
         Ok(log)
     }
@@ -104,8 +132,9 @@ impl Journal {
         let segment = Segment::new(log.tail.id(), log.state.first());
         let log = std::mem::replace(&mut self.log, log);
         let mut shared = lock(&self.shared);
+        shared.previous = Some(Arc::new(Mutex::new(shared.clone())));
         shared.version += 1;
-        (shared.first, shared.last) = (self.log.state.first(), self.log.state.head.last);
+        shared.follow(&self.log.state);
         let segments = std::mem::replace(&mut shared.segments, vec![segment]);
         let (older, checkpoint) = (std::mem::take(&mut shared.older), shared.checkpoint.take());
         drop(shared);
@@ -116,7 +145,10 @@ impl Journal {
     fn remove_files(&self, names: Vec<String>) -> Result<(), Failure> {
         let storage = &*self.storage;
         for name in names.iter().rev() {
-            storage.remove(name).map_err(Failure::of(storage, "remove", name))?;
+            match storage.remove(name) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {} // that may have been the damage
+                removed => removed.map_err(Failure::of(storage, "remove", name))?,
+            }
         }
         storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory"))
     }

@@ -213,8 +213,12 @@ pub(crate) fn find(storage: &dyn Storage, store: StoreId) -> Result<Found, FindE
 
 impl Found {
     pub(crate) fn frames(&self) -> Frames {
+        self.frames_from(HEADER_BYTES)
+    }
+
+    fn frames_from(&self, offset: u64) -> Frames {
         let id = SegmentId::log(self.manifest.generation, 0); // only used to check sync marks
-        Frames(Cursor::new(self.file.clone(), self.store, id, HEADER_BYTES, self.frames_end()))
+        Frames(Cursor::new(self.file.clone(), self.store, id, offset, self.frames_end()))
     }
 
     /// Reads and verifies the location table, if there is one.
@@ -259,6 +263,24 @@ pub(crate) fn replay(storage: &dyn Storage, store: StoreId, visit: Visit<'_>) ->
             Err(ScanError::Io(error)) => return Err(Failure::of(storage, "read", CHECKPOINT_NAME)(error).into()),
         }
     }
+}
+
+/// Verifies about `bytes` of the current checkpoint from `offset`, and advances that. Returns whether it has reached the end.
+pub(crate) fn verify(storage: &dyn Storage, store: StoreId, offset: &mut u64, bytes: u64) -> Result<bool, FindError> {
+    if *offset == 0 {
+        storage.open(CHECKPOINT_NAME)?.uncache();
+    }
+    let (found, until): (Found, u64) = (find(storage, store)?, offset.saturating_add(bytes));
+    let mut frames: Frames = found.frames_from(HEADER_BYTES.max(*offset));
+    while *offset < until {
+        match frames.next() {
+            Ok(Some(_)) => *offset = frames.offset(),
+            Ok(None) => return found.table().map(|_| true),
+            Err(ScanError::Bad { offset, reason }) => return Err(FindError::Bad { offset, reason }),
+            Err(ScanError::Io(error)) => return Err(error.into()),
+        }
+    }
+    Ok(false)
 }
 
 impl FindError {

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use understudy_record::Index;
 
-use crate::checkpoint::Entry;
-use crate::segment::{SEGMENT_HEADER_BYTES, SegmentId};
+use crate::segment::SegmentId;
 
 /// A segment or snapshot that holds the messages `first..=last`. The ranges of sources ascend and do not overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +21,42 @@ pub(crate) struct Source {
     pub(crate) live_messages: u64,
     /// The estimated size of the live messages' frames.
     pub(crate) live_bytes: u64,
+    /// It is compacted if less of it is live.
+    pub(crate) min_live_percent: u64,
+    pub(crate) health: Health,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    Intact,
+    /// Damaged, but every live message can be read here or from a peer.
+    Repairable,
+    /// A live message has no good copy.
+    Incomplete,
+}
+
+/// How much one checkpoint copies.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Budget {
+    /// A single source may exceed it.
+    pub(crate) bytes: u64,
+    /// The disk space for copies.
+    pub(crate) room: u64,
+}
+
+impl Budget {
+    /// Splits `candidates` into those to copy now and the others. Repairs come first, and then the emptiest, because they free
+    /// the most space.
+    fn divide(self, mut candidates: Vec<&Source>) -> (Vec<&Source>, Vec<&Source>) {
+        candidates.sort_by_key(|it| (it.health == Health::Intact, it.live_bytes.saturating_mul(10) / it.weight.max(1)));
+        let mut total: u64 = 0;
+        candidates.into_iter().partition(|source| {
+            source.live_bytes <= self.room && {
+                total += source.live_bytes;
+                total <= self.bytes.min(self.room).max(source.live_bytes)
+            }
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,18 +67,10 @@ pub(crate) enum Step {
     Rewrite { first: Index, last: Index },
 }
 
-/// Chooses the mostly dead sources that wait for a later checkpoint, so that this one copies about `budget_bytes`. Returns
-/// their first indexes. The emptiest are copied first, because they free the most space, and at least one is copied.
-pub(crate) fn postpone(sources: &[Source], segment_bytes: u64, budget_bytes: u64) -> BTreeSet<Index> {
+/// Chooses the sources that are due for compaction but wait for a later checkpoint. Returns their first indexes.
+pub(crate) fn postpone(sources: &[Source], segment_bytes: u64, budget: Budget) -> BTreeSet<Index> {
     let may_wait = |source: &&Source| !source.must_move && verdict(source, segment_bytes) == Verdict::Move;
-    let mut candidates: Vec<&Source> = sources.iter().filter(may_wait).collect();
-    candidates.sort_by_key(|source| source.live_bytes.saturating_mul(10) / source.weight.max(1));
-    let mut total: u64 = 0;
-    let fits = |source: &&Source| {
-        total += source.live_bytes;
-        total <= budget_bytes.max(source.live_bytes)
-    };
-    candidates.into_iter().skip_while(fits).map(|source| source.first).collect()
+    budget.divide(sources.iter().filter(may_wait).collect()).1.into_iter().map(|source| source.first).collect()
 }
 
 /// Decides what to keep and what to copy. A source that no step keeps becomes obsolete.
@@ -63,28 +90,21 @@ pub(crate) fn plan(sources: &[Source], segment_bytes: u64, postponed: &BTreeSet<
     steps
 }
 
-/// Chooses the snapshot segments to copy, by the rules of [`postpone`] and [`plan`], except that any two can merge. Each
-/// comes with the size of its live messages. Also returns whether a mostly dead one is left for a later checkpoint.
+/// Chooses the snapshot segments to copy, by the rules of [`postpone`] and [`plan`], except that any two can merge. Also
+/// returns whether one that is due is left for a later checkpoint.
 pub(crate) fn choose_snapshot_segments(
-    segments: &[(Entry, u64)],
+    segments: &[Source],
     segment_bytes: u64,
-    budget_bytes: u64,
+    budget: Budget,
 ) -> (BTreeSet<SegmentId>, bool) {
-    let is_sparse = |(entry, live): &(Entry, u64)| *live < entry.len.saturating_sub(SEGMENT_HEADER_BYTES) / 2;
-    let mut candidates: Vec<(Entry, u64)> =
-        segments.iter().copied().filter(|it| is_sparse(it) || it.0.len < segment_bytes / 4).collect();
-    if matches!(candidates.as_slice(), [only] if !is_sparse(only)) {
+    let is_due = |source: &&Source| verdict(source, segment_bytes) == Verdict::Move;
+    let mut candidates: Vec<&Source> =
+        segments.iter().filter(|it| verdict(it, segment_bytes) != Verdict::Stay).collect();
+    if matches!(candidates.as_slice(), [only] if !is_due(only)) {
         candidates.clear();
     }
-    candidates.sort_by_key(|it| (!is_sparse(it), it.1.saturating_mul(10) / it.0.len.max(1)));
-    let mut total: u64 = 0;
-    let fits = |(_, live): &&(Entry, u64)| {
-        total += live;
-        total <= budget_bytes.max(*live)
-    };
-    let chosen: BTreeSet<SegmentId> = candidates.iter().take_while(fits).map(|(entry, _)| entry.id).collect();
-    let has_more: bool = candidates.get(chosen.len()).is_some_and(is_sparse);
-    (chosen, has_more)
+    let (chosen, left): (Vec<&Source>, Vec<&Source>) = budget.divide(candidates);
+    (chosen.iter().filter_map(|source| source.id).collect(), left.iter().any(is_due))
 }
 
 /// The plan for a full disk: drops sources without live messages, and copies only those that must move.
@@ -110,7 +130,9 @@ enum Verdict {
 fn verdict(source: &Source, segment_bytes: u64) -> Verdict {
     match () {
         () if source.live_messages == 0 => Verdict::Dead,
-        () if source.must_move || source.live_bytes < source.weight / 2 => Verdict::Move,
+        () if source.must_move || source.health == Health::Repairable => Verdict::Move,
+        () if source.health == Health::Incomplete => Verdict::Stay,
+        () if source.live_bytes < source.weight.saturating_mul(source.min_live_percent) / 100 => Verdict::Move,
         () if source.len < segment_bytes / 4 => Verdict::Small,
         () => Verdict::Stay,
     }
@@ -139,7 +161,18 @@ mod tests {
     fn source(sequence: u32, first: u64, last: u64, len: u64) -> Source {
         let id = Some(SegmentId::log(0, sequence));
         let (first, last) = (Index(first), Index(last));
-        Source { id, first, last, len, weight: len, must_move: false, live_messages: 0, live_bytes: 0 }
+        Source {
+            id,
+            first,
+            last,
+            len,
+            weight: len,
+            must_move: false,
+            live_messages: 0,
+            live_bytes: 0,
+            min_live_percent: 50,
+            health: Health::Intact,
+        }
     }
 
     /// Marks every message in `ranges` as live, at 1,000 bytes each.
@@ -202,8 +235,14 @@ mod tests {
         let mut all = [0, 1, 2, 3].map(|at| source(at, u64::from(at) * 100, u64::from(at) * 100 + 99, SEGMENT));
         all[0].must_move = true;
         let all = alive(&all, &[(1, 60), (101, 130), (201, 205), (301, 320)]);
-        for (budget, expected) in [(0, &[100, 300][..]), (25_000, &[100]), (55_000, &[])] {
-            assert_eq!(postpone(&all, SEGMENT, budget), expected.iter().copied().map(Index).collect());
+        for (bytes, room, expected) in [
+            (0, SEGMENT, &[100, 300][..]),
+            (25_000, SEGMENT, &[100]),
+            (55_000, SEGMENT, &[]),
+            (55_000, 25_000, &[100]),
+            (55_000, 4000, &[100, 200, 300]),
+        ] {
+            assert_eq!(postpone(&all, SEGMENT, Budget { bytes, room }), expected.iter().copied().map(Index).collect());
         }
     }
 

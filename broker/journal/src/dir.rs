@@ -184,6 +184,11 @@ impl StorageFile for DirFile {
         }
     }
 
+    #[cfg(target_os = "linux")]
+    fn uncache(&self) {
+        _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.file.metadata().map(|metadata| metadata.len())
     }

@@ -3,26 +3,31 @@
 //! that, recovery deletes them.
 
 mod copies;
+mod repair;
 mod snapshot;
+mod sources;
+mod space;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::IoSlice;
 use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
+use roaring::RoaringTreemap;
 use understudy_record::{BasePiece, Frame, HeldMessage, Index, PartRef, Position, StoreId};
 
 use self::copies::Copies;
 use self::snapshot::Snapshot;
+use self::space::Space;
 use crate::checkpoint::{self, CHECKPOINT_DRAFT_NAME, Entry, Manifest};
-use crate::compaction::{Source, Step, plan, plan_without_room, postpone};
+use crate::compaction::{Budget, Health, Source, Step, plan, plan_without_room, postpone};
 use crate::error::Failure;
 use crate::journal::Options;
 use crate::live::LiveSet;
 use crate::locations::LocationTable;
-use crate::reader::{LogReader, ReadError, Segment, Shared, lock};
+use crate::reader::{LogReader, ReadError, Shared, lock};
 use crate::segment::SegmentId;
 use crate::store_map::{KeptSegment, StoreMap};
 use crate::{Storage, StorageFile, index_file};
@@ -72,6 +77,7 @@ pub struct Checkpointer {
     store: StoreId,
     options: Options,
     volume_bytes: u64,
+    free_watermark: u64,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -88,6 +94,9 @@ pub struct Draft {
     /// The total size of each large message's parts, in bytes.
     in_parts: HashMap<Index, u64>,
     arena: BytesMut,
+    /// As of the start of compaction, like `damaged`.
+    space: Space,
+    damaged: BTreeMap<SegmentId, Health>,
 }
 
 /// A checkpoint that is complete and synced, but not yet in effect.
@@ -108,6 +117,10 @@ pub struct Finished {
     created: Vec<SegmentId>,
     /// The segments that become unnecessary once it is installed.
     pub(crate) obsolete: Vec<SegmentId>,
+    /// The last segment, if it is to be closed early so that it can be compacted.
+    pub(crate) closes: Option<SegmentId>,
+    /// The unreadable messages that it does not refer to.
+    pub(crate) unneeded: RoaringTreemap,
     has_more_to_compact: bool,
     /// The size of the checkpoint file.
     pub bytes: u64,
@@ -136,12 +149,21 @@ pub struct Obsolete(pub(crate) Vec<SegmentId>);
 
 impl Checkpointer {
     pub(crate) fn new(storage: Arc<dyn Storage>, store: StoreId, options: Options, shared: Arc<Mutex<Shared>>) -> Self {
-        Self { storage, store, options, volume_bytes: 0, shared }
+        Self { storage, store, options, volume_bytes: 0, free_watermark: 0, shared }
     }
 
     /// Lets later checkpoints keep a tenth of `bytes` for a backup, if that exceeds [`Options::retain_for_followers_bytes`].
     pub fn set_volume_bytes(&mut self, bytes: u64) {
         self.volume_bytes = bytes;
+    }
+
+    /// Near this much free space, later checkpoints free all that they can. Their copies never take its last eighth.
+    pub fn set_free_watermark(&mut self, bytes: u64) {
+        self.free_watermark = bytes;
+    }
+
+    fn space(&self) -> Space {
+        Space::new(self.storage.free_space().unwrap_or(u64::MAX), self.free_watermark)
     }
 
     fn max_retained_bytes(&self) -> u64 {
@@ -171,6 +193,8 @@ impl Checkpointer {
             live,
             in_parts,
             arena,
+            space: self.space(),
+            damaged: BTreeMap::new(),
         })
     }
 
@@ -322,7 +346,9 @@ impl Draft {
         self.write(&[end], pace)?;
         let version = lock(&self.maker.shared).version;
         let snapshot: Snapshot = self.measure_snapshot()?;
-        let (sources, log_start, first_record) = self.sources(&snapshot, sync_point.index, retain_from)?;
+        self.space = self.maker.space();
+        let (mut sources, log_start, first_record) = self.sources(&snapshot, sync_point.index, retain_from)?;
+        self.damaged = self.examine_damage(&mut sources, &snapshot, log_start, pace)?;
         let Arranged { kept, snapshot, table_bytes, has_more_to_compact, mut created, moved_bytes } =
             self.compact(&sources, &snapshot, log_start, pace)?;
         let table: Option<Arc<LocationTable>> =
@@ -336,7 +362,12 @@ impl Draft {
             return Err(CheckpointError::Order { what: "overlapping segment ranges" });
         }
         let listed: BTreeSet<SegmentId> = older.ids().collect();
-        let obsolete = self.superseded(log_start).into_iter().filter(|id| !listed.contains(id)).collect();
+        let obsolete: Vec<SegmentId> =
+            self.superseded(log_start).into_iter().filter(|id| !listed.contains(id)).collect();
+        let closes: Option<SegmentId> = self.wasteful_tail();
+        // What had no room now would have none in the next checkpoint either, unless this one achieves something.
+        let has_more_to_compact: bool =
+            has_more_to_compact && (moved_bytes > 0 || !obsolete.is_empty()) || closes.is_some();
 
         let kept: Vec<Entry> = older.kept.iter().map(KeptSegment::entry).collect();
         let manifest = Manifest { generation: self.generation, log_start, first_record, kept, table_at, snapshot };
@@ -363,6 +394,8 @@ impl Draft {
             older,
             created,
             obsolete,
+            closes,
+            unneeded: self.unneeded(sync_point.index),
             has_more_to_compact,
             bytes,
             moved_bytes,
@@ -378,15 +411,18 @@ impl Draft {
         pace: Pace<'_>,
     ) -> Result<Arranged, CheckpointError> {
         let segment_bytes: u64 = self.maker.options.segment_bytes;
-        let budget_bytes: u64 = segment_bytes.max(self.len * COPIES_PER_CHECKPOINT_BYTE);
-        let postponed: BTreeSet<Index> = postpone(sources, segment_bytes, budget_bytes);
-        let mut attempt = |steps: Vec<Step>, budget_bytes: Option<u64>| {
+        let budget =
+            Budget { bytes: segment_bytes.max(self.len * COPIES_PER_CHECKPOINT_BYTE), room: self.space.room() };
+        let postponed: BTreeSet<Index> = postpone(sources, segment_bytes, budget);
+        let mut attempt = |steps: Vec<Step>, budget: Option<Budget>| {
             let mut arranged: Arranged = self.arrange(steps, pace)?;
             // Without room, another checkpoint could not continue either.
-            arranged.has_more_to_compact = budget_bytes.is_some() && !postponed.is_empty();
-            self.arrange_snapshot(snapshot, log_start, budget_bytes, &mut arranged, pace).map(|()| arranged)
+            arranged.has_more_to_compact = budget.is_some() && !postponed.is_empty();
+            let budget: Option<Budget> =
+                budget.map(|it| Budget { room: it.room.saturating_sub(arranged.moved_bytes), ..it });
+            self.arrange_snapshot(snapshot, log_start, budget, &mut arranged, pace).map(|()| arranged)
         };
-        match attempt(plan(sources, segment_bytes, &postponed), Some(budget_bytes)) {
+        match attempt(plan(sources, segment_bytes, &postponed), Some(budget)) {
             // A disk without room for copies can still drop the segments that have no live messages.
             Err(CheckpointError::Failed(failure)) if failure.is_full() => {
                 self.file.truncate(self.len).map_err(Failure::of(
@@ -423,87 +459,6 @@ impl Draft {
         Ok(arranged)
     }
 
-    /// The first index of every log segment, kept segment and snapshot that can hold messages.
-    fn range_starts(&self) -> Vec<Index> {
-        let shared = &mut *lock(&self.maker.shared);
-        let log = shared.segments.iter().map(|segment| segment.first.max(shared.first));
-        let mut starts: Vec<Index> = log.chain(shared.older.kept.iter().map(|kept| kept.first)).collect();
-        starts.extend(shared.older.base().range().map(|(first, _)| first));
-        starts
-    }
-
-    fn source(&self, id: Option<SegmentId>, first: Index, last: Index, len: u64, must_move: bool) -> Source {
-        let (live_messages, live_bytes) = self.live.within(first, last);
-        Source { id, first, last, len, weight: len, must_move, live_messages, live_bytes }
-    }
-
-    /// Returns the candidates for compaction, and the first segment and first record of the log that remains.
-    fn sources(
-        &self,
-        snapshot: &Snapshot,
-        sync_point: Index,
-        retain_from: Index,
-    ) -> Result<(Vec<Source>, u32, Index), CheckpointError> {
-        let shared = &mut *self.lock_current()?;
-        let stays = |kept: &KeptSegment| {
-            let source = self.source(Some(kept.id), kept.first, kept.last, kept.len, false);
-            Source { weight: kept.weight, ..source }
-        };
-        let mut sources: Vec<Source> = shared.older.kept.iter().map(stays).collect();
-        let base = snapshot.must_move().then(|| shared.older.base());
-        let with_base: BTreeSet<SegmentId> = base.map(|it| it.segments().clone()).unwrap_or_default();
-        if let Some((first, last)) = base.and_then(|it| it.range()) {
-            sources.push(self.source(None, first, last, 0, true));
-        }
-        // Segments that end at or before the snapshot position leave the log. The newest of them are retained.
-        let ends = shared.segments.iter().skip(1).map(|next| next.first.previous());
-        let aged: Vec<(&Segment, Index)> =
-            shared.segments.iter().zip(ends).take_while(|(_, last)| *last <= sync_point).collect();
-        let mut log_start = aged.len();
-        let mut retained = 0;
-        while let Some((segment, last)) = log_start.checked_sub(1).map(|at| aged[at]) {
-            retained += segment.len;
-            let wanted = retained <= self.maker.options.retain_bytes
-                || (last >= retain_from && retained <= self.maker.max_retained_bytes());
-            if !wanted {
-                break;
-            }
-            log_start -= 1;
-        }
-        for (segment, last) in &aged[..log_start] {
-            // A segment that holds only snapshot pieces has no index range of its own.
-            let first = segment.first.max(shared.first);
-            if first <= *last {
-                let must_move = with_base.contains(&segment.id);
-                sources.push(self.source(Some(segment.id), first, *last, segment.len, must_move));
-            }
-        }
-        for source in &mut sources {
-            // Snapshot messages between the records count towards the half of a segment that must be live.
-            source.weight = source.weight.saturating_sub(2 * source.id.map_or(0, |id| snapshot.live_bytes(id)));
-        }
-        let start = shared.segments.get(log_start).ok_or(CheckpointError::GivenUp)?;
-        Ok((sources, start.id.sequence, start.first.max(shared.first)))
-    }
-
-    /// Describes a source that stays unchanged as a kept segment.
-    fn stays(&self, source: Source) -> Result<KeptSegment, CheckpointError> {
-        let shared = lock(&self.maker.shared);
-        let kept = shared.older.kept_with(source.first).filter(|kept| Some(kept.id) == source.id).cloned();
-        let of_log = || {
-            let segment = shared.log_segment(source.id?);
-            segment.map(|segment| KeptSegment::of_log(segment, source.first, source.last))
-        };
-        kept.or_else(of_log).ok_or(CheckpointError::GivenUp)
-    }
-
-    /// The segments in use now that become obsolete unless the new checkpoint lists them.
-    fn superseded(&self, log_start: u32) -> Vec<SegmentId> {
-        let shared = lock(&self.maker.shared);
-        let log = shared.segments.iter().map(|segment| segment.id).filter(|id| id.sequence < log_start);
-        log.chain(shared.older.ids()).collect()
-    }
-
     /// Copies the live messages of `first..=last` to new compacted segments.
     fn rewrite(
         &self,
@@ -517,7 +472,7 @@ impl Draft {
         let mean = (bytes / count.max(1)).max(1);
         let at_once = usize::try_from(COPY_BYTES / mean).unwrap_or(1).clamp(1, COPY_MESSAGES);
         let mut live = self.live.range(first, last).peekable();
-        let mut copies = Copies::new(&self.maker, self.generation, first, &mut arranged.created.ids);
+        let mut copies = Copies::new(self, first, &mut arranged.created.ids);
         while live.peek().is_some() {
             let indexes: Vec<Index> = live.by_ref().take(at_once).collect();
             copies.add(&indexes, &reader.messages(&indexes)?, pace)?;

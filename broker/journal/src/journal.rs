@@ -10,9 +10,11 @@ use understudy_record::{Epoch, Frame, FrameKind, Index, LogId, Position, Process
 use crate::Storage;
 use crate::base::PreviousLog;
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME};
+use crate::damage::{Damage, StoredFile};
 use crate::draft::{Checkpointer, Finished, Obsolete};
 use crate::error::{Failure, JournalError, OpenError};
 use crate::locations::Location;
+use crate::peers::Peers;
 use crate::reader::{LogReader, Segment, Shared, lock};
 use crate::recovery::{self, Progress, Recovery, Visit, create_segment};
 use crate::segment::{Cursor, Item, SegmentId, encode_mark};
@@ -26,6 +28,9 @@ const FRAMES_PER_WRITE: usize = 512;
 
 /// The smallest segment size. It leaves room for frames after the header.
 const MIN_SEGMENT_BYTES: u64 = 256;
+
+/// The free space below which the journal creates no file that it can do without.
+pub(crate) const NEW_FILE_BYTES: u64 = 32 << 10;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -122,6 +127,11 @@ impl Journal {
             drafts: 0,
             first: state.first(),
             last: state.head.last,
+            epochs: state.epochs.clone(),
+            log_id: opened.meta.log_id,
+            damage: Damage::default(),
+            peers: None,
+            previous: None,
         };
         let log = Log { durable: state.head.last, state, tail, names_unsynced: false };
         let shared = Arc::new(Mutex::new(shared));
@@ -136,6 +146,11 @@ impl Journal {
     /// The default is 0. The storage must implement [`write_at`](crate::StorageFile::write_at).
     pub fn set_preallocation(&mut self, bytes: u64) {
         self.preallocation_bytes = bytes;
+    }
+
+    /// Lets all readers of this store, and its compaction, take damaged messages and records from `peers`.
+    pub fn set_peers(&mut self, peers: Arc<dyn Peers>) {
+        lock(&self.shared).peers = Some(peers);
     }
 
     pub fn store_id(&self) -> StoreId {
@@ -250,10 +265,32 @@ impl Journal {
         let replaced: StoreMap = std::mem::replace(&mut shared.older, finished.older.clone());
         shared.segments.retain(|segment| segment.id.sequence >= finished.log_start);
         shared.first = finished.first_record;
+        shared.forget_removed();
+        shared.damage.forget(StoredFile::Checkpoint);
+        shared.damage.forget_unreadable(&finished.unneeded);
         drop(shared);
         drop(replaced); // closing the previous checkpoint frees its space, which readers must not wait for
         self.log.state.set_checkpoint(finished.sync_point, finished.floor, finished.first_record);
+        if self.free_space().is_ok_and(|free| free >= NEW_FILE_BYTES) {
+            self.renew_files(finished)?;
+        }
         Ok(Some(Obsolete(finished.obsolete.clone())))
+    }
+
+    /// Closes the last segment if the next checkpoint is to compact it, and rewrites a damaged `store` file.
+    fn renew_files(&mut self, finished: &Finished) -> Result<(), JournalError> {
+        let tail: SegmentId = self.log.tail.id();
+        if finished.closes == Some(tail) || lock(&self.shared).damage.has(StoredFile::Segment(tail)) {
+            let (storage, log) = (&*self.storage, &mut self.log);
+            let trimmed = log.tail.truncate(log.tail.len()).map_err(log.failed(storage, "cut"));
+            let rolled = trimmed.and_then(|()| self.roll(self.last()));
+            self.or_fail(rolled)?;
+            self.sync()?;
+        }
+        if lock(&self.shared).damage.has(StoredFile::Store) {
+            self.replace_meta(self.meta.clone())?;
+        }
+        Ok(())
     }
 
     /// Returns a reader for use on another thread.
@@ -270,9 +307,7 @@ impl Journal {
         let written = self.write(frames);
         self.or_fail(written)?;
         self.log.state.apply(advance);
-        let mut shared = lock(&self.shared);
-        shared.first = self.log.state.first();
-        shared.last = self.log.state.head.last;
+        lock(&self.shared).follow(&self.log.state);
         Ok(())
     }
 
@@ -397,10 +432,12 @@ impl Journal {
         self.replace_meta(StoreMeta { standby: Some(StandbyState::Following), standby_filter, ..self.meta.clone() })
     }
 
-    fn replace_meta(&mut self, meta: StoreMeta) -> Result<(), JournalError> {
+    pub(crate) fn replace_meta(&mut self, meta: StoreMeta) -> Result<(), JournalError> {
         let written = meta.write(&*self.storage);
         self.or_fail(written)?;
-        lock(&self.shared).cluster_version = meta.version;
+        let mut shared = lock(&self.shared);
+        (shared.cluster_version, shared.log_id) = (meta.version, meta.log_id);
+        shared.damage.forget(StoredFile::Store);
         self.meta = meta;
         Ok(())
     }
@@ -489,10 +526,11 @@ impl Journal {
         let removed: Vec<SegmentId> = {
             let mut shared = lock(&self.shared);
             shared.version += 1;
-            shared.last = self.log.state.head.last;
+            shared.follow(&self.log.state);
             let removed = shared.segments.iter().map(|segment| segment.id).filter(|id| *id > kept).collect();
             shared.segments.retain(|segment| segment.id <= kept);
             shared.segments.last_mut().expect("the kept segment is one of them").cut(offset);
+            shared.forget_removed();
             removed
         };
         for id in removed.iter().rev() {

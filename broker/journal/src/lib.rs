@@ -36,12 +36,23 @@
 //!    that leaves the previous checkpoint in effect. The log can no longer be truncated below the floor.
 //! 4. [`Checkpointer::remove`] deletes the segments that the new checkpoint does not need, and writes index files.
 //!
+//! # Repair
+//!
+//! 1. A reader or a [`Scrub`] meets invalid data, and notes the file as damaged. The reader takes what it lacks from [`Peers`].
+//! 2. The next checkpoint compacts the segment, however much of it is live. Its reads use the peers too.
+//! 3. [`Journal::install`] closes a damaged last segment for the checkpoint after it, and rewrites a damaged `store` file.
+//!
+//! [`DamagedStore`] repairs the records that recovery needs.
+//!
+//! # Other uses
+//!
 //! A full resync writes a new log beside the current one, from [`Journal::begin_base`] to [`Journal::complete_base`].
 //! [`LogReader`] reads from other threads, and [`inspect`] examines a directory without changing it.
 
 mod base;
 mod checkpoint;
 mod compaction;
+mod damage;
 mod dir;
 mod draft;
 mod error;
@@ -53,11 +64,14 @@ mod live;
 mod locations;
 mod lock;
 mod mark;
+mod mend;
 mod order;
+mod peers;
 mod quarantine;
 mod reader;
 mod received;
 mod recovery;
+mod salvage;
 mod scan;
 mod segment;
 pub mod sim;
@@ -67,14 +81,17 @@ mod store;
 mod store_map;
 mod tail;
 
+pub use damage::DamageReport;
 pub use dir::{DirError, DirStorage, wait_until_unused};
 pub use draft::{CheckpointError, Checkpointer, Draft, Finished, Obsolete, Pace};
 pub use error::{Failure, JournalError, OpenError};
 pub use journal::{Journal, Options};
 pub use lock::FileLock;
 pub use mark::Mark;
+pub use mend::DamagedStore;
+pub use peers::{CopyRequest, Peers};
 pub use quarantine::Quarantine;
-pub use reader::{LogReader, ReadError};
+pub use reader::{LogReader, ReadError, Scrub};
 pub use recovery::{Progress, Recovery, TornTail, Visit, VisitError};
 pub use state::OrderError;
 pub use storage::{Storage, StorageFile};

@@ -89,6 +89,12 @@ impl LocationTable {
         self.pages.iter().map(|(_, offset)| Ok(self.read_page(*offset)?.0))
     }
 
+    /// The first and the last index that each page can have.
+    pub(crate) fn page_ranges(&self) -> impl Iterator<Item = (Index, Index)> + '_ {
+        let firsts = self.pages.iter().map(|(first, _)| *first);
+        firsts.clone().zip(firsts.skip(1).map(Index::previous).chain([self.last]))
+    }
+
     /// Returns the location of each message that the table has, with the message's position in `indexes`.
     pub(crate) fn find(&self, indexes: &[Index]) -> Result<Vec<(usize, Location)>, FindError> {
         let mut found: Vec<(usize, Location)> = Vec::with_capacity(indexes.len());

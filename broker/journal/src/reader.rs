@@ -2,23 +2,29 @@
 //! the state. Readers also see frames that are not yet durable. They compare [`Shared::version`] to detect that the log
 //! was truncated or replaced during a read, and return [`ReadError::Changed`] then.
 
+mod damaged;
+mod scrub;
+mod shared;
 mod snapshot;
 
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use understudy_record::version::ClusterVersion;
 use understudy_record::{Frame, FrameKind, Index, Position, StoreId};
 
-use crate::checkpoint;
+use self::damaged::unless_damaged;
+pub use self::scrub::Scrub;
+pub(crate) use self::shared::{Shared, lock};
+use crate::checkpoint::{self, FindError};
+use crate::damage::StoredFile;
 use crate::error::Failure;
 use crate::index_file::{self, SparseIndex};
 use crate::locations::LocationTable;
 use crate::order;
 use crate::recovery::{Visit, VisitError};
-use crate::segment::{Cursor, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentId, SegmentKind};
-use crate::store_map::StoreMap;
+use crate::salvage::Salvage;
+use crate::segment::{Cursor, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentId};
 use crate::{Storage, StorageFile};
 
 /// The spacing of a segment's sparse index. A lookup scans about this many bytes at most, and a segment of 64 MiB has a
@@ -77,78 +83,9 @@ pub(crate) fn scan_range(sparse_index: &[(Index, u64)], index: Index) -> (u64, O
     (begin, sparse_index.get(after).map(|(_, offset)| *offset))
 }
 
-/// The state that the writer shares with readers and the checkpointer.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    /// Incremented whenever the log is truncated or replaced.
-    pub(crate) version: u64,
-    /// The cluster version that is durable in the `store` file.
-    pub(crate) cluster_version: ClusterVersion,
-    /// Incremented whenever a checkpoint is installed, which may move messages.
-    pub(crate) moves: u64,
-    pub(crate) segments: Vec<Segment>,
-    /// The locations of messages that are not records of the log.
-    pub(crate) older: StoreMap,
-    /// The position of the current checkpoint.
-    pub(crate) checkpoint: Option<Position>,
-    /// The sequence number of the next compacted segment.
-    pub(crate) next_kept: u32,
-    /// The number of checkpoint drafts started. The latest owns `checkpoint.new`.
-    pub(crate) drafts: u64,
-    pub(crate) first: Index,
-    pub(crate) last: Position,
-}
-
-impl Shared {
-    /// The generation that is being written. During a full resync, that is the new one.
-    pub(crate) fn generation(&self) -> u32 {
-        self.segments.last().map_or(0, |segment| segment.id.generation)
-    }
-
-    /// Whether this segment is part of the store.
-    pub(crate) fn counts(&self, id: SegmentId) -> bool {
-        let log = self.segments.iter().map(|segment| segment.id);
-        log.chain(self.older.ids()).any(|other| other == id)
-    }
-
-    pub(crate) fn log_segment(&self, id: SegmentId) -> Option<&Segment> {
-        self.segments.get(self.segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
-    }
-
-    /// The sparse index of segment `id`, whose range includes `index`. `None` if the segment has left the store.
-    pub(crate) fn sparse_index_mut(&mut self, id: SegmentId, index: Index) -> Option<&mut SparseIndex> {
-        if let Ok(at) = self.segments.binary_search_by_key(&id, |segment| segment.id) {
-            return self.segments.get_mut(at).map(|segment| &mut segment.sparse_index);
-        }
-        let at: usize = self.older.kept.partition_point(|kept| kept.last < index);
-        self.older.kept.get_mut(at).filter(|kept| kept.id == id).map(|kept| &mut kept.sparse_index)
-    }
-
-    pub(crate) fn take_kept_sequence(&mut self) -> u32 {
-        let sequence = self.next_kept;
-        self.next_kept += 1;
-        sequence
-    }
-
-    /// The segment that holds record `index`, if the log does.
-    pub(crate) fn segment_of(&self, index: Index) -> Option<&Segment> {
-        if index < self.first || index > self.last.index {
-            return None;
-        }
-        // Segments that hold only snapshot pieces have the same `first` as the next. The last of them has the record.
-        let after = self.segments.partition_point(|segment| segment.first <= index);
-        after.checked_sub(1).map(|at| &self.segments[at])
-    }
-}
-
 /// Copying a small frame frees the read buffer for reuse, which is cheaper than new memory.
 fn detach_if_small(frame: Frame) -> Frame {
     if (frame.len() as u64) < INDEX_INTERVAL_BYTES { frame.detached() } else { frame }
-}
-
-pub(crate) fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    // Poisoning can be ignored, because no code panics between two updates that belong together.
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -163,6 +100,13 @@ pub enum ReadError {
     Damaged { segment: String, offset: u64, reason: String },
     #[error("a record cannot be applied: {0}")]
     Refused(VisitError),
+}
+
+impl ReadError {
+    /// Whether a file is corrupt, missing or on a failing disk.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. }) || matches!(self, Self::Failed(failure) if !failure.is_passing())
+    }
 }
 
 /// A read position in an open segment.
@@ -233,6 +177,9 @@ impl LogReader {
         let mut frames = Vec::new();
         match self.read_into(&mut frames, index, max_bytes) {
             Err(ReadError::Damaged { .. } | ReadError::Failed(_)) if !frames.is_empty() => Ok(frames),
+            Err(error) if error.is_damage() => {
+                Some(self.recover_records(index)?).filter(|it| !it.is_empty()).ok_or(error)
+            }
             read => read.map(|()| frames),
         }
     }
@@ -320,8 +267,19 @@ impl LogReader {
     /// Like [`Self::messages`], but yields `None` for a missing message. It was compacted away, or the store is faulty.
     ///
     /// # Errors
-    /// If a segment is damaged or unreadable, or the log changed during the read.
+    /// If a message is damaged and no peer supplies it, or the log changed during the read.
     pub fn messages_if_there(&mut self, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
+        match self.intact_messages(indexes) {
+            Err(error) if error.is_damage() => {
+                let (available, _) = self.recover_messages(indexes)?;
+                indexes.iter().map(|index| available.get(index).cloned()).collect::<Option<_>>().ok_or(error)
+            }
+            frames => frames,
+        }
+    }
+
+    /// Fails at the first damage on its way.
+    fn intact_messages(&self, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
         debug_assert!(indexes.is_sorted(), "indexes ascend");
         for _ in 0..MAX_READ_ATTEMPTS {
             let moves = lock(&self.shared).moves;
@@ -457,23 +415,18 @@ impl LogReader {
     }
 
     /// Builds the sparse index of a segment that has no valid index file.
-    fn build_sparse_index(&self, id: SegmentId, len: u64, version: u64) -> Result<Vec<(Index, u64)>, ReadError> {
-        let mut segment = Segment { len, ..Segment::new(id, Index(0)) };
-        let mut cursor = Cursor::new(self.open(id, version)?, self.store, id, SEGMENT_HEADER_BYTES, len);
-        loop {
-            let offset = cursor.offset();
-            match cursor.next().map_err(|error| self.scan_error(error, version, id))? {
-                None => return Ok(segment.sparse_index),
-                Some(Item::Mark) => {}
-                Some(Item::Frame(frame)) => {
-                    // Snapshot pieces in a log segment are unordered, and are located through `StoreMap` instead.
-                    let counts = frame.kind == FrameKind::Record || id.kind == SegmentKind::Kept;
-                    if let Some(index) = frame.message_index().filter(|_| counts) {
-                        segment.note(index, offset);
-                    }
-                }
-            }
-        }
+    fn build_sparse_index(&self, id: SegmentId, len: u64, version: u64) -> Result<SparseIndex, ReadError> {
+        let mut sparse_index: SparseIndex = vec![(Index(0), SEGMENT_HEADER_BYTES)];
+        let Some(file) = unless_damaged(self.open(id, version))? else { return Ok(sparse_index) };
+        let mut noted: u64 = SEGMENT_HEADER_BYTES;
+        let pick = |_, offset: u64, _: &Frame| {
+            (offset >= noted + INDEX_INTERVAL_BYTES).then_some(offset).inspect(|_| noted = offset)
+        };
+        let (entries, error) =
+            Salvage::new(file, self.store, id, SEGMENT_HEADER_BYTES..len).collect(Index(u64::MAX), pick);
+        unless_damaged(error.map_or(Ok(()), |error| Err(self.scan_error(error, version, id))))?;
+        sparse_index.extend(entries);
+        Ok(sparse_index)
     }
 
     /// Returns where to scan for record `index`, and its segment's length. `None` if the log ends before `index`.
@@ -506,15 +459,13 @@ impl LogReader {
         self.storage.open(&id.name()).map_err(|error| self.scan_error(ScanError::Io(error), version, id))
     }
 
-    /// Converts a read error. If the log changed during the read, the error does not indicate damage.
+    /// Converts a read error, and notes the damage. If the log changed during the read, the error does not indicate damage.
     fn scan_error(&self, error: ScanError, version: u64, id: SegmentId) -> ReadError {
-        if let Err(changed) = self.unchanged_since(version) {
-            return changed;
+        let mut shared = lock(&self.shared);
+        if shared.version != version || !shared.counts(id) {
+            return ReadError::Changed; // a new checkpoint may have made the segment obsolete
         }
-        if !lock(&self.shared).counts(id) {
-            return ReadError::Changed; // a new checkpoint has made the segment obsolete
-        }
-        match error {
+        let error: ReadError = match error {
             ScanError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => ReadError::Damaged {
                 segment: id.name(),
                 offset: 0,
@@ -522,7 +473,19 @@ impl LogReader {
             },
             ScanError::Io(error) => Failure::of(&*self.storage, "read", &id.name())(error).into(),
             ScanError::Bad { offset, reason } => ReadError::Damaged { segment: id.name(), offset, reason },
+        };
+        if error.is_damage() {
+            shared.damage.note(StoredFile::Segment(id), &error);
         }
+        error
+    }
+
+    pub(crate) fn checkpoint_error(&self, error: FindError) -> ReadError {
+        let error: ReadError = error.into_read_error(&*self.storage);
+        if error.is_damage() {
+            lock(&self.shared).damage.note(StoredFile::Checkpoint, &error);
+        }
+        error
     }
 
     fn unchanged_since(&self, version: u64) -> Result<(), ReadError> {

@@ -36,7 +36,7 @@ pub(crate) const SEGMENT_HEADER_BYTES: u64 = 64;
 pub(crate) const MARK_BYTES: usize = 40;
 
 const MAGIC: &[u8; 8] = b"undrstdy";
-const MARK_KIND: u8 = 0x4d;
+pub(crate) const MARK_KIND: u8 = 0x4d;
 
 /// The largest read. Large enough to be efficient, and small enough that one retained record pins little memory.
 const READ_BYTES: usize = 256 << 10;

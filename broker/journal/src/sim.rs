@@ -142,6 +142,13 @@ impl SimStorage {
         disk.durable_names.insert(name.to_owned(), id);
     }
 
+    /// Flips one bit on the disk and in its cache, as bit rot would. Does nothing beyond the end of the file.
+    pub fn flip(&self, name: &str, bit: usize) {
+        let disk = &mut *self.disk();
+        let Some(File { data, durable, .. }) = disk.names.get(name).map(|id| &mut disk.files[*id]) else { return };
+        data.get_mut(bit / 8).into_iter().chain(durable.get_mut(bit / 8)).for_each(|byte| *byte ^= 1 << (bit % 8));
+    }
+
     /// Copies the disk, keeping the distinction between synced and unsynced data.
     pub fn fork_unsynced(&self) -> Self {
         Self { disk: Arc::new(Mutex::new(self.disk().clone())), changed: Arc::default() }

@@ -6,10 +6,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use understudy_core::{SnapshotScope, TopologyReader};
-use understudy_journal::{CheckpointError, Finished, ReadError};
+use understudy_journal::{CheckpointError, DamageReport, Finished};
 use understudy_record::{BasePiece, Index, KeyedBy, Position, QueueId};
 
 use crate::context::{Context, Failure};
+use crate::repairs::Repairs;
 use crate::role::Role;
 use crate::{CheckpointCommand, CheckpointEvent, CheckpointId, Installed, JournalCommand, RecordedSets};
 
@@ -22,6 +23,9 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Log bytes per byte of the last checkpoint before the next is due, so a large backlog is written less often.
 const LOG_PER_CHECKPOINT_BYTE: u64 = 4;
+
+/// A backup that lacks less keeps its log even during a disk alarm, when a full resync would hardly fit.
+const SHORT_ABSENCE_BYTES: u64 = 4 << 20;
 
 #[derive(Debug)]
 enum Stage {
@@ -59,11 +63,12 @@ pub(crate) struct Checkpoints {
     peak_bytes: u64,
     /// The last checkpoint left segments for the next one to compact.
     has_more_to_compact: bool,
-    /// The last checkpoint may have kept log for a backup, which a disk alarm must release even if nothing is written.
-    may_retain: bool,
+    /// The last checkpoint may have kept log or sparse segments, which a disk alarm must release even if nothing is written.
+    may_free_more: bool,
     not_before: Duration,
     /// A separate limit for checkpoints that free space, because their cause may outlast them.
     freeing_not_before: Duration,
+    repairs: Repairs,
 }
 
 impl Checkpoints {
@@ -78,14 +83,19 @@ impl Checkpoints {
             last_bytes: 0,
             peak_bytes: 0,
             has_more_to_compact: false,
-            may_retain: false,
+            may_free_more: false,
             not_before: Duration::ZERO,
             freeing_not_before: Duration::ZERO,
+            repairs: Repairs::default(),
         }
     }
 
     pub(crate) fn note_written(&mut self, bytes: usize) {
         self.written += bytes as u64;
+    }
+
+    pub(crate) fn observe_damage(&mut self, damage: DamageReport) {
+        self.repairs.observe(damage);
     }
 
     /// There is more to read, and the checkpoint writer has room for it.
@@ -104,6 +114,7 @@ impl Checkpoints {
             if frees {
                 self.freeing_not_before = cx.now + RETRY;
             }
+            self.repairs.note_attempt(cx.now);
             self.begin(role, sets, cx);
         }
         if self.wants_slice(cx) {
@@ -194,7 +205,7 @@ impl Checkpoints {
     fn is_due(&self, now: Duration) -> bool {
         let interval = self.interval.max(self.last_bytes.saturating_mul(LOG_PER_CHECKPOINT_BYTE));
         matches!(self.stage, Stage::Idle)
-            && (self.written >= interval || self.has_more_to_compact)
+            && (self.written >= interval || self.has_more_to_compact || self.repairs.is_due(now))
             && now >= self.not_before
     }
 
@@ -203,13 +214,13 @@ impl Checkpoints {
     fn frees(&self, now: Duration, live_bytes: u64, has_disk_alarm: bool) -> bool {
         let freed = self.peak_bytes.saturating_sub(live_bytes) >= self.interval;
         matches!(self.stage, Stage::Idle)
-            && (self.written > 0 || self.may_retain)
+            && (self.written > 0 || self.may_free_more)
             && (freed || has_disk_alarm)
             && now >= self.not_before.max(self.freeing_not_before)
     }
 
     fn note_failed(&mut self) {
-        self.may_retain = true;
+        self.may_free_more = true;
         self.written += std::mem::take(&mut self.covered);
     }
 
@@ -283,12 +294,12 @@ impl Checkpoints {
         cx.io.checkpoint(id, CheckpointCommand::Pieces { committed: Index(0), pieces });
         if let Some(position) = read {
             cx.core.end_sync(position);
+            let is_pressed: bool = cx.alarms.disk.is_some() || self.repairs.are_pending();
             let retain_from = match role {
-                // During a disk alarm, an absent backup gets a snapshot later, so that publishers need not wait for it.
-                Role::Primary(role) => role.replication().retain_from(cx.alarms.disk.is_none()),
+                Role::Primary(role) => role.retain_from(is_pressed, self.interval.min(SHORT_ABSENCE_BYTES)),
                 _ => Index(u64::MAX),
             };
-            self.may_retain = retain_from <= position;
+            self.may_free_more = retain_from <= position || cx.alarms.disk.is_none();
             let floor = cx.core.last_index();
             // Parts that are still being sent to clients, although their messages are not in the checkpoint.
             let pinned = cx.core.pinned_parts();
@@ -309,23 +320,15 @@ fn may_begin(role: &Role, cx: &Context) -> bool {
 
 /// Logs an error that a later checkpoint may overcome, and returns any other.
 fn report(error: CheckpointError) -> Result<(), Failure> {
-    let reason = match error {
-        CheckpointError::Failed(failure) | CheckpointError::Read(ReadError::Failed(failure))
-            if failure.is_passing() =>
-        {
-            failure.to_string()
-        }
-        // A disk that loses a checkpoint cannot be trusted with the log either.
-        CheckpointError::Failed(failure) if !failure.is_full() => {
-            return Err(Failure::Fatal(format!(
-                "a checkpoint failed, so this process gives up its role and ends: {failure}"
-            )));
-        }
-        CheckpointError::Read(error @ (ReadError::Failed(_) | ReadError::Damaged { .. })) => {
-            return Err(Failure::DamagedLog(format!("messages cannot be compacted: {error}")));
-        }
-        error => error.to_string(),
-    };
-    tracing::warn!("checkpoint skipped, so the log grows until the next one succeeds: {reason}");
+    // A disk that loses a checkpoint cannot be trusted with the log either. Damage that a read has met is repaired.
+    if let CheckpointError::Failed(failure) = &error
+        && !failure.is_passing()
+        && !failure.is_full()
+    {
+        return Err(Failure::Fatal(format!(
+            "a checkpoint failed, so this process gives up its role and ends: {failure}"
+        )));
+    }
+    tracing::warn!("checkpoint skipped, so the log grows until the next one succeeds: {error}");
     Ok(())
 }

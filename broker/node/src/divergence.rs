@@ -77,8 +77,7 @@ impl Divergences {
     }
 }
 
-/// Reads for backups that met damage in this replica's log. A failed read for a consumer ends the process at once, but a backup
-/// may still be served by a snapshot or by another replica.
+/// Reads for backups that met damage in this replica's log, and for which no peer had a copy.
 #[derive(Debug, Default)]
 pub(crate) struct DamagedReads {
     count: u64,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
-use understudy_journal::Flaw;
+use understudy_journal::{DamageReport, Flaw};
 use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
@@ -39,6 +39,19 @@ pub trait NodeIo: Send {
     /// Gives the journal [`JournalCommand::MarkStopped`]. The process ends after this, and waits for it.
     fn mark_stopped(&mut self, _process: ProcessId) {}
 
+    /// About how much of the volume will be free when the journal has carried out its commands.
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// Queues [`JournalWorker::release_old_log`](crate::JournalWorker::release_old_log), in order with the journal's commands.
+    fn release_old_log(&mut self) {}
+
+    /// [`LogReader::damage`](understudy_journal::LogReader::damage). The node takes checkpoints until no file is damaged.
+    fn damage(&self) -> DamageReport {
+        DamageReport::default()
+    }
+
     /// Queues a command for the checkpoint writer.
     fn checkpoint(&mut self, id: CheckpointId, order: CheckpointCommand);
 
@@ -66,7 +79,8 @@ pub trait NodeIo: Send {
     /// counts against the bandwidth limit of catch-ups.
     fn read_log(&mut self, stream: StreamId, from: Index, is_backlog: bool);
 
-    /// Reads messages back for the primary of `epoch`; answered with [`Event::Loaded`](crate::Event).
+    /// Reads messages back for the primary of `epoch`; answered with [`Event::Loaded`](crate::Event) and the result of
+    /// [`read_available`](crate::read_available).
     fn load(&mut self, epoch: Epoch, load: Load);
 
     /// Reads a part of a large message for the primary of `epoch`; answered with [`Event::PartLoaded`](crate::Event).

@@ -11,15 +11,18 @@ mod checkpoint;
 mod compat;
 mod config;
 mod context;
+mod disk;
 mod divergence;
 mod donor;
 mod event;
 mod frames;
+mod intake;
 mod io;
 mod lease_view;
 mod memory;
 mod node;
 mod primary;
+mod repairs;
 mod request;
 mod restart;
 mod role;
@@ -33,6 +36,7 @@ mod upstream;
 pub mod wire;
 
 pub use config::{NodeConfig, Settings, TransientOptions};
+pub use disk::disk_alarm;
 pub use donor::ChunkPlans;
 pub use event::{
     AdminOutcomes, AdminReply, BacklogReply, BacklogRequest, BacklogSender, CheckpointEvent, ClientEvent, ControlEvent,
@@ -49,7 +53,7 @@ pub use status::{CheckpointCounts, ClientRoute, Flow, NodeStatus, RemoteStatus, 
 pub use storage::checkpoint_worker::{CheckpointCommand, CheckpointId, CheckpointWorker, Throttles};
 pub use storage::fork::fork;
 pub use storage::journal_worker::{JournalCommand, JournalWorker, Writer};
-pub use storage::log_reads::{ChunkToSend, read_log, read_messages, read_part};
+pub use storage::log_reads::{ChunkToSend, read_available, read_log, read_messages, read_part};
 pub use storage::recorded_sets::RecordedSets;
 pub use storage::recovery::{Inconsistency, Rebuild, Recovered};
 pub use storage::transfer_reads::TransferReader;

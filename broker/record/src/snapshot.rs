@@ -36,7 +36,7 @@ pub enum BasePiece {
     /// The last [`Record::Time`](crate::Record::Time) at the snapshot position. Before [`Self::TopologyEnd`].
     Time { wall_ms: u64 },
     /// Deduplication keys. Before [`Self::TopologyEnd`]: cached keys that outlive their messages, oldest first. After
-    /// it, in checkpoints only: the keys of the messages in the queue's next [`Self::Held`].
+    /// it: the keys of the messages in the queue's next [`Self::Held`].
     Keys { of: KeyedBy, keys: Vec<HeldKey> },
     /// Delivery marks at the snapshot position. After their queues and before [`Self::TopologyEnd`].
     Marks { marks: Vec<DeliveryMark> },
@@ -53,8 +53,8 @@ pub enum BasePiece {
     Consumed { queue: QueueId },
     /// See [`Record::Retain`](crate::Record::Retain). After the queue and before [`Self::TopologyEnd`].
     Retained { queue: QueueId, messages: Vec<(Index, DeathReason)> },
-    /// The size of each message's properties, in bytes, for a queue whose limit counts bodies only. In checkpoints,
-    /// after the [`Self::Held`] with these messages.
+    /// The size of each message's properties, in bytes, for a queue whose limit counts bodies only. After the
+    /// [`Self::Held`] with these messages.
     PropertySizes { queue: QueueId, sizes: Vec<(Index, u32)> },
     /// Messages of a replicated queue that only this store has. In checkpoints, after the [`Self::Held`] with them.
     Unreplicated { queue: QueueId, messages: Vec<Index> },
@@ -79,8 +79,8 @@ pub enum BasePiece {
     },
     /// Ends the backlog of a queue.
     QueueDone { queue: QueueId },
-    /// References to backlog messages whose content is in the same store's segments. In checkpoints only, never on a
-    /// stream. Each queue's messages come newest first, across all its pieces.
+    /// References to backlog messages whose content is in the same store's segments, or earlier in the same backup
+    /// file. Each queue's messages come newest first, across all its pieces.
     Held { queue: QueueId, messages: Vec<HeldMessage> },
     /// A part of a large message's body, sent before the message. It is stored under its original index and does not
     /// change the state. Never in checkpoints.

@@ -303,6 +303,16 @@ pub enum ExtraVariant {
     MoveWithoutKeys,
     /// A new primary delivers the messages that a length limit had displaced.
     ForgetDisplaced,
+    /// A replica asks only one peer for a damaged message.
+    RepairFromOnePeer,
+    /// A checkpoint deletes a damaged segment although no peer has supplied its messages.
+    DropUnrepairedSegment,
+    /// Publishes are logged however little disk space is left.
+    PublishWithoutDisk,
+    /// A full resync omits the bodies that an earlier one had stored.
+    ReferToEarlierSnapshot,
+    /// A replica deletes its old log during a full resync, however few others are in sync.
+    ReleaseNeededLog,
 }
 
 impl ExtraVariant {
@@ -340,6 +350,11 @@ impl ExtraVariant {
         Self::MoveWithoutDeadlines,
         Self::MoveWithoutKeys,
         Self::ForgetDisplaced,
+        Self::RepairFromOnePeer,
+        Self::DropUnrepairedSegment,
+        Self::PublishWithoutDisk,
+        Self::ReferToEarlierSnapshot,
+        Self::ReleaseNeededLog,
     ];
 
     /// Enables this variant on this thread.

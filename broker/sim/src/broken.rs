@@ -47,7 +47,7 @@ impl Bug {
         }
     }
 
-    /// The run that must catch a bug of streams, XA or the memory limit.
+    /// The run that must catch a bug in the subject of an extra workload.
     fn extra_run(self) -> Option<(Scenario, Extra)> {
         match self {
             Self::Extra(ExtraVariant::MoveWithoutNextOffset) => Some((Scenario::Group, Extra::Streams)),
@@ -72,6 +72,12 @@ impl Bug {
             Self::Extra(ExtraVariant::PublishWithoutMemory | ExtraVariant::RunAfterAbandonedPublish) => {
                 Some((Scenario::Standard, Extra::Memory))
             }
+            Self::Extra(ExtraVariant::RepairFromOnePeer | ExtraVariant::DropUnrepairedSegment) => {
+                Some((Scenario::Standard, Extra::BitRot))
+            }
+            Self::Extra(ExtraVariant::PublishWithoutDisk | ExtraVariant::ReleaseNeededLog) => {
+                Some((Scenario::Standard, Extra::SmallVolumes))
+            }
             _ => None,
         }
     }
@@ -80,7 +86,7 @@ impl Bug {
     fn scenario(self) -> Scenario {
         match self {
             Self::Cluster(variant) => scenario_for(variant),
-            Self::Extra(ExtraVariant::ForgetDisplaced) => Scenario::Elections,
+            Self::Extra(ExtraVariant::ForgetDisplaced | ExtraVariant::ReferToEarlierSnapshot) => Scenario::Elections,
             Self::Extra(ExtraVariant::ConfirmDropAtOnce) => Scenario::Standard,
             Self::Extra(ExtraVariant::IgnoreReceipts | ExtraVariant::ReceiptBeforeMessage) => Scenario::Links,
             Self::Extra(

@@ -6,6 +6,7 @@ use rand::Rng;
 use understudy_node::{Event, JournalEvent, Throttles};
 
 use crate::faults::POWER_IS_BACK;
+use crate::machine::Process;
 use crate::network::Place;
 use crate::world::{ForProcess, Happening, World};
 
@@ -36,11 +37,18 @@ impl World {
         let Some(process) = self.process_at(place) else { return Ok(()) };
         process.batch_since = None;
         process.io.shelf().stalled_for = Duration::ZERO;
+        if process.release_after.take_if(|orders| *orders == 0).is_some() {
+            process.journal.release_old_log()?;
+        }
+        // Orders after a release wait for the next batch.
+        let later: usize = process.release_after.map_or(0, |before| process.orders.len() - before);
         let Some(first) = process.orders.pop_front() else { return Ok(()) };
         let who = process.identity.clone();
         let (orders, journal) = (&mut process.orders, &mut process.journal);
         let mut events = Vec::new();
-        let outcome = journal.batch(first, || orders.pop_front(), |_| {}, &mut |event| events.push(event));
+        let next = || (orders.len() > later).then(|| orders.pop_front())?;
+        let outcome = journal.batch(first, next, |_| {}, &mut |event| events.push(event));
+        process.release_after = process.release_after.map(|_| process.orders.len() - later);
         if self.machines[place.machine].disk.is_dead() {
             self.lose_power(place.machine, POWER_IS_BACK);
             return Ok(());
@@ -55,15 +63,19 @@ impl World {
             self.recheck_members("a snapshot")?;
         }
         if let Err(reason) = outcome {
-            if self.plan.scenario.is_about_replication() {
+            if self.plan.scenario.is_about_replication() || self.has_small_volumes() {
                 return Err(format!("the journal of {who} fails on a working disk: {reason}"));
             }
             events.push(JournalEvent::Failed(reason));
         }
+        if self.has_small_volumes() {
+            self.measure_volume(place)?;
+        }
         for event in events {
             self.turn(place, |process| process.node.handle(Event::Journal(event)))?;
         }
-        if self.process_at(place).is_some_and(|process| !process.orders.is_empty() && process.batch_since.is_none()) {
+        let has_work = |process: &Process| !process.orders.is_empty() || process.release_after.is_some();
+        if self.process_at(place).is_some_and(|process| has_work(process) && process.batch_since.is_none()) {
             self.begin_batch(place);
         }
         Ok(())

@@ -16,6 +16,7 @@
 
 mod absence;
 mod api;
+mod bit_rot;
 mod bodies;
 mod bounds;
 mod branches;
@@ -45,6 +46,7 @@ mod scenario;
 mod schedule;
 mod sessions;
 mod shared_store;
+mod small_volumes;
 mod standby;
 mod stream_queues;
 mod streams;

@@ -15,8 +15,9 @@ use understudy_node::{
     Outgoing, Rebuild, Shared,
 };
 use understudy_record::version::{ClusterVersion, VersionRange};
-use understudy_record::{Frame, Identity, Index, ProcessId, ReplicaName, Replicate, StoreId};
+use understudy_record::{Frame, Identity, Index, ProcessId, ReplicaName, Replicate, Shortage, StoreId};
 
+use crate::bit_rot::SimPeers;
 use crate::elector::Sight;
 use crate::network::Place;
 use crate::node_io::SimIo;
@@ -35,6 +36,7 @@ pub(crate) const WALL_CLOCKS_DIFFER: Duration = Duration::from_millis(500);
 pub(crate) struct Machine {
     pub(crate) name: ReplicaName,
     pub(crate) disk: SimStorage,
+    pub(crate) peers: Arc<SimPeers>,
     /// Of the disk, once a process has looked.
     pub(crate) store: Option<StoreId>,
     pub(crate) process: Option<Process>,
@@ -68,12 +70,15 @@ pub(crate) struct Process {
     pub(crate) io: SimIo,
     pub(crate) journal: JournalWorker,
     pub(crate) orders: VecDeque<JournalCommand>,
+    /// The old log is to be released after this many of `orders`.
+    pub(crate) release_after: Option<usize>,
     /// A batch is under way since then.
     pub(crate) batch_since: Option<Duration>,
     pub(crate) checkpoints: CheckpointWorker,
     pub(crate) checkpoint_orders: VecDeque<(CheckpointId, CheckpointCommand)>,
     pub(crate) checkpoint_busy: bool,
     pub(crate) reader: LogReader,
+    pub(crate) disk_alarm: Option<Shortage>,
     /// The backup's own elector.
     pub(crate) tracker: LeaseTracker,
     pub(crate) sights: BTreeMap<ReplicaName, Sight>,
@@ -105,6 +110,7 @@ impl Machine {
         Self {
             name: ReplicaName::new(name),
             disk: SimStorage::new(),
+            peers: Arc::default(),
             store: None,
             process: None,
             has_power: true,
@@ -171,6 +177,7 @@ impl Machine {
         });
         let (mut journal, _) = opened.map_err(|error| error.to_string())?;
         journal.set_preallocation(SEGMENT_BYTES / 3);
+        journal.set_peers(self.peers.clone());
         let version = journal.cluster_version();
         if !self.build.contains(version) {
             return Ok(None);
@@ -200,6 +207,7 @@ impl Machine {
         let shared = Arc::new(Shared::new(identity.clone()));
         let io = SimIo::default();
         io.shelf().stopped = journal.stopped();
+        io.shelf().reader = Some(reader.clone());
         io.shelf().build = self.build;
         let mut node = Node::new(
             self.clock(now),
@@ -225,11 +233,13 @@ impl Machine {
             io,
             journal: JournalWorker::new(journal),
             orders: VecDeque::new(),
+            release_after: None,
             batch_since: None,
             checkpoints,
             checkpoint_orders: VecDeque::new(),
             checkpoint_busy: false,
             reader,
+            disk_alarm: None,
             tracker: LeaseTracker::default(),
             sights: BTreeMap::new(),
             outboxes: BTreeMap::new(),

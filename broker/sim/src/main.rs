@@ -33,6 +33,12 @@ struct Arguments {
     /// Runs only with a memory limit. By default two seeds in 25 have such a run.
     #[arg(long, conflicts_with_all = ["streams", "xa"])]
     memory: bool,
+    /// The same for flipped bits on all replicas.
+    #[arg(long, conflicts_with_all = ["streams", "xa", "memory"])]
+    bit_rot: bool,
+    /// Runs only with volumes that fill. By default one seed in 25 has such a run.
+    #[arg(long, conflicts_with_all = ["streams", "xa", "memory", "bit_rot"])]
+    small_volumes: bool,
     /// Prints what happened, line by line, of a seed that fails.
     #[arg(long)]
     story: bool,
@@ -60,7 +66,8 @@ struct Arguments {
 
 impl Arguments {
     fn extra(&self) -> Option<Extra> {
-        self.streams.then_some(Extra::Streams).or(self.xa.then_some(Extra::Xa)).or(self.memory.then_some(Extra::Memory))
+        let flags = [self.streams, self.xa, self.memory, self.bit_rot, self.small_volumes];
+        Extra::ALL.iter().zip(flags).find_map(|(extra, is_set)| is_set.then_some(*extra))
     }
 
     /// The scenarios that `seed` runs, each with its extra workload.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
-use understudy_journal::Flaw;
+use understudy_journal::{DamageReport, Flaw, LogReader};
 use understudy_node::{BacklogReply, CheckpointCommand, CheckpointId, ChunkToSend, JournalCommand, NodeIo, Target};
 use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
@@ -20,6 +20,7 @@ pub(crate) enum Act {
     Checkpoint(CheckpointId, CheckpointCommand),
     Dial(u64, Target),
     HangUp,
+    ReleaseOldLog,
     ReadLog(StreamId, Index),
     Load(Epoch, Load),
     LoadPart(Epoch, PartLoad),
@@ -28,7 +29,7 @@ pub(crate) enum Act {
 }
 
 /// What node and world share.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Shelf {
     pub(crate) acts: Vec<Act>,
     pub(crate) stalled_for: Duration,
@@ -38,10 +39,13 @@ pub(crate) struct Shelf {
     pub(crate) flaw: Option<Flaw>,
     pub(crate) stopped: Vec<ProcessId>,
     pub(crate) build: VersionRange,
+    pub(crate) reader: Option<LogReader>,
+    /// `None` without a limit.
+    pub(crate) free_bytes: Option<u64>,
     next_link: u64,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct SimIo(Arc<Mutex<Shelf>>);
 
 impl SimIo {
@@ -61,6 +65,18 @@ impl NodeIo for SimIo {
 
     fn mark_flawed(&mut self, flaw: Flaw) {
         self.shelf().flaw = Some(flaw);
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.shelf().free_bytes.unwrap_or(u64::MAX)
+    }
+
+    fn release_old_log(&mut self) {
+        self.shelf().acts.push(Act::ReleaseOldLog);
+    }
+
+    fn damage(&self) -> DamageReport {
+        self.shelf().reader.as_ref().map(LogReader::damage).unwrap_or_default()
     }
 
     fn stopped(&self) -> Vec<ProcessId> {

@@ -165,7 +165,26 @@ impl Plan {
             upgrade: self.upgrade.map(|it| Upgrade { from: WITHOUT_STREAMS, is_partial: false, ..it }),
             ..self
         };
-        if extra == Extra::Memory { plan.with_memory_limit() } else { plan }
+        match extra {
+            Extra::Streams | Extra::Xa => plan,
+            Extra::Memory => plan.with_memory_limit(),
+            Extra::BitRot => plan.with_bit_rot(),
+            Extra::SmallVolumes => plan.with_small_volumes(),
+        }
+    }
+
+    /// Messages are read from the disks, and no disk is lost with the last good copy.
+    fn with_bit_rot(mut self) -> Self {
+        self.faults.retain(|fault| !matches!(fault, Fault::LoseDisk | Fault::LoseBackupDisks));
+        (self.replicas, self.min_in_sync, self.replicated_only) = (3, 2, false);
+        Self { memory_budget: 0, checkpoint_bytes: 40_000, publish_every: Duration::from_millis(15), ..self }
+    }
+
+    /// Replicas fall behind and resync, but keep their volumes.
+    fn with_small_volumes(self) -> Self {
+        let faults: Vec<Fault> = vec![Fault::BreakLink, Fault::Kill, Fault::Isolate, Fault::HandOver];
+        let publish_every: Duration = Duration::from_millis(15);
+        Self { faults, publish_every, publishers: 2, largest_body: 3000, replicated_only: false, ..self }
     }
 
     /// The standard clients fill the memory.

@@ -62,6 +62,8 @@ impl Counts {
             Extra::Streams => &STREAM_SITUATIONS,
             Extra::Xa => &XA_SITUATIONS,
             Extra::Memory => &MEMORY_SITUATIONS,
+            Extra::BitRot => &ROT_SITUATIONS,
+            Extra::SmallVolumes => &VOLUME_SITUATIONS,
         };
         let required = all.iter().filter(|(_, scenario, _)| scenarios.contains(scenario));
         required.filter(|(it, ..)| self.situations.0[*it as usize] == 0).map(|(.., name)| *name).collect()
@@ -170,6 +172,11 @@ pub(crate) enum Situation {
     PrepareRefusedInMove,
     AllowanceRaised,
     PublishAbandoned,
+    CopyDamaged,
+    LastCopyLeft,
+    RepairedFromPeer,
+    DiskAlarm,
+    OldLogReleased,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
@@ -288,15 +295,31 @@ const MEMORY_SITUATIONS: [(Situation, Scenario, &str); 2] = [
     (Situation::PublishAbandoned, Scenario::Standard, "publishers disconnected while memory was full"),
 ];
 
+const ROT_SITUATIONS: [(Situation, Scenario, &str); 3] = [
+    (Situation::CopyDamaged, Scenario::Standard, "messages damaged on one replica"),
+    (Situation::LastCopyLeft, Scenario::Standard, "messages damaged on all replicas but one"),
+    (Situation::RepairedFromPeer, Scenario::Standard, "runs with a repair from a peer"),
+];
+
+const VOLUME_SITUATIONS: [(Situation, Scenario, &str); 2] = [
+    (Situation::DiskAlarm, Scenario::Standard, "disk alarms"),
+    (Situation::OldLogReleased, Scenario::Standard, "old logs released"),
+];
+
+const SITUATION_COUNT: usize = SITUATIONS.len()
+    + STREAM_SITUATIONS.len()
+    + XA_SITUATIONS.len()
+    + MEMORY_SITUATIONS.len()
+    + ROT_SITUATIONS.len()
+    + VOLUME_SITUATIONS.len();
+
 /// How often the situations of the additional scenarios occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Situations(
-    [u64; SITUATIONS.len() + STREAM_SITUATIONS.len() + XA_SITUATIONS.len() + MEMORY_SITUATIONS.len()],
-);
+pub struct Situations([u64; SITUATION_COUNT]);
 
 impl Default for Situations {
     fn default() -> Self {
-        Self([0; SITUATIONS.len() + STREAM_SITUATIONS.len() + XA_SITUATIONS.len() + MEMORY_SITUATIONS.len()])
+        Self([0; SITUATION_COUNT])
     }
 }
 
@@ -427,7 +450,13 @@ impl fmt::Display for Counts {
              and {leases_recreated} made anew; {published} messages published, {confirmed} confirmed, {delivered} \
              delivered ({redelivered} again), {settled} settled for good, {died} rejected and {expired} expired and dead-lettered, {sent_again} sent again by key; {given_up} left to a person"
         )?;
-        let situations = SITUATIONS.into_iter().chain(STREAM_SITUATIONS).chain(XA_SITUATIONS).chain(MEMORY_SITUATIONS);
+        let situations = SITUATIONS
+            .into_iter()
+            .chain(STREAM_SITUATIONS)
+            .chain(XA_SITUATIONS)
+            .chain(MEMORY_SITUATIONS)
+            .chain(ROT_SITUATIONS)
+            .chain(VOLUME_SITUATIONS);
         let situations: Vec<_> =
             situations.map(|(it, _, name)| format!("{} {name}", self.situations.0[it as usize])).collect();
         write!(f, "; {}; {}", self.clients, situations.join(", "))

@@ -68,6 +68,7 @@ pub fn run_with(scenario: Scenario, extra: Option<Extra>, seed: u64, tells: bool
     let reason = reason.map(|reason| format!("after {:.3} s: {reason}", worlds[0].schedule.now.as_secs_f64()));
     let (mut counts, mut trace, mut story) = (Counts::default(), 0_u64, Vec::new());
     for world in &mut worlds {
+        world.machines.iter().for_each(|machine| machine.peers.disconnect());
         counts += &counts_of(world);
         trace = trace.rotate_left(1) ^ world.trace;
         story.extend(world.story.take().unwrap_or_default());
@@ -311,7 +312,7 @@ mod tests {
     #[test]
     fn a_seed_replays_with_each_extra_workload() {
         for &extra in Extra::ALL {
-            let scenario = if extra == Extra::Memory { Scenario::Elections } else { Scenario::Standby };
+            let scenario = *extra.scenarios().iter().rfind(|it| **it != Scenario::Group).unwrap();
             let [first, second] = [(); 2].map(|()| run_with(scenario, Some(extra), 7, false));
             assert!(first.failure.is_none(), "{extra:?}: {:?}", first.failure);
             assert_eq!(first.trace, second.trace, "{extra:?}");

@@ -17,6 +17,9 @@ impl World {
     pub(crate) fn turn(&mut self, place: Place, step: impl FnOnce(&mut Process)) -> Result<(), String> {
         let machine = &self.machines[place.machine];
         let time = Time { wall_ms: machine.wall_ms(self.schedule.now), steady: machine.clock(self.schedule.now) };
+        if self.has_small_volumes() {
+            self.show_free_bytes(place);
+        }
         let Some(process) = self.process_at(place) else { return Ok(()) };
         process.node.begin_turn(time);
         step(process);
@@ -101,6 +104,7 @@ impl World {
                     self.begin_batch(place);
                 }
             }
+            Act::ReleaseOldLog => self.order_release(place)?,
             Act::Checkpoint(id, order) => {
                 let Some(process) = self.process_at(place) else { return Ok(()) };
                 process.checkpoint_orders.push_back((id, order));

@@ -106,6 +106,16 @@ impl Witness {
         self.stores.insert(place, Store { log, forgotten, ..Store::default() });
     }
 
+    /// # Errors
+    /// If fewer than `copies` other stores have one of the confirmed messages in this store's log.
+    pub(crate) fn check_dispensable(&self, place: usize, copies: usize) -> Result<(), String> {
+        let has = |store: &Store, id| self.places.get(id).into_iter().flatten().any(|record| store.log.has(*record));
+        let others = |id| self.stores.iter().filter(|(at, store)| **at != place && has(store, id)).count();
+        let mut own = self.confirmed.iter().filter(|id| self.stores.get(&place).is_some_and(|store| has(store, *id)));
+        let needed: Option<&MessageId> = own.find(|id| others(*id) < copies);
+        needed.map_or(Ok(()), |id| Err(format!("machine {place} releases a needed copy of message {id}")))
+    }
+
     /// What `who` wrote as primary is on its disk, or on its way to others.
     ///
     /// # Errors

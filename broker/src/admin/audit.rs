@@ -63,6 +63,9 @@ fn describe(request: &AdminRequest) -> Option<String> {
             };
             format!("XA branch of '{user}' in '{vhost}': {verb} {xid}")
         }
+        AdminRequest::GiveUp { records } => {
+            format!("give up the messages of the damaged records {:?}", Vec::from_iter(records.iter().map(|it| it.0)))
+        }
         _ => "an internal change".to_owned(),
     })
 }

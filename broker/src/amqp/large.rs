@@ -6,13 +6,20 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use understudy_core::LONG_WAIT;
+use understudy_core::{AdminCommand, ConnectionId, LONG_WAIT};
 use understudy_journal::{LogReader, ReadError};
+use understudy_node::ClientEvent;
 use understudy_protocol::ChannelId;
 use understudy_record::{Body, PartRef};
 
+use super::Amqp;
+
 /// The time between attempts to read a part that is not written yet, or whose read failed temporarily.
 const PAUSE: Duration = Duration::from_millis(2);
+
+/// A damaged part that no peer supplies is tried this often, a second apart, because a peer may be restarting.
+const DAMAGED_ATTEMPTS: u32 = 30;
+const DAMAGED_PAUSE: Duration = Duration::from_secs(1);
 
 const REPEAT_WARNING: Duration = Duration::from_secs(60);
 
@@ -28,6 +35,8 @@ pub(super) struct Streaming {
     reader: LogReader,
     /// When to warn that the requested piece has not arrived.
     warn_at: Option<Instant>,
+    damaged_attempts: u32,
+    retry_at: Option<Instant>,
 }
 
 /// A part cannot be read because the log is damaged or the disk has failed.
@@ -36,11 +45,34 @@ pub(super) struct Streaming {
 pub(super) struct Unreadable {
     part: PartRef,
     reason: String,
+    is_damaged: bool,
+}
+
+impl Unreadable {
+    /// Ends the delivery's connection in the core. A close by the broker does not count against a delivery limit.
+    pub(super) async fn report(&self, amqp: &Amqp, id: ConnectionId) {
+        let reason: String = self.to_string();
+        match self.is_damaged {
+            true => _ = amqp.core.administer(vec![AdminCommand::CloseConnection { id, reason }]).await,
+            // The log contradicts the state, which only a full resync repairs.
+            false => _ = amqp.clients.send(ClientEvent::Unreadable { id, reason }).await,
+        }
+    }
 }
 
 impl Streaming {
     pub(super) fn new(channel: ChannelId, parts: Arc<[PartRef]>, last: Body, reader: LogReader) -> Self {
-        Self { channel, parts, last: Some(last), next: 0, reading: None, reader, warn_at: None }
+        Self {
+            channel,
+            parts,
+            last: Some(last),
+            next: 0,
+            reading: None,
+            reader,
+            warn_at: None,
+            damaged_attempts: 0,
+            retry_at: None,
+        }
     }
 
     /// Whether the last piece has been returned.
@@ -73,7 +105,7 @@ impl Streaming {
             let Some(reading) = &mut self.reading else { continue };
             let outcome = reading.await;
             self.reading = None;
-            let unreadable = |reason| Unreadable { part, reason };
+            let unreadable = |reason| Unreadable { part, reason, is_damaged: false };
             match outcome {
                 Ok(Ok(body)) if body.len() == part.bytes as usize => {
                     self.next += 1;
@@ -89,6 +121,13 @@ impl Streaming {
                 Ok(Err(ReadError::Failed(failure))) if failure.is_passing() => tokio::time::sleep(PAUSE).await,
                 // The replica's role is changing, and the connection is about to be closed.
                 Ok(Err(ReadError::Changed)) => tokio::time::sleep(PAUSE).await,
+                Ok(Err(error)) if error.is_damage() => {
+                    self.damaged_attempts += 1;
+                    if self.damaged_attempts >= DAMAGED_ATTEMPTS {
+                        return Err(Unreadable { part, reason: error.to_string(), is_damaged: true });
+                    }
+                    self.retry_at = Some(Instant::now() + DAMAGED_PAUSE);
+                }
                 Ok(Err(error)) => return Err(unreadable(error.to_string())),
                 Err(error) => return Err(unreadable(error.to_string())),
             }
@@ -98,6 +137,9 @@ impl Streaming {
     /// Starts reading the part once it is in the local log. A part that has just arrived may not be written yet.
     async fn read(&mut self, part: PartRef) {
         if self.reading.is_none() {
+            if let Some(retry_at) = self.retry_at {
+                tokio::time::sleep_until(retry_at).await;
+            }
             while !self.is_written(&part) {
                 tokio::time::sleep(PAUSE).await;
             }

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use understudy_amqp10::{StoredBody, Translator};
 use understudy_core::{ConnectionId, Effect, EffectKind};
-use understudy_node::{ClientEvent, Outbox, Outgoing, effect_cost};
+use understudy_node::{Outbox, Outgoing, effect_cost};
 use understudy_protocol::{ChannelId, Delivery};
 use understudy_record::{Body, Message};
 
@@ -147,10 +147,10 @@ async fn read(amqp: Arc<Amqp>, id: ConnectionId, message: Arc<Message>, offset: 
     });
     let Some(part) = found else { return Ok(message.body.clone()) };
     let mut one = Streaming::new(ChannelId::CONNECTION, [*part].into(), Body::default(), amqp.reader.clone());
-    let piece = one.next_piece().await.map_err(|error| error.to_string());
-    if let Err(reason) = &piece {
-        tracing::error!("{reason}");
-        _ = amqp.clients.send(ClientEvent::Unreadable { id, reason: reason.clone() }).await;
+    let piece = one.next_piece().await;
+    if let Err(error) = &piece {
+        tracing::error!("{error}");
+        error.report(&amqp, id).await;
     }
-    piece
+    piece.map_err(|error| error.to_string())
 }

@@ -150,8 +150,8 @@ pub struct Arguments {
     /// clients, such as Celery and NServiceBus, choose features by that name.
     #[arg(long)]
     pub(super) announce_own_product: bool,
-    /// Milliseconds for one scrub pass, in which each backup compares its whole state with the primary's. 0 disables
-    /// scrubbing.
+    /// Milliseconds for one scrub pass, in which each backup compares its whole state with the primary's, and each
+    /// replica verifies its disk. The latter reads at most 4 MiB/s, unless it would then take over a day. 0 disables both.
     #[arg(long, value_name = "MS", default_value_t = 600_000)]
     pub(super) scrub_interval_ms: u64,
     /// Serve even if this replica has diverged from its last primary. Use only when all replicas have diverged and you

@@ -169,13 +169,14 @@ mod tests {
         let metrics = crate::metrics::Metrics::example();
         let registry = metrics.registry();
         understudy_net::tls::AmqpsMetrics::register(registry).unwrap();
+        crate::scrub_thread::ScrubMetrics::register(registry).unwrap();
         crate::links::LinkMetrics::register(registry).unwrap();
         crate::group::GroupMetrics::register(registry).unwrap();
         crate::auth::TokenMetrics::register(registry).unwrap().of_issuer("oidc");
         let mut families = registry.gather();
         families.extend(example());
         families.sort_by(|one, other| one.name().cmp(other.name()));
-        assert_eq!(families.len(), 161);
+        assert_eq!(families.len(), 168);
         if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
             std::fs::write(file, prometheus::TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
         }

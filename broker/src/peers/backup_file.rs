@@ -10,6 +10,7 @@ use futures::future::OptionFuture;
 use tokio::sync::mpsc;
 use tonic::Status;
 use understudy_backup_file::{Trailer, Writer};
+use understudy_core::SingleBodies;
 use understudy_management::{BACKUP_OBSERVER, EventLog};
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
 use understudy_proto as wire;
@@ -32,6 +33,7 @@ pub(crate) type Parts = mpsc::Sender<Result<wire::BackupPart, Status>>;
 pub(crate) struct Download {
     cluster: String,
     backup: Backup,
+    bodies: SingleBodies,
     upstream: Upstream,
     events: mpsc::Receiver<Event>,
     to_primary: Option<mpsc::UnboundedSender<ToPrimary>>,
@@ -97,6 +99,7 @@ impl Download {
             started,
             end,
             last: None,
+            bodies: SingleBodies::default(),
             log,
             id: rand::random(),
         }
@@ -195,7 +198,7 @@ impl Download {
                 BackupOutput::Append(session, frames) => {
                     let frames = self.end.as_ref().map_or(&frames[..], |end| end.admit(&frames));
                     self.last = self.last.map(|last| frames.last().map_or(last, |frame| frame.position));
-                    for block in writer.frames(frames) {
+                    for block in writer.frames(&self.bodies.reduce(frames.to_vec())) {
                         self.emit(block).await?;
                     }
                     session

@@ -83,6 +83,19 @@ impl Dialer {
             .await
     }
 
+    /// Like [`Self::connect`], for a request that names the replica itself.
+    pub(super) async fn call<T, F: Future<Output = Result<T, String>>>(
+        &self,
+        name: &ReplicaName,
+        configured: &str,
+        request: impl Fn(Channel) -> F,
+    ) -> Result<T, String> {
+        let request = &request;
+        let attempt =
+            |address| async move { request(self.tls.connect(address).await.map_err(|error| describe(&error))?).await };
+        self.race(name, configured, self.lookups.resolve(configured), attempt).await
+    }
+
     async fn race<T, A: Future<Output = Result<T, String>>>(
         &self,
         name: &ReplicaName,

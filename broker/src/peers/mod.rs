@@ -4,6 +4,7 @@
 //! - A backup or observer finds its primary (`dial`, `source`) and follows it (`upstream`).
 //! - The primary serves the log (`backup_streams`, `observation`) and a snapshot's messages, the *backlogs* (`backlogs`).
 //! - A backup proxies, or *relays*, its clients to the primary (`relay`, `relayed`).
+//! - Any replica supplies what another cannot read from its disk (`repairs`).
 
 mod addresses;
 mod backlogs;
@@ -21,6 +22,7 @@ mod packets;
 mod relay;
 mod relay_pool;
 mod relayed;
+mod repairs;
 mod replica;
 mod socket;
 mod source;
@@ -39,9 +41,10 @@ pub(crate) use older_backups::OlderBackups;
 pub(crate) use relay::{RelayRoute, relay};
 pub(crate) use relay_pool::RelayPool;
 pub(crate) use relayed::RelayTarget;
+pub(crate) use repairs::{ClusterPeers, RepairService, SourcePeer};
 pub(crate) use replica::ReplicaService;
 pub(crate) use source::Source;
-pub(crate) use tls::{RELAY_STREAMS, Tls, relay_server_builder, server_builder};
+pub(crate) use tls::{Incoming, RELAY_STREAMS, Tls, relay_server_builder, server_builder};
 pub(crate) use upstream::{Route, Upstream};
 
 /// The largest accepted gRPC message: one frame with the largest body, plus a batch of other frames.

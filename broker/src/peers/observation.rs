@@ -9,18 +9,25 @@ use understudy_proto as wire;
 use understudy_proto::backlogs_server::BacklogsServer;
 use understudy_proto::follower_message::Message;
 use understudy_proto::observation_server::{Observation, ObservationServer};
+use understudy_proto::repairs_server::RepairsServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_record::Index;
 
 use super::replica::{Outgoing, read_hello, respond, send};
-use super::{ReplicaService, Tls, convert, server_builder};
+use super::{RepairService, ReplicaService, Tls, convert, server_builder};
 
 /// Serves the standby port for as long as the process runs.
-pub(crate) fn serve_standbys(replica: &ReplicaService, tls: &Tls, listener: TcpListener) {
+pub(crate) fn serve_standbys(
+    replica: &ReplicaService,
+    repairs: RepairsServer<RepairService>,
+    tls: &Tls,
+    listener: TcpListener,
+) {
     let service = replica.read_only();
     let router = server_builder()
         .add_service(ObservationServer::new(service.clone()))
         .add_service(BacklogsServer::new(service.clone()))
+        .add_service(repairs)
         .add_service(ReplicaServer::new(service));
     let incoming = tls.incoming(listener);
     tokio::spawn(async move {

@@ -75,7 +75,7 @@ const MAX_HANDSHAKES: usize = 1024;
 /// The pause after a failed accept, which usually means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-type Incoming = ReceiverStream<Result<TlsStream<PeerSocket>, std::io::Error>>;
+pub(crate) type Incoming = ReceiverStream<Result<TlsStream<PeerSocket>, std::io::Error>>;
 
 #[derive(Clone)]
 pub(crate) struct Tls {

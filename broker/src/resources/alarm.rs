@@ -1,18 +1,17 @@
 //! Decides when alarms are raised and cleared, as a pure function of the previous alarms and a sample. An alarm clears
 //! only at some distance from its watermark, so that publishers are not blocked and unblocked with every message.
 
+use understudy_node::disk_alarm;
 use understudy_record::{Alarms, Shortage};
 
 use super::Sample;
+use crate::config::Config;
 
 /// The memory alarm clears this many percentage points below its watermark.
 const MEMORY_BAND_PERCENT: u8 = 5;
 
 /// Samples for which memory may be slightly above its watermark. Evicting the cache and returning its pages takes a second.
 const GRACE_SAMPLES: u8 = 3;
-
-/// The disk alarm clears at 6/5 of its watermark.
-const DISK_BAND: (u64, u64) = (6, 5);
 
 /// The default disk watermark, as a percentage of the volume's size.
 const FREE_PERCENT: u64 = 10;
@@ -37,6 +36,14 @@ fn default_free_watermark(total: u64) -> u64 {
 }
 
 impl Watermarks {
+    pub(crate) fn of(config: &Config) -> Self {
+        Self {
+            memory_limit: config.memory_limit,
+            memory_percent: config.memory_watermark,
+            disk_free: config.disk_free_watermark,
+        }
+    }
+
     pub(super) fn memory(&self, percent: u8) -> u64 {
         let bytes = u128::from(self.memory_limit) * u128::from(percent) / 100;
         u64::try_from(bytes).unwrap_or(u64::MAX)
@@ -89,17 +96,7 @@ pub(crate) fn after(before: Alarms, sample: &Sample, marks: &Watermarks) -> Alar
         held => held.filter(|_| bytes >= marks.memory(marks.memory_percent.saturating_sub(MEMORY_BAND_PERCENT))),
     };
     // If the volume cannot be measured, the disk alarm stays as it is.
-    let disk = sample.volume.map_or(before.disk, |volume| {
-        let (bytes, watermark) = (volume.free, marks.disk_free(volume.total));
-        let (more, less) = DISK_BAND;
-        let now = Shortage { bytes, watermark };
-        match before.disk {
-            None => (bytes < watermark).then_some(now),
-            Some(_) if bytes >= watermark.saturating_mul(more) / less => None,
-            // Report a crossing of half the watermark: down to there, consumers may still publish.
-            Some(held) => Some(if held.is_below_half() == now.is_below_half() { held } else { now }),
-        }
-    });
+    let disk = sample.volume.map_or(before.disk, |it| disk_alarm(before.disk, it.free, marks.disk_free(it.total)));
     Alarms { memory, disk }
 }
 

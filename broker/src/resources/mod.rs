@@ -4,24 +4,25 @@
 //! The primary decides what follows from an alarm; this module blocks no publisher.
 
 mod alarm;
+mod board;
 mod cache;
+pub(crate) mod reserve;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
 use understudy_net::memory::{Direction, MemoryAccount, Share};
-use understudy_node::{Event, MemoryPlan, Shared, Usage};
+use understudy_node::{MemoryPlan, Shared, Usage};
 use understudy_record::Alarms;
 use understudy_sockets::SocketAccount;
 
 pub(crate) use alarm::Watermarks;
+pub(crate) use board::AlarmBoard;
 
 use crate::config::{Config, MemoryFlags};
 
-/// The time between samples. The disk reserve must hold what publishers write meanwhile. At 1 GB/s, that is a quarter
-/// of the default watermark of a large volume, 2 GiB.
+/// The time between samples.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The cache is resized this often in each interval, because a busy broker can fill its margin within one.
@@ -44,13 +45,12 @@ pub(crate) struct Sample {
 /// The file system of the data directory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Volume {
-    /// The space available to an unprivileged process.
+    /// The space available to an unprivileged process, including the [`reserve`].
     pub(crate) free: u64,
     pub(crate) total: u64,
 }
 
 pub(crate) struct Sampler {
-    name: String,
     data_dir: PathBuf,
     watermarks: Watermarks,
     memory: MemoryFlags,
@@ -58,7 +58,8 @@ pub(crate) struct Sampler {
     plan: MemoryPlan,
     shared: Arc<Shared>,
     clients: Arc<MemoryAccount>,
-    events: mpsc::Sender<Event>,
+    board: Arc<AlarmBoard>,
+    /// As of the last sample.
     alarms: Alarms,
     grace: alarm::Grace,
     /// The last measurement of the volume failed. The warning is logged only once.
@@ -70,22 +71,16 @@ impl Sampler {
         config: &Config,
         shared: Arc<Shared>,
         clients: Arc<MemoryAccount>,
-        events: mpsc::Sender<Event>,
+        board: Arc<AlarmBoard>,
     ) -> Self {
-        let watermarks = Watermarks {
-            memory_limit: config.memory_limit,
-            memory_percent: config.memory_watermark,
-            disk_free: config.disk_free_watermark,
-        };
         Self {
-            name: config.name.to_string(),
             data_dir: config.data_dir.clone(),
-            watermarks,
+            watermarks: Watermarks::of(config),
             memory: config.memory,
             plan: config.memory.plan(config.memory_limit),
             shared,
             clients,
-            events,
+            board,
             alarms: Alarms::default(),
             grace: alarm::Grace::default(),
             blind: false,
@@ -124,8 +119,11 @@ impl Sampler {
     /// Takes one sample. Returns `false` once the core thread has ended.
     fn take_sample(&mut self) -> bool {
         self.update_plan();
+        self.board.clone().update(|before| self.measure(before))
+    }
+
+    fn measure(&mut self, before: Alarms) -> Alarms {
         let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
-        let before = self.alarms;
         self.alarms = alarm::after(before, &sample, &self.watermarks);
         self.alarms.memory =
             self.grace.filter(self.alarms.memory, self.unreclaimable(sample.resident), &self.watermarks);
@@ -137,11 +135,7 @@ impl Sampler {
             disk_free_watermark: sample.volume.map_or(0, |volume| self.watermarks.disk_free(volume.total)),
             alarms: self.alarms,
         });
-        if self.alarms == before {
-            return !self.events.is_closed();
-        }
-        self.log_changes(before);
-        self.events.blocking_send(Event::Alarms(self.alarms)).is_ok()
+        self.alarms
     }
 
     /// Socket buffers shrink the cache, but raise no alarm: those of blocked publishers would then keep it on.
@@ -184,22 +178,12 @@ impl Sampler {
         resident
     }
 
-    fn log_changes(&self, before: Alarms) {
-        for text in alarm::since(self.alarms, before).describe(&self.name) {
-            tracing::warn!("alarm: {text}; publishers are blocked");
-        }
-        if before.memory.is_some() && self.alarms.memory.is_none() {
-            tracing::info!("the memory alarm has cleared");
-        }
-        if before.disk.is_some() && self.alarms.disk.is_none() {
-            tracing::info!("the disk alarm has cleared");
-        }
-    }
-
     fn volume(&mut self) -> Option<Volume> {
         match volume(&self.data_dir) {
             Ok(volume) => {
                 self.blind = false;
+                self.board.note_free(volume.free);
+                reserve::replenish(&self.data_dir, volume.free, self.watermarks.disk_free(volume.total));
                 Some(volume)
             }
             Err(error) => {
@@ -215,7 +199,7 @@ impl Sampler {
 pub(crate) fn volume(directory: &Path) -> std::io::Result<Volume> {
     let space = rustix::fs::statvfs(directory)?;
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
-    Ok(Volume { free: bytes(space.f_bavail), total: bytes(space.f_blocks) })
+    Ok(Volume { free: bytes(space.f_bavail).saturating_add(reserve::size(directory)), total: bytes(space.f_blocks) })
 }
 
 #[cfg(test)]

@@ -107,7 +107,8 @@ fn startup_fails_if_the_log_is_damaged_in_the_middle() {
     let (broker, data) = used_place();
     let segment = last_segment(&data);
     let mut bytes = fs::read(&segment).unwrap();
-    let middle = written(&bytes).len() / 2;
+    // In a record, because a sync mark would be repaired.
+    let middle = (written(&bytes).len() / 2..).find(|at| bytes[*at..].starts_with(b"work")).unwrap();
     bytes[middle] ^= 1;
     fs::write(&segment, &bytes).unwrap();
     let name = segment.file_name().unwrap().to_str().unwrap();

@@ -195,8 +195,7 @@ fn stopped_with_a_quarantined_log() -> (Cluster, usize, [usize; 2]) {
     publish(&cluster, 0..100);
     let mut files = snapshot_running(&cluster, corrupt);
     let (_, segment) = files.iter_mut().find(|(name, _)| name.ends_with(".seg")).unwrap();
-    let middle = written(segment).len() / 2;
-    segment[middle] ^= 1;
+    segment[20] ^= 1; // in the header, which recovery cannot repair
     restore(&mut cluster, corrupt, &files);
     fs::write(cluster.brokers[corrupt].settings.data.join("notes.txt"), "not the broker's").unwrap();
     cluster.await_set(&[primary, other]);
@@ -206,7 +205,7 @@ fn stopped_with_a_quarantined_log() -> (Cluster, usize, [usize; 2]) {
     cluster.brokers[corrupt].restart();
     cluster.brokers[corrupt].await_log("moved the damaged log");
     let quarantine = cluster.brokers[corrupt].settings.data.join("damaged");
-    files.retain(|name, _| !name.starts_with(".message-times"));
+    files.retain(|name, _| !name.starts_with('.'));
     assert_eq!(snapshot(&quarantine), files);
     (cluster, corrupt, [primary, other])
 }

@@ -6,6 +6,7 @@ use clap::{Parser, Subcommand};
 
 mod administration;
 mod clients;
+mod damage;
 mod find;
 mod gateway;
 mod group;
@@ -20,6 +21,7 @@ mod transactions;
 
 pub(crate) use administration::*;
 pub(crate) use clients::*;
+pub(crate) use damage::*;
 pub(crate) use find::*;
 pub(crate) use gateway::*;
 pub(crate) use group::*;
@@ -102,6 +104,9 @@ pub(crate) enum Command {
     Consumer(ListOnlyOptions),
     /// List the prepared branches of distributed (XA) transactions, and decide them by hand
     Transaction(TransactionOptions),
+    /// List the messages that are damaged on every reachable replica, and give them up
+    #[command(subcommand)]
+    Damage(DamageCommand),
     /// Manage virtual hosts
     Vhost(VhostOptions),
     /// Show the sets of a group, drain one, or make a former set standalone

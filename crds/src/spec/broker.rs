@@ -25,7 +25,8 @@ pub struct Broker {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub resume_records: Option<i32>,
-    /// Duration of one scrub pass, in which each backup compares its whole state with the primary's. At most `1440m`;
+    /// Duration of one scrub pass, in which each backup compares its whole state with the primary's and each replica
+    /// verifies its disk. A large store takes longer, up to a day. At most `1440m`;
     /// `0s` disables scrubbing. Default: `10m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]

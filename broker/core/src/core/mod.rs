@@ -4,6 +4,7 @@
 mod branches;
 pub(crate) mod consumption;
 pub(crate) mod delayed;
+pub(crate) mod disk;
 mod group;
 pub(crate) mod inspect;
 mod line_endings;

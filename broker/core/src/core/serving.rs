@@ -210,7 +210,7 @@ impl Core {
     }
 
     /// Answers a [`Load`](crate::Load) with its messages, in any order. Those that have left the queue are ignored. Missing
-    /// ones are requested again, so a caller that cannot read a message must step down instead of answering.
+    /// ones are requested again, at once and then every second, and whoever needs them waits.
     pub fn handle_loaded(&mut self, queue: QueueId, messages: Vec<(Index, Message)>, out: &mut Outputs) {
         self.on_primary(|primary| primary.handle_loaded(queue, messages, out));
     }

@@ -24,6 +24,7 @@ impl State {
         if let Err(error) = self.apply(index, &record, Residency::Resident) {
             panic!("the primary wrote a record that does not fit its own state: {error}: {record:?}");
         }
+        self.note_written(estimated_bytes(&record));
         out.records.push((index, record));
         index
     }
@@ -144,5 +145,21 @@ impl State {
         if !self.vhost(vhost).is_bound(&binding) {
             self.write(Record::Bind(binding).within(vhost), out);
         }
+    }
+}
+
+/// The size of the record's frame, closely enough to bound what one turn writes.
+#[inline]
+fn estimated_bytes(record: &Record) -> usize {
+    const USUAL_BYTES: usize = 128;
+    match record {
+        Record::Publish { targets, message }
+        | Record::Staged { targets, message }
+        | Record::PublishHere { targets, message, .. }
+        | Record::StagedHere { targets, message, .. } => {
+            USUAL_BYTES + size_of_val(&targets[..]) + message.properties.len() + message.body.len()
+        }
+        Record::Part { body } => USUAL_BYTES + body.len(),
+        _ => USUAL_BYTES,
     }
 }

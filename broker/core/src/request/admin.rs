@@ -1,7 +1,7 @@
 //! The operations that administrators and the broker's own tasks ask of a primary.
 
-use understudy_record::ShortStr;
 use understudy_record::branch::{Decision, Xid};
+use understudy_record::{Index, ShortStr};
 
 use crate::admin_command::AdminCommand;
 use crate::group_repair::GroupRepair;
@@ -27,6 +27,9 @@ pub enum AdminRequest {
     RemoveSpreadObject(SpreadObject),
     /// Purges up to [`MESSAGES_PER_SLICE`](crate::bounds::MESSAGES_PER_SLICE) messages from this set's fragment of a queue.
     PurgeFragment(SpreadObject),
+    /// Removes the messages that need these records, at most [`RECORDS_PER_LOOKUP`](crate::RECORDS_PER_LOOKUP), from all
+    /// queues. The caller has found the records unreadable.
+    GiveUp { records: Vec<Index> },
 }
 
 impl AdminRequest {

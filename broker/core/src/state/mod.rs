@@ -19,6 +19,7 @@ pub(crate) mod digest;
 pub(crate) mod divergence;
 pub(crate) mod error;
 pub(crate) mod export;
+pub(crate) mod holders;
 pub(crate) mod incoming;
 mod memory;
 pub(crate) mod parameters;
@@ -26,6 +27,7 @@ pub(crate) mod parts;
 pub(crate) mod pull_key;
 pub(crate) mod scrub;
 pub(crate) mod sessions;
+pub(crate) mod single_bodies;
 pub(crate) mod topology;
 pub(crate) mod vhost;
 
@@ -69,6 +71,8 @@ pub(crate) struct State {
     /// The queues whose rules the last policy change affected, each with whether `expires` changed.
     changed_rules: Vec<(QueueId, bool)>,
     work: Work,
+    /// The estimated size of the records that this primary has written.
+    written_bytes: u64,
     compiler: PatternCompiler,
     permission_patterns: PatternCache,
     accounts: Accounts,
@@ -236,6 +240,16 @@ impl State {
 
     pub(crate) fn tally(&self) -> &Tally {
         &self.tally
+    }
+
+    #[inline]
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written_bytes
+    }
+
+    #[inline]
+    pub(crate) fn note_written(&mut self, bytes: usize) {
+        self.written_bytes += bytes as u64;
     }
 
     pub(crate) fn work(&self) -> &Work {

@@ -38,6 +38,11 @@ struct Claimed {
 }
 
 impl Parts {
+    /// Each large message with each of its parts.
+    pub(crate) fn by_message(&self) -> impl Iterator<Item = (Index, Index)> {
+        self.claimed.iter().flat_map(|(message, claimed)| claimed.parts.iter().map(|part| (*message, part.index)))
+    }
+
     // ---- replicated state
 
     pub(crate) fn add(&mut self, index: Index, bytes: u32) {

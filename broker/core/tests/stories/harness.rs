@@ -26,6 +26,8 @@ pub(crate) struct Story {
     pub(crate) core: Core,
     /// Every record so far.
     pub(crate) log: Vec<(Index, Record)>,
+    /// Automatic loads omit these messages.
+    pub(crate) unreadable: Vec<Index>,
     text: String,
     open: Vec<(u64, u16)>,
     /// Each step commits and confirms at once.
@@ -112,7 +114,21 @@ impl Story {
         let (log, text, open, loads) = (Vec::new(), String::new(), Vec::new(), VecDeque::new());
         let (part_loads, store) = (Vec::new(), Store::default());
         let (auto_commit, auto_load, auto_part_load) = (false, true, true);
-        Self { core, log, text, open, auto_commit, loads, part_loads, auto_part_load, auto_load, time, store }
+        let unreadable = Vec::new();
+        Self {
+            core,
+            log,
+            unreadable,
+            text,
+            open,
+            auto_commit,
+            loads,
+            part_loads,
+            auto_part_load,
+            auto_load,
+            time,
+            store,
+        }
     }
 
     /// Continues the story with `core`, which has applied this story's log.
@@ -342,7 +358,8 @@ impl Story {
             }
             if self.auto_load && !self.loads.is_empty() {
                 for load in std::mem::take(&mut self.loads) {
-                    self.core.handle_loaded(load.queue, self.store.read(&load), &mut out);
+                    let read = self.store.read(&load).into_iter().filter(|(index, _)| !self.unreadable.contains(index));
+                    self.core.handle_loaded(load.queue, read.collect(), &mut out);
                 }
                 continue;
             }

@@ -19,6 +19,7 @@ mod delayed;
 mod deleted_sources;
 mod desk;
 mod direct_replies;
+mod disk;
 mod errors;
 mod expiry;
 mod failover_exchange;

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use understudy_core::{
     Account, BacklogChunk, BacklogCursor, BacklogItem, BacklogMessage, ChannelId, Command, ConnectionId,
-    ConnectionInfo, Core, EffectKind, Load, Outputs, PartLoad, Publish, ScrubPass, SnapshotScope, Time,
+    ConnectionInfo, Core, EffectKind, Load, Outputs, PartLoad, Publish, ScrubPass, SingleBodies, SnapshotScope, Time,
 };
-use understudy_record::{BasePiece, Body, Epoch, Index, KeyedBy, Message, PartRef, Position, QueueId, Record};
+use understudy_record::{BasePiece, Body, Epoch, Frame, Index, KeyedBy, Message, PartRef, Position, QueueId, Record};
 
 use self::events::{Event, event};
 use crate::harness::*;
@@ -41,6 +41,7 @@ struct Sync {
     ended: bool,
     /// Parts that the replica's log has.
     parts: BTreeSet<Index>,
+    bodies: SingleBodies,
 }
 
 const UNCLAIMED: QueueId = QueueId(Index(0));
@@ -69,6 +70,7 @@ impl Sync {
             floor: sync_point,
             ended: false,
             parts: BTreeSet::new(),
+            bodies: SingleBodies::default(),
         }
     }
 
@@ -101,6 +103,7 @@ impl Sync {
     }
 
     fn receive_pieces(&mut self, count: usize) {
+        let mut frames = Vec::new();
         for piece in self.pieces.drain(..count.min(self.pieces.len())) {
             self.topology_received |= piece == BasePiece::TopologyEnd;
             match &piece {
@@ -111,7 +114,11 @@ impl Sync {
                 }
                 _ => {}
             }
-            self.replica.apply_base(piece).unwrap();
+            frames.push(Frame::base(Position::default(), Index(0), &piece, &mut Default::default()));
+        }
+        // A replica applies what it receives, and after a restart what it has stored.
+        for frame in if self.sync_point.0.is_multiple_of(2) { frames } else { self.bodies.reduce(frames) } {
+            self.replica.apply_base(frame.decode_base().unwrap()).unwrap();
         }
         if self.to_read.is_empty() && self.pieces.is_empty() && !std::mem::replace(&mut self.ended, true) {
             self.replica.apply_base(BasePiece::End { floor: self.floor }).unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use understudy_record::{Frame, Index, Position};
 
-use super::{CheckpointError, Checkpointer, Pace, SLICES_PER_WRITE, SYNC_BYTES};
+use super::{CheckpointError, Checkpointer, Draft, Pace, SLICES_PER_WRITE, SYNC_BYTES};
 use crate::StorageFile;
 use crate::error::Failure;
 use crate::locations::Location;
@@ -21,6 +21,8 @@ const WRITE_BYTES: u64 = 64 << 10;
 pub(super) struct Copies<'a> {
     maker: &'a Checkpointer,
     generation: u32,
+    /// The free space that it must leave.
+    reserved: u64,
     /// Every segment that was started, for cleanup after a failure.
     created: &'a mut Vec<SegmentId>,
     /// The first index of the next segment's range.
@@ -32,8 +34,9 @@ pub(super) struct Copies<'a> {
 }
 
 impl<'a> Copies<'a> {
-    pub(super) fn new(maker: &'a Checkpointer, generation: u32, next: Index, created: &'a mut Vec<SegmentId>) -> Self {
-        Self { maker, generation, created, next, done: Vec::new(), open: None, unsynced: 0, bytes: 0 }
+    pub(super) fn new(draft: &'a Draft, next: Index, created: &'a mut Vec<SegmentId>) -> Self {
+        let (maker, generation, reserved) = (&draft.maker, draft.generation, draft.space.reserved());
+        Self { maker, generation, reserved, created, next, done: Vec::new(), open: None, unsynced: 0, bytes: 0 }
     }
 
     /// Returns the locations of the copies.
@@ -73,6 +76,9 @@ impl<'a> Copies<'a> {
                 }
             }
             let (name, bytes) = (segment.id.name(), segment.len - start);
+            if self.maker.space().free() < self.reserved + bytes {
+                return Err(Failure::of(storage, "write", &name)(std::io::ErrorKind::StorageFull.into()).into());
+            }
             for slices in slices.chunks_mut(SLICES_PER_WRITE) {
                 file.append(slices).map_err(Failure::of(storage, "write", &name))?;
             }

@@ -10,16 +10,22 @@ use understudy_record::Index;
 use super::copies::Copies;
 use super::{Arranged, COPY_BYTES, CheckpointError, Draft, Pace, SYNC_BYTES};
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, Entry};
-use crate::compaction::choose_snapshot_segments;
+use crate::compaction::{Budget, Health, Source, choose_snapshot_segments};
 use crate::error::Failure;
 use crate::locations::{self, Location, LocationTable, PAGE_LOCATIONS};
 use crate::reader::{LogReader, Shared, lock};
 use crate::received::Received;
-use crate::segment::SegmentId;
+use crate::segment::{SEGMENT_HEADER_BYTES, SegmentId, SegmentKind};
 use crate::store_map::KeptSegment;
 
 /// Locations per write, which then has about 64 KiB.
 const BATCH_LOCATIONS: usize = 32 * PAGE_LOCATIONS;
+
+/// The segment of the messages in a damaged page of the table. They are fetched from peers.
+const NOWHERE: SegmentId = SegmentId { generation: u32::MAX, kind: SegmentKind::Kept, sequence: u32::MAX };
+
+/// Their assumed size, which limits how many are fetched at once.
+const UNKNOWN_LEN: u32 = 32 << 10;
 
 /// The snapshot's messages before this checkpoint.
 pub(super) struct Snapshot {
@@ -67,24 +73,27 @@ impl Draft {
         Ok(Snapshot { usage, ..snapshot })
     }
 
-    /// Copies about `budget_bytes` out of mostly dead segments, and appends the location table to the draft. `arranged`
+    /// Copies `budget` out of mostly dead segments, and appends the location table to the draft. `arranged`
     /// must have its kept segments already. A budget of `None` copies nothing.
     pub(super) fn arrange_snapshot(
         &self,
         snapshot: &Snapshot,
         log_start: u32,
-        budget_bytes: Option<u64>,
+        budget: Option<Budget>,
         arranged: &mut Arranged,
         pace: Pace<'_>,
     ) -> Result<(), CheckpointError> {
         let Some(first) = snapshot.usage.values().map(|usage| usage.first).min() else { return Ok(()) };
         let segments: Vec<(Entry, u64)> = self.snapshot_segments(snapshot, log_start, &arranged.kept)?;
-        let choose = |budget: u64| choose_snapshot_segments(&segments, self.maker.options.segment_bytes, budget);
-        let (moving, has_more): (BTreeSet<SegmentId>, bool) = budget_bytes.map(choose).unwrap_or_default();
-        let mut copies: Copies<'_> = Copies::new(&self.maker, self.generation, first, &mut arranged.created.ids);
+        let sources: Vec<Source> = segments.iter().map(|(entry, live)| self.snapshot_source(entry, *live)).collect();
+        let choose = |budget: Budget| choose_snapshot_segments(&sources, self.maker.options.segment_bytes, budget);
+        let (moving, has_more): (BTreeSet<SegmentId>, bool) = budget.map(choose).unwrap_or_default();
+        let mut copies: Copies<'_> = Copies::new(self, first, &mut arranged.created.ids);
         let (mut last, mut synced): (Index, u64) = (first, 0);
         self.visit_live(snapshot, &mut |batch| {
-            self.copy(batch.iter_mut().filter(|location| moving.contains(&location.id)), &mut copies, pace)?;
+            // A segment has no usage if the table could not be read at first, and is then about to be deleted.
+            let moves = |id: SegmentId| moving.contains(&id) || id == NOWHERE || !snapshot.usage.contains_key(&id);
+            self.copy(batch.iter_mut().filter(|location| moves(location.id)), &mut copies, pace)?;
             last = batch.last().map_or(last, |location| location.index);
             let pages: Vec<u8> = locations::encode(batch);
             self.append(&[IoSlice::new(&pages)])?;
@@ -101,6 +110,18 @@ impl Draft {
         arranged.moved_bytes += moved_bytes;
         arranged.has_more_to_compact |= has_more;
         Ok(())
+    }
+
+    fn snapshot_source(&self, entry: &Entry, live_bytes: u64) -> Source {
+        let health: Health = self.damaged.get(&entry.id).copied().unwrap_or(Health::Intact);
+        let weight: u64 = entry.len.saturating_sub(SEGMENT_HEADER_BYTES);
+        Source {
+            weight,
+            live_messages: 1,
+            live_bytes,
+            health,
+            ..self.source(Some(entry.id), entry.first, entry.first, entry.len, false)
+        }
     }
 
     /// The segments that only the snapshot's messages still need, each with the size of those messages.
@@ -126,16 +147,23 @@ impl Draft {
     }
 
     /// Passes the locations of the live messages to `visit`, in index order and in batches.
-    fn visit_live(
+    pub(super) fn visit_live(
         &self,
         snapshot: &Snapshot,
         visit: &mut dyn FnMut(&mut [Location]) -> Result<(), CheckpointError>,
     ) -> Result<(), CheckpointError> {
         let received = snapshot.received.iter().flat_map(|all| all.pages());
-        let stored = snapshot.table.iter().flat_map(|table| table.pages());
+        let stored = snapshot.table.iter().flat_map(|table| table.pages().zip(table.page_ranges()));
+        let stored = stored.map(|(page, (first, last))| match page.map_err(|it| self.reader().checkpoint_error(it)) {
+            Err(error) if error.is_damage() => {
+                let unknown = |index: Index| Location { index, id: NOWHERE, offset: 0, len: UNKNOWN_LEN };
+                Ok(self.live.range(first, last).map(unknown).collect())
+            }
+            page => page,
+        });
         let mut batch: Vec<Location> = Vec::new();
         for page in received.map(Ok).chain(stored) {
-            for location in page.map_err(|error| error.into_read_error(&*self.maker.storage))? {
+            for location in page? {
                 if self.live.contains(location.index) {
                     batch.push(location);
                 }

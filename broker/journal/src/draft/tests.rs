@@ -3,6 +3,7 @@ use understudy_record::{Epoch, QueueId};
 use super::*;
 use crate::Journal;
 use crate::files::{Checkpoint, Files};
+use crate::reader::Segment;
 use crate::sim::SimStorage;
 
 /// The segments exist only in the list.

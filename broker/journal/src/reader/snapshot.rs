@@ -21,7 +21,7 @@ impl LogReader {
         version: u64,
         indexes: &[Index],
     ) -> Result<Vec<Option<Frame>>, ReadError> {
-        let mut wanted: Vec<Wanted> = table.find(indexes).map_err(|error| error.into_read_error(&*self.storage))?;
+        let mut wanted: Vec<Wanted> = table.find(indexes).map_err(|error| self.checkpoint_error(error))?;
         wanted.sort_unstable_by_key(|(_, location)| (location.id, location.offset));
         let mut frames: Vec<Option<Frame>> = vec![None; indexes.len()];
         for in_segment in wanted.chunk_by(|(_, one), (_, next)| one.id == next.id) {

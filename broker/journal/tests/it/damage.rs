@@ -239,8 +239,8 @@ fn a_read_error_is_reported_and_changes_nothing() {
     assert_eq!(now[..last], bytes[..last]);
     let mut reader = open(storage.clone()).journal.reader();
     storage.set_faults(Faults { read_error_after: Some(0), ..Faults::default() });
-    assert!(reader.messages(&[Index(7)]).is_err());
-    assert_eq!(reader.messages(&[Index(7)]).expect("the disk works again").len(), 1);
+    assert_eq!(reader.messages(&[Index(7)]).expect("the second attempt succeeds").len(), 1);
+    assert_eq!(reader.damage().files, 1);
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod log;
 mod model;
 mod power_loss;
 mod preallocation;
+mod repairs;
 mod snapshot_segments;
 mod stopped;
 mod story;

@@ -15,11 +15,11 @@ use crate::story::*;
 const SEGMENT_BYTES: u64 = 20_000;
 const MESSAGES: u64 = 600;
 
-type IsLive = fn(&u64) -> bool;
-const ALL: IsLive = |_| true;
+pub(crate) type IsLive = fn(&u64) -> bool;
+pub(crate) const ALL: IsLive = |_| true;
 const SOME: IsLive = |index| index % 5 < 2;
 
-fn reopen(storage: &SimStorage) -> Journal {
+pub(crate) fn reopen(storage: &SimStorage) -> Journal {
     let options = Options { segment_bytes: SEGMENT_BYTES, ..SMALL };
     Journal::open(Arc::new(storage.clone()), options, STORE, &mut |_| Ok(())).expect("no fault is due").0
 }
@@ -39,7 +39,7 @@ fn resync(journal: &mut Journal, messages: u64, is_busy: bool) {
     journal.complete_base().expect("no fault is due");
 }
 
-fn resynced(version: u32, messages: u64, is_busy: bool) -> (SimStorage, Journal) {
+pub(crate) fn resynced(version: u32, messages: u64, is_busy: bool) -> (SimStorage, Journal) {
     let storage = SimStorage::new();
     let mut journal = reopen(&storage);
     resync(&mut journal, messages, is_busy);
@@ -47,7 +47,7 @@ fn resynced(version: u32, messages: u64, is_busy: bool) -> (SimStorage, Journal)
     (storage, journal)
 }
 
-fn checkpoint(journal: &mut Journal, is_live: IsLive) -> Result<Finished, Box<dyn std::error::Error>> {
+pub(crate) fn checkpoint(journal: &mut Journal, is_live: IsLive) -> Result<Finished, Box<dyn std::error::Error>> {
     let (maker, last) = (journal.checkpointer(), journal.last());
     let held = |index| HeldMessage { index: Index(index), bytes: 300, ..HeldMessage::default() };
     let messages = (1..=last.index.0).rev().filter(is_live).map(held).collect();
@@ -59,7 +59,7 @@ fn checkpoint(journal: &mut Journal, is_live: IsLive) -> Result<Finished, Box<dy
     Ok(finished)
 }
 
-fn check(storage: &SimStorage, journal: &Journal, is_live: IsLive) {
+pub(crate) fn check(storage: &SimStorage, journal: &Journal, is_live: IsLive) {
     let live: Vec<Index> = (1..=journal.last().index.0).filter(is_live).map(Index).collect();
     let frames = journal.reader().messages(&live).expect("all are stored");
     assert!(frames.iter().filter_map(Frame::message_index).eq(live));
@@ -137,15 +137,19 @@ fn compaction_survives_a_power_loss_at_every_change() {
 }
 
 #[test]
-fn a_disk_without_room_for_copies_drops_dead_segments() {
-    let (storage, mut journal) = resynced(5, MESSAGES, false);
+fn a_nearly_full_disk_drops_dead_segments_and_copies_what_fits() {
+    let (storage, _) = resynced(5, MESSAGES, false);
     let is_live: IsLive = |index| index % 9 == 0;
     let needed = checkpoint(&mut reopen(&storage.fork()), is_live).unwrap();
-    // The disk fills in the middle of the location table.
-    storage.set_faults(Faults { space: Some(needed.moved_bytes + needed.bytes - 300), ..Faults::default() });
-    let finished = checkpoint(&mut journal, is_live).unwrap();
-    assert_eq!((finished.moved_bytes, finished.has_more_to_compact(), segments(&storage).len()), (0, false, 5));
-    check(&storage, &reopen(&storage), is_live);
+    for (room, expected) in [(0, (false, 5)), (needed.moved_bytes - 1000, (true, 4))] {
+        let storage = storage.fork();
+        let mut journal = reopen(&storage);
+        storage.set_faults(Faults { space: Some(room + needed.bytes + 700), ..Faults::default() });
+        let finished = checkpoint(&mut journal, is_live).unwrap();
+        assert_eq!((finished.moved_bytes > 0, segments(&storage).len()), expected);
+        assert!(finished.has_more_to_compact(), "the freed space allows more");
+        check(&storage, &reopen(&storage), is_live);
+    }
 }
 
 #[test]
@@ -178,5 +182,35 @@ fn recovery_or_a_read_and_inspection_name_the_damaged_file() {
             Err(error) => error.to_string(),
         };
         assert!(error.contains(name), "{error}");
+    }
+}
+
+#[test]
+fn a_released_log_never_returns_as_an_undamaged_shorter_one() {
+    let (original, mut journal) = resynced(5, 150, true);
+    checkpoint(&mut journal, SOME).unwrap();
+    for point in 0.. {
+        let storage = original.fork();
+        let mut journal = reopen(&storage);
+        journal.begin_base().unwrap();
+        storage.set_faults(Faults { power_loss_at: Some(point), ..Faults::default() });
+        let is_done = journal.release_previous().is_ok();
+        let crashed = storage.fork_unsynced();
+        crashed.crash(point);
+        match try_open(crashed.clone()) {
+            Ok(found) if found.journal.flaw().is_none() => {
+                assert_eq!((found.journal.last().index, is_done), (Index(300), false))
+            }
+            Ok(found) => assert!(!is_done || found.frames.is_empty()),
+            Err(error) => assert!(error.is_damage() && !is_done, "{error}"),
+        }
+        if is_done {
+            assert_eq!(segments(&storage).len(), 2);
+            storage.set_faults(Faults::default());
+            journal.abandon_base().unwrap();
+            resync(&mut journal, 400, false);
+            assert_eq!(reopen(&storage).flaw(), None);
+            return check(&storage, &reopen(&storage), ALL);
+        }
     }
 }

@@ -163,6 +163,7 @@ impl Survey {
             Findings { problems: self.of_primary(call.primary().shared()), ..Findings::default() };
         found.problems.extend(self.of_replicas());
         found.problems.extend(super::transactions::problem(call).await?);
+        found.problems.extend(super::damage::problems(call).await?);
         found.add(self.findings.clone());
         found.add(call.api().monitor().cluster_findings(self.status.epoch, call.user()));
         found.add(call.api().statistics().queue_watch().findings(self.status.epoch, call.user(), Instant::now()));

@@ -4,6 +4,7 @@ mod bindings;
 mod browse;
 mod clients;
 mod cluster;
+mod damage;
 mod definitions;
 mod exchanges;
 mod features;
@@ -77,6 +78,8 @@ fn table() -> Vec<Route> {
         GET "understudy/failovers" Viewer cluster::failovers;
         GET "understudy/standbys" Monitor cluster::standbys;
         POST "understudy/switchover" Administrator cluster::switch_over;
+        GET "understudy/damage" Monitor damage::list;
+        POST "understudy/damage/give-up" Administrator damage::give_up;
         GET "understudy/sessions" Viewer clients::sessions;
 
         GET "understudy/transactions" Viewer transactions::list;

@@ -87,7 +87,7 @@ pub(crate) fn of(method: &Method, path: &str) -> Option<Scope> {
             ["health" | "healthchecks" | "whoami" | "version" | "auth" | "deprecated-features" | "extensions", ..],
         ) => Local,
         (_, ["feature-flags", ..]) => Local,
-        (_, ["understudy", "cluster" | "switchover"]) => Chosen,
+        (_, ["understudy", "cluster" | "switchover"] | ["understudy", "damage", ..]) => Chosen,
         ("GET", ["understudy", "problems" | "failovers" | "standbys"]) => All(Merge::Reports),
         (_, ["understudy", "group" | "definitions", ..]) => First,
         ("GET", ["aliveness-test", _]) => Vhost(Publish),

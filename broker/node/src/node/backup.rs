@@ -13,6 +13,7 @@ use super::Node;
 use crate::context::Failure;
 use crate::donor::check_plans;
 use crate::frames::unknown_kind;
+use crate::intake::fits;
 use crate::role::Role;
 use crate::standby::Standby;
 use crate::upstream::Upstream;
@@ -110,16 +111,20 @@ impl Node {
         });
         if let Role::Backup(_, upstream) = &mut self.role
             && !self.cx.shutdown.is_requested()
+            && !self.intake.is_paused(self.cx.now)
         {
             upstream.dial_if_due(self.cx.now, &mut *self.cx.io);
         }
     }
 
     pub(super) fn handle_upstream(&mut self, link: u64, event: UpstreamEvent) {
-        let Role::Backup(backup, upstream) = &mut self.role else { return };
-        if upstream.link() != Some(link) {
+        if !matches!(&self.role, Role::Backup(_, upstream) if upstream.link() == Some(link)) {
             return; // from an earlier connection
         }
+        if !self.make_room(&event) {
+            return self.disconnect(true);
+        }
+        let Role::Backup(backup, upstream) = &mut self.role else { return };
         if let Some(reason) = unknown_kind(&event) {
             return self.leave_for_upgrade(reason);
         }
@@ -159,6 +164,25 @@ impl Node {
                 self.publish_status(); // the elector waits for this witness
             }
         }
+    }
+
+    /// Returns whether the volume has room for what has arrived.
+    fn make_room(&mut self, event: &UpstreamEvent) -> bool {
+        let has_room: bool = match event {
+            UpstreamEvent::Message(PrimaryMessage::Records(records)) => fits(&records.frames, &self.cx),
+            UpstreamEvent::Backlog(backlog, _) => fits(&backlog.frames, &self.cx),
+            _ => return true,
+        };
+        if let (Role::Backup(backup, _), true) = (&self.role, !has_room || self.cx.alarms.disk.is_some()) {
+            let resync = backup.catch_up(self.cx.now).filter(|progress| progress.place == 0);
+            if resync.is_some() && self.standby.is_none() {
+                self.intake.release_if_allowed(self.recorded_sets.latest(), &mut self.cx);
+            }
+            if !has_room {
+                self.intake.pause(resync.map(|it| it.bytes.saturating_sub(it.bytes_done)), &self.cx);
+            }
+        }
+        has_room
     }
 
     /// Runs one step of the replication and carries out its outputs. An error is the primary's, and closes the connection.
@@ -205,6 +229,7 @@ impl Node {
                 }
                 BackupOutput::Barrier(session) => cx.io.order(JournalCommand::Barrier(Writer::Backup(session))),
                 BackupOutput::BeginBase => {
+                    self.intake.begin_resync();
                     self.checkpoints.cancel(cx);
                     cx.core = Core::new(cx.config.seed);
                     cx.io.order(JournalCommand::BeginBase);

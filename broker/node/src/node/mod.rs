@@ -19,6 +19,7 @@ use crate::checkpoint::Checkpoints;
 use crate::context::{Context, Failure};
 use crate::divergence::{DamagedReads, Divergences};
 use crate::event::Question;
+use crate::intake::Intake;
 use crate::lease_view::LeaseView;
 use crate::restart::Restart;
 use crate::role::Role;
@@ -41,6 +42,7 @@ pub struct Node {
     recorded_sets: RecordedSets,
     divergences: Divergences,
     damaged_reads: DamagedReads,
+    intake: Intake,
     hibernation: Hibernation,
     /// Set if this node follows another cluster.
     standby: Option<Standby>,
@@ -88,6 +90,7 @@ impl Node {
             recorded_sets: RecordedSets::default(),
             divergences: Divergences::default(),
             damaged_reads: DamagedReads::default(),
+            intake: Intake::default(),
             hibernation: Hibernation::default(),
             standby: None,
             refuses_clients_until: None,
@@ -205,7 +208,10 @@ impl Node {
                 let Some(role) = self.role.primary_of(epoch) else { return };
                 role.handle_part_loaded(load, body, &mut self.cx.core).unwrap_or_else(|failure| self.fail(failure));
             }
-            Event::BacklogDamaged(epoch, reason) => self.handle_damaged_backlog(epoch, &reason),
+            // No peer has supplied the message either, so none would be a better primary. The backup tries again.
+            Event::BacklogDamaged(_, reason) => {
+                self.damaged_reads.note(&format!("messages that a backup fetches cannot be read back: {reason}"));
+            }
         }
     }
 
@@ -218,6 +224,7 @@ impl Node {
             Role::Backup(..) => self.tick_backup(),
             Role::Primary(role) => role.tick(&mut self.cx),
         }
+        self.checkpoints.observe_damage(self.cx.io.damage());
         self.tick_shutdown();
     }
 

@@ -2,12 +2,11 @@
 
 use understudy_core::Time;
 use understudy_election::{Lease, Version};
+use understudy_record::Index;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Epoch, Index};
 use understudy_replication::{PrimaryMessage, Refusal, StreamId};
 
 use super::Node;
-use crate::context::Failure;
 use crate::primary::{Demotion, FollowUp, PrimaryRole};
 use crate::role::Role;
 use crate::{FollowerEvent, ObserverEvent};
@@ -101,21 +100,6 @@ impl Node {
         }
     }
 
-    /// A queued message is unreadable for a backup, and would be for a consumer. Any other member of the in-sync set has it and
-    /// is a better primary. If none can take over, this replica serves what it can.
-    pub(super) fn handle_damaged_backlog(&mut self, epoch: Epoch, reason: &str) {
-        let error = format!("messages that a backup fetches cannot be read back: {reason}");
-        // A donor must not stay electable with a message that it cannot read.
-        if matches!(self.role, Role::Backup(..)) && self.role.epoch() == epoch {
-            return self.fail(Failure::DamagedLog(error));
-        }
-        let Some(role) = self.role.primary_of(epoch) else { return };
-        self.damaged_reads.note(&error);
-        if self.cx.config.automatic_promotion && role.replication().followers().any(|backup| backup.in_sync) {
-            self.fail(Failure::DamagedLog(error));
-        }
-    }
-
     pub(super) fn write_records(&mut self) {
         if let Role::Primary(role) = &mut self.role
             && let Some((frames, bytes)) = role.write_records(&mut self.cx)
@@ -154,6 +138,7 @@ impl Node {
         }
         let Role::Primary(role) = &mut self.role else { return false };
         role.publish_flow(&self.cx);
+        role.grant_disk_room(&mut self.cx);
         if had_outputs {
             role.dispatch_and_deliver(&mut self.cx.core);
         }

@@ -1,32 +1,74 @@
-//! How much workers may publish during a disk alarm.
+//! How much a primary may add to the disks of the in-sync set.
+//!
+//! A replica reports an alarm when it writes, so everything that is unsettled by then still lands on its disk. Publishes
+//! therefore wait while a quarter of the watermark is unsettled.
 //!
 //! A worker that publishes a result before it acknowledges, on one connection, could otherwise never drain the backlog that raised
 //! the alarm. Workers may publish while half the watermark is free. Free space is only sampled, so they also stop when the log has
 //! grown by a quarter of the space that was free when the alarm began.
 
+use understudy_core::DiskLevel;
 use understudy_record::{Alarms, Shortage};
 
 const FREE_SPACE_SHARE: u64 = 4;
 
+/// So that a tiny watermark does not reduce the log to one record per commit.
+const MIN_WINDOW_BYTES: u64 = 16 << 10;
+
+/// A quarter of the largest default watermark.
+const MAX_KEPT_BYTES: u64 = 512 << 20;
+
 #[derive(Debug, Default)]
 pub(super) struct Allowance {
+    /// This replica's. 0 if the alarm is disabled.
+    watermark: u64,
+    /// The worst disk alarm of the in-sync set at the last review.
+    shortage: Option<Shortage>,
     /// Log bytes since the in-sync set was last free of disk alarms.
     written: u64,
 }
 
 impl Allowance {
+    pub(super) fn new(watermark: u64) -> Self {
+        Self { watermark, ..Self::default() }
+    }
+
+    pub(super) fn set_watermark(&mut self, bytes: u64) {
+        self.watermark = bytes;
+    }
+
+    /// The most unsettled bytes.
+    pub(super) fn window(&self) -> u64 {
+        if self.watermark == 0 { u64::MAX } else { MIN_WINDOW_BYTES.max(self.watermark / FREE_SPACE_SHARE) }
+    }
+
+    /// How much of this replica's `free` bytes a single transaction or dead letter may take.
+    pub(super) fn spare(&self, free: u64) -> u64 {
+        free.saturating_sub(MAX_KEPT_BYTES.min(self.watermark / FREE_SPACE_SHARE))
+    }
+
+    /// The bytes that publishes may add now.
+    pub(super) fn room(&self, unsettled: u64) -> (u64, DiskLevel) {
+        let room: u64 = self.window().saturating_sub(unsettled);
+        match self.shortage {
+            None => (room, DiskLevel::Normal),
+            Some(disk) if disk.is_below_half() => (0, DiskLevel::Critical),
+            Some(disk) => (room.min((disk.bytes / FREE_SPACE_SHARE).saturating_sub(self.written)), DiskLevel::Alarm),
+        }
+    }
+
     pub(super) fn note_written(&mut self, bytes: usize) {
         self.written += bytes as u64;
     }
 
     /// Whether workers may publish despite the alarms of the in-sync set. Never during a memory alarm.
     pub(super) fn review(&mut self, alarms: &[Alarms]) -> bool {
-        let Some(free) = alarms.iter().filter_map(|alarms| alarms.disk).map(|disk| disk.bytes).min() else {
+        self.shortage = alarms.iter().filter_map(|it| it.disk).min_by_key(|disk| (!disk.is_below_half(), disk.bytes));
+        if self.shortage.is_none() {
             self.written = 0;
             return false;
-        };
-        let is_mild = |alarms: &Alarms| alarms.memory.is_none() && !alarms.disk.is_some_and(Shortage::is_below_half);
-        self.written < free / FREE_SPACE_SHARE && alarms.iter().all(is_mild)
+        }
+        self.room(0).0 > 0 && alarms.iter().all(|alarms| alarms.memory.is_none())
     }
 }
 

@@ -15,8 +15,10 @@ impl PrimaryRole {
     pub(crate) fn publish_flow(&mut self, cx: &Context) {
         let (mut reasons, alarms) = self.streams.member_alarms(&self.replication, cx);
         self.has_memory_alarm = alarms.iter().any(|alarms| alarms.memory.is_some());
+        let unsettled: u64 = self.replication.unsettled_bytes() as u64;
+        // Connections stop first, so that few commands have to be parked.
         let is_paused =
-            self.replication.unsettled_bytes() as u64 > cx.memory.uncommitted || self.pauses_for_switchover(cx.now);
+            unsettled > cx.memory.uncommitted.min(self.allowance.window() / 2) || self.pauses_for_switchover(cx.now);
         let is_below_minimum = self.replication.is_below_min_in_sync();
         cx.shared.set_workers_may_publish(self.allowance.review(&alarms) && !is_paused && !is_below_minimum);
         if is_below_minimum {
@@ -28,6 +30,15 @@ impl PrimaryRole {
             (true, true) => Flow::Paused,
             (true, false) => Flow::Open,
         });
+    }
+
+    /// Tells the core how much it may log. Call it after [`Self::publish_flow`].
+    pub(crate) fn grant_disk_room(&self, cx: &mut Context) {
+        // Records that are held back do not count as unsettled yet, and have used up earlier room.
+        if !self.has_unwritten_records() {
+            let (room, level) = self.allowance.room(self.replication.unsettled_bytes() as u64);
+            cx.core.set_disk_room(room, self.allowance.spare(cx.io.free_bytes()), level);
+        }
     }
 
     /// Ends a turn: publishes the blocked virtual hosts, and evicts the bodies that no longer fit.

@@ -8,12 +8,12 @@
 //! uncommitted. Only work that can be deferred counts as such, so the wait ends with the next commits.
 //!
 //! A command for a queue that is held for a session is parked, with its sender's later requests, until a hold is lifted. So is
-//! a publish to a virtual host that has no memory left, until some is freed.
+//! a publish to a virtual host that has no memory left, or while the disks have no room, until some is freed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use understudy_core::{ChannelId, Command, ConnectionId, Core, LONG_WAIT, Outputs};
+use understudy_core::{ChannelId, Command, ConnectionId, Core, DiskLevel, LONG_WAIT, Outputs};
 use understudy_record::variant::{ExtraVariant, Variant, is_broken};
 use understudy_record::{Index, ShortStr};
 
@@ -76,17 +76,26 @@ impl Job {
         let Some((channel, command)) = commands.front() else { return false };
         core.must_wait(*id, *channel, command)
             || core.waits_for_memory(*id, command) && !ExtraVariant::PublishWithoutMemory.is_enabled()
+            || core.waits_for_disk(*id, *channel, command) && !ExtraVariant::PublishWithoutDisk.is_enabled()
     }
 
-    fn waits_for_memory(&self, core: &Core) -> bool {
+    /// Whether it waits until memory or disk space is freed, rather than for a commit or a session.
+    fn waits_for_room(&self, core: &Core) -> bool {
         let Self::Commands(id, commands) = self else { return false };
-        commands.front().is_some_and(|(_, command)| core.waits_for_memory(*id, command))
+        let Some((channel, command)) = commands.front() else { return false };
+        core.waits_for_memory(*id, command)
+            || core.disk_level() != DiskLevel::Normal && core.waits_for_disk(*id, *channel, command)
+    }
+
+    fn waits_for_session(&self, core: &Core) -> bool {
+        let Self::Commands(id, commands) = self else { return false };
+        commands.front().is_some_and(|(channel, command)| core.must_wait(*id, *channel, command))
     }
 }
 
 /// Changes whenever a parked job may be able to continue.
 fn wakeups(core: &Core) -> u64 {
-    core.lifted_holds() + core.memory_reviews()
+    core.lifted_holds() + core.memory_reviews() + core.disk_grants()
 }
 
 #[derive(Default)]
@@ -165,13 +174,13 @@ impl Jobs {
         }
     }
 
-    /// A client that has gone must not keep its deliveries until there is memory for its publishes. Those are not confirmed, and
+    /// A client that has gone must not keep its deliveries until there is room for its publishes. Those are not confirmed, and
     /// are dropped with everything after them, as if they had never been read.
     fn drop_abandoned(&mut self, core: &Core) {
         for sender in &self.parked {
             if let Some(jobs) = self.deferred.get_mut(sender)
                 && matches!(jobs.back(), Some(Job::End { answer: false, .. }))
-                && jobs.front().is_some_and(|job| job.waits_for_memory(core))
+                && jobs.front().is_some_and(|job| job.waits_for_room(core))
             {
                 if ExtraVariant::RunAfterAbandonedPublish.is_enabled()
                     && let Some(Job::Commands(_, commands)) = jobs.front_mut()
@@ -194,9 +203,9 @@ impl Jobs {
     pub(super) fn poll_long_wait(&mut self, now: Duration, slice_work: usize, core: &Core) -> Option<Obstacle> {
         let is_throttled = !self.rotation.is_empty() && self.is_far_ahead(slice_work);
         let commit = self.uncommitted.front().filter(|_| is_throttled).map(|(last, _)| Obstacle::Commit(*last));
-        // A lack of memory is logged when it begins.
+        // A lack of memory or disk space is logged when it begins.
         let mut parked = self.parked.iter().filter_map(|sender| self.deferred.get(sender)?.front());
-        let is_held: bool = parked.any(|job| !job.waits_for_memory(core));
+        let is_held: bool = parked.any(|job| job.waits_for_session(core));
         let current = commit.or(is_held.then_some(Obstacle::Holds(core.lifted_holds())));
         if current != self.obstacle.map(|(obstacle, _)| obstacle) {
             self.obstacle = current.map(|obstacle| (obstacle, Some(now + LONG_WAIT)));

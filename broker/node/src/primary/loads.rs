@@ -1,5 +1,8 @@
 //! Reads evicted messages and parts of large messages back from the log, outside the core thread.
 
+use std::collections::VecDeque;
+use std::time::Duration;
+
 use understudy_core::{Core, Load, Outputs, PartLoad};
 use understudy_record::{Body, Index, Message, QueueId};
 use understudy_replication::{LogReadError, Primary};
@@ -10,16 +13,33 @@ use crate::context::Failure;
 pub(super) type LoadedMessages = Result<Vec<(Index, Option<Message>)>, LogReadError>;
 pub(super) type LoadedPart = Result<Option<Body>, LogReadError>;
 
-/// Loads of messages that the local journal has not written yet. The core bounds their number.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The loads that cannot start yet. The core bounds their number.
 #[derive(Default)]
-pub(super) struct Loads(Vec<Load>);
+pub(super) struct Loads {
+    /// The local journal has not written their messages.
+    unwritten: Vec<Load>,
+    /// No replica has supplied these parts. Each has the time of its next attempt.
+    unreadable: VecDeque<(Duration, PartLoad)>,
+}
 
 impl Loads {
+    pub(super) fn postpone(&mut self, load: PartLoad, now: Duration) {
+        self.unreadable.push_back((now + RETRY, load));
+    }
+
+    pub(super) fn retry_due(&mut self, now: Duration, core: &Core, out: &mut Outputs) {
+        while let Some((_, load)) = self.unreadable.pop_front_if(|(at, _)| *at <= now) {
+            out.part_loads.extend(core.wants_part(load).then_some(load));
+        }
+    }
+
     /// Starts the loads whose records are written. With `durability: Replicated`, even a committed record may not be.
     pub(super) fn request(&mut self, out: &mut Outputs, replication: &Primary, io: &mut dyn NodeIo) {
-        self.0.append(&mut out.loads);
+        self.unwritten.append(&mut out.loads);
         let (epoch, written) = (replication.epoch(), replication.own_durable());
-        for load in self.0.extract_if(.., |load| load.indexes.last().is_none_or(|last| *last <= written)) {
+        for load in self.unwritten.extract_if(.., |load| load.indexes.last().is_none_or(|last| *last <= written)) {
             io.load(epoch, load);
         }
         // A client can reject a message before its parts are written. The other requests stay for a later step.

@@ -29,7 +29,9 @@ use understudy_election::{Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Admin, Epoch, Frame, Index, Member, Position, QueueId, Record, ReplicaName};
-use understudy_replication::{LeaseAnswer, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId};
+use understudy_replication::{
+    LeaseAnswer, LogReadError, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId,
+};
 
 use self::administration::{AdminJob, AdminReplies};
 use self::allowance::Allowance;
@@ -164,7 +166,7 @@ impl PrimaryRole {
             catch_ups: CatchUps::default(),
             loads: Loads::default(),
             scrubber: Scrubber::default(),
-            allowance: Allowance::default(),
+            allowance: Allowance::new(cx.shared.usage.borrow().disk_free_watermark),
             switchover: None,
             since: cx.now,
             last_turn: cx.now,
@@ -384,6 +386,14 @@ impl PrimaryRole {
         self.log_sizes.forget_before(first);
     }
 
+    /// The first record that a checkpoint should keep for backups. `is_pressed`: the log's space or its repair is needed, so
+    /// an absent backup counts only if it lacks less than `bytes`, and otherwise gets a snapshot later.
+    pub(crate) fn retain_from(&self, is_pressed: bool, bytes: u64) -> Index {
+        let for_all: Index = self.replication.retain_from(true);
+        let lacking: u64 = self.replication.last().index.0.saturating_sub(for_all.0);
+        self.replication.retain_from(!is_pressed || lacking < self.log_sizes.records_in(bytes, for_all))
+    }
+
     pub(crate) fn handle_loaded(
         &mut self,
         queue: QueueId,
@@ -399,6 +409,10 @@ impl PrimaryRole {
         read: LoadedPart,
         core: &mut Core,
     ) -> Result<(), Failure> {
+        if let Err(LogReadError::Damaged(_)) = read {
+            self.loads.postpone(load, self.last_turn);
+            return Ok(());
+        }
         loads::handle_part(load, read, core, &mut self.out)
     }
 
@@ -409,6 +423,8 @@ impl PrimaryRole {
 
     pub(crate) fn tick(&mut self, cx: &mut Context) {
         cx.adopt_memory_plan();
+        self.allowance.set_watermark(cx.shared.usage.borrow().disk_free_watermark);
+        self.loads.retry_due(cx.now, &cx.core, &mut self.out);
         let is_stalled = cx.is_journal_stalled();
         self.replication.handle_lease_contact(self.lease_writer.keeper.answers(cx.now));
         self.replication.handle_timeout(cx.now, &mut self.outputs);

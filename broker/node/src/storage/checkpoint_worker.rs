@@ -54,6 +54,11 @@ impl CheckpointWorker {
         self.checkpointer.set_volume_bytes(bytes);
     }
 
+    /// See [`Checkpointer::set_free_watermark`].
+    pub fn set_free_watermark(&mut self, bytes: u64) {
+        self.checkpointer.set_free_watermark(bytes);
+    }
+
     /// Runs one command, and returns the event for the node, if any.
     pub fn carry_out<K: FnMut(u64) -> bool, R: FnMut()>(
         &mut self,

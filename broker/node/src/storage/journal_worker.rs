@@ -3,6 +3,7 @@
 
 use std::sync::mpsc;
 
+use understudy_core::SingleBodies;
 use understudy_journal::{Finished, Flaw, Journal, JournalError, StandbyState};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Frame, Index, LogId, Position, ProcessId};
@@ -53,6 +54,7 @@ pub enum JournalCommand {
 /// Runs commands on the journal. After an error, nothing more may be written, synced or reported.
 pub struct JournalWorker {
     journal: Journal,
+    bodies: SingleBodies,
 }
 
 /// What to report once a batch is durable.
@@ -64,7 +66,15 @@ struct Reports {
 
 impl JournalWorker {
     pub fn new(journal: Journal) -> Self {
-        Self { journal }
+        Self { journal, bodies: SingleBodies::default() }
+    }
+
+    /// See [`Journal::release_previous`].
+    ///
+    /// # Errors
+    /// As [`Self::batch`].
+    pub fn release_old_log(&mut self) -> Result<(), String> {
+        self.journal.release_previous().map_err(|error| explain(&error))
     }
 
     /// Runs `first` and further waiting commands, up to the limits of a batch, and syncs once. `done` receives the bytes of
@@ -111,8 +121,7 @@ impl JournalWorker {
             JournalCommand::Append(writer, frames) => {
                 bytes = frames.iter().map(Frame::len).sum();
                 reports.durable = Some(writer);
-                let done = self.journal.append(&frames);
-                drop(frames);
+                let done = self.journal.append(&self.bodies.reduce(frames));
                 unqueued(bytes);
                 done
             }

@@ -130,16 +130,16 @@ fn classify(error: ReadError) -> LogReadError {
 /// # Errors
 /// If it cannot be read.
 pub fn read_part(reader: &mut LogReader, index: Index) -> Result<Option<Body>, LogReadError> {
-    let found = read_with_retry(reader, &[index]).map_err(classify)?;
+    let found = with_retry(|| reader.messages_if_there(&[index]))?;
     Ok(found.into_iter().flatten().find_map(|frame| frame.part().cloned()))
 }
 
 /// Retries transient errors, such as too many open files, which do not indicate a faulty disk.
-fn read_with_retry(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
+fn with_retry<T>(mut read: impl FnMut() -> Result<T, ReadError>) -> Result<T, LogReadError> {
     loop {
-        match reader.messages_if_there(indexes) {
+        match read() {
             Err(ReadError::Failed(failure)) if failure.is_passing() => std::thread::sleep(PAUSE),
-            found => return found,
+            found => return found.map_err(classify),
         }
     }
 }
@@ -149,11 +149,22 @@ fn read_with_retry(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<Opti
 /// # Errors
 /// If they cannot be read.
 pub fn read_messages(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<(Index, Option<Message>)>, LogReadError> {
-    let frames = read_with_retry(reader, indexes).map_err(classify)?;
-    let message = |(index, frame): (&Index, Option<Frame>)| {
-        let message = frame.map(|frame| frame.detached_message()).transpose();
-        let broken = |error| LogReadError::Damaged(format!("message {index}: {error}"));
-        message.map(|message| (*index, message.flatten())).map_err(broken)
-    };
-    indexes.iter().zip(frames).map(message).collect()
+    indexes.iter().copied().zip(with_retry(|| reader.messages_if_there(indexes))?).map(decode).collect()
+}
+
+/// Like [`read_messages`], but omits the damaged messages of which no good copy is at hand.
+///
+/// # Errors
+/// If the log has changed, or an intact frame cannot be decoded.
+pub fn read_available(
+    reader: &mut LogReader,
+    indexes: &[Index],
+) -> Result<Vec<(Index, Option<Message>)>, LogReadError> {
+    with_retry(|| reader.available_messages(indexes))?.into_iter().map(decode).collect()
+}
+
+fn decode((index, frame): (Index, Option<Frame>)) -> Result<(Index, Option<Message>), LogReadError> {
+    let message = frame.map(|frame| frame.detached_message()).transpose();
+    let broken = |error| LogReadError::Damaged(format!("message {index}: {error}"));
+    message.map(|message| (index, message.flatten())).map_err(broken)
 }

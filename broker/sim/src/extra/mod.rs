@@ -1,4 +1,4 @@
-//! What the workloads in `stream_queues`, `branches` and `memory_limit` share. A run adds at most one of them to its scenario.
+//! What the workloads of [`Extra`] share. A run adds at most one of them to its scenario.
 //!
 //! `client` connects their applications, and `reference` shows them the state after every committed record.
 
@@ -14,10 +14,12 @@ use understudy_session::Request;
 
 pub(crate) use self::client::{Application, Client, Source};
 pub(crate) use self::reference::{Origin, Reference, has_committed_state, served_queue};
+use crate::bit_rot::BitRot;
 use crate::branches::BranchWorkload;
 use crate::memory_limit::MemoryLimit;
 use crate::report::Situation;
 use crate::scenario::Scenario;
+use crate::small_volumes::SmallVolumes;
 use crate::stream_queues::StreamWorkload;
 use crate::world::{Happening, World};
 
@@ -30,19 +32,27 @@ pub enum Extra {
     Xa,
     /// A small memory allowance, for the standard clients.
     Memory,
+    /// Flipped bits on all replicas.
+    BitRot,
+    /// Volumes that the standard clients fill.
+    SmallVolumes,
 }
 
 impl Extra {
-    pub const ALL: &[Self] = &[Self::Streams, Self::Xa, Self::Memory];
+    pub const ALL: &[Self] = &[Self::Streams, Self::Xa, Self::Memory, Self::BitRot, Self::SmallVolumes];
 
     /// The scenarios that support it.
     pub fn scenarios(self) -> &'static [Scenario] {
-        if self == Self::Memory { &[Scenario::Standard, Scenario::Elections] } else { Scenario::WITH_EXTRAS }
+        match self {
+            Self::Streams | Self::Xa => Scenario::WITH_EXTRAS,
+            Self::Memory | Self::BitRot => &[Scenario::Standard, Scenario::Elections],
+            Self::SmallVolumes => &[Scenario::Standard],
+        }
     }
 
     /// The command-line flag that selects it.
     pub fn flag(self) -> &'static str {
-        ["--streams", "--xa", "--memory"][self as usize]
+        ["--streams", "--xa", "--memory", "--bit-rot", "--small-volumes"][self as usize]
     }
 
     pub(crate) fn start(self, vhost: &'static str, rng: StdRng) -> Box<dyn ExtraWorkload> {
@@ -50,6 +60,8 @@ impl Extra {
             Self::Streams => Box::new(StreamWorkload::new(vhost, rng)),
             Self::Xa => Box::new(BranchWorkload::new(vhost, rng)),
             Self::Memory => Box::new(MemoryLimit::new(rng)),
+            Self::BitRot => Box::new(BitRot::new(rng)),
+            Self::SmallVolumes => Box::new(SmallVolumes::new(rng)),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::Rng;
 use understudy_node::{
-    ClientEvent, Event, FollowerEvent, LeaseEvent, Outgoing, UpstreamEvent, read_log, read_messages, read_part,
+    ClientEvent, Event, FollowerEvent, LeaseEvent, Outgoing, UpstreamEvent, read_available, read_log, read_part,
 };
 use understudy_record::StoreId;
 
@@ -75,6 +75,7 @@ impl World {
     pub(crate) fn end_process(&mut self, machine: usize, says_so: bool) {
         let now = self.schedule.now;
         let Some(process) = self.machines[machine].process.take() else { return };
+        self.machines.iter().for_each(|machine| machine.peers.disconnect());
         self.machines[machine].ended_at = now;
         let place = Place { machine, process: process.key };
         self.tell(|_| format!("machine {machine} process {} is gone", process.key));
@@ -149,7 +150,7 @@ impl World {
                 process.node.handle(Event::Follower(stream, FollowerEvent::LogRead { from, frames }));
             }),
             ForProcess::Load(epoch, load) => self.turn(place, |process| {
-                let messages = read_messages(&mut process.reader.clone(), &load.indexes);
+                let messages = read_available(&mut process.reader.clone(), &load.indexes);
                 process.node.handle(Event::Loaded(epoch, load.queue, messages));
             }),
             ForProcess::LoadPart(epoch, load) => self.turn(place, |process| {

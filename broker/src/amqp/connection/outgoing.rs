@@ -45,7 +45,7 @@ impl Connection {
                 self.streaming = None;
                 self.held.clear();
                 self.protocol.close_connection(now, ReplyCode::InternalError, &reason, MethodId::NONE);
-                _ = self.amqp.clients.send(ClientEvent::Unreadable { id: self.id, reason }).await;
+                error.report(&self.amqp, self.id).await;
             }
         }
         if self.streaming.as_ref().is_some_and(Streaming::is_over) || !self.protocol.is_open() {

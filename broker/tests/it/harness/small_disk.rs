@@ -64,6 +64,16 @@ impl SmallDisk {
         self.run(&["dd", "if=/dev/zero", &format!("of={path}"), "bs=1M", &format!("count={megabytes}"), "status=none"]);
     }
 
+    /// Takes up all free space.
+    pub(crate) fn fill(&self, path: &Path) {
+        self.run(&[
+            "sh",
+            "-c",
+            r#"LC_ALL=C cat /dev/zero 2>&1 >"$0" | grep -q 'No space'"#,
+            &path.display().to_string(),
+        ]);
+    }
+
     fn run(&self, line: &[&str]) {
         let enter = self.enter();
         let status = Command::new(&enter[0]).args(&enter[1..]).args(line).status().unwrap();

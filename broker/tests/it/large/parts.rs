@@ -173,21 +173,15 @@ fn damage(data: &Path, begin: &[u8]) {
 }
 
 #[test]
-fn a_primary_with_a_damaged_part_exits_and_its_successor_delivers_the_message() {
-    let mut cluster = Cluster::start_with(patient);
+fn a_damaged_part_is_delivered_from_a_backups_copy() {
+    let cluster = Cluster::start_with(patient);
     let body = large(8, 1);
     let mut client = cluster.client().publishing_to("large");
     client.publish_confirmed("large", body.clone()).unwrap();
     let damaged = cluster.primary();
     damage(&cluster.brokers[damaged].settings.data, &body[5 << 20..(5 << 20) + 32]);
     client.consume("large", 1).unwrap();
-    assert!(client.next_delivery(Instant::now() + PATIENCE).is_none(), "half of it is nothing");
-    let broker = &mut cluster.brokers[damaged];
-    assert!(!broker.await_end().success());
-    let log = broker.log();
-    let said = log.lines().last().unwrap_or_default();
-    assert!(said.contains("a part of a large message: ") && said.contains("the log is damaged: "), "{said}");
-    let new = cluster.await_other_primary(damaged);
-    let mut client = Client::guest(cluster.brokers[new].amqp());
-    assert_whole(&client.get("large", true).expect("it is there").body, &body);
+    assert_whole(&client.next_delivery(Instant::now() + PATIENCE).expect("it is delivered").body, &body);
+    cluster.brokers[damaged].await_log("all damaged files are repaired");
+    assert_eq!(cluster.primary(), damaged);
 }

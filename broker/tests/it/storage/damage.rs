@@ -1,96 +1,166 @@
-//! A corrupt byte in an old segment. No corrupt message is delivered, another replica serves the intact copy, and the
-//! damaged replica is repaired from it.
+//! Corrupt bytes in segments. No corrupt message is delivered, and replicas repair each other without a failover.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use serde_json::{Value, json};
+
 use super::numbered::{body, number_of};
-use super::{BUDGET_BYTES, SEGMENT_BYTES, files, make_primary, pass_traffic_until, resumptions, small};
+use super::{BUDGET_BYTES, SEGMENT_BYTES, files, make_primary, pass_traffic_until, patient, resumptions, small};
 use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, await_true};
 
 const MESSAGES: u64 = 200;
 const DAMAGED: u64 = 60;
 
-/// Changes one byte in the middle of this message's body, and returns the file's path.
 fn damage(data: &Path, number: u64) -> PathBuf {
-    let body = body(number);
-    let (begin, middle) = (&body[..32], body.len() as u64 / 2);
+    damage_all(data, [number]).remove(0)
+}
+
+/// Flips one bit in the middle of each message's body, and returns the paths of the files.
+fn damage_all(data: &Path, numbers: impl IntoIterator<Item = u64>) -> Vec<PathBuf> {
+    let bodies = Vec::from_iter(numbers.into_iter().map(body));
+    let mut damaged = Vec::new();
     // During a compaction there are two copies, and either may be the one that is read.
-    let mut first = None;
     for file in files(data, "").into_iter().filter(|name| name.ends_with(".seg")).map(|name| data.join(name)) {
-        let bytes = std::fs::read(&file).unwrap_or_default();
-        let Some(at) = bytes.windows(begin.len()).position(|window| window == begin) else { continue };
-        let at = at as u64 + middle;
-        let flipped = bytes[usize::try_from(at).unwrap()] ^ 0x10;
-        let Ok(opened) = std::fs::File::options().write(true).open(&file) else { continue };
-        opened.write_all_at(&[flipped], at).unwrap();
-        first.get_or_insert(file);
+        let (Ok(bytes), Ok(opened)) = (std::fs::read(&file), std::fs::File::options().write(true).open(&file)) else {
+            continue;
+        };
+        for start in (0..bytes.len()).filter(|at| bytes[*at] == 0) {
+            if let Some(body) = bodies.iter().find(|body| bytes[start..].starts_with(body)) {
+                let middle = start + body.len() / 2;
+                opened.write_all_at(&[bytes[middle] ^ 0x10], middle as u64).unwrap();
+                damaged.push(file.clone());
+            }
+        }
     }
-    first.unwrap_or_else(|| panic!("message {number} is in no segment of {data:?}"))
+    assert!(damaged.len() >= bodies.len(), "a message is in no segment of {data:?}");
+    damaged
+}
+
+fn fill(cluster: &Cluster) {
+    let mut client = cluster.client().publishing_to("work");
+    (0..MESSAGES).for_each(|number| client.publish("work", body(number)));
+    client.await_confirms().unwrap();
+}
+
+/// Every replica has the messages of `work` only on its disk, where no checkpoint is moving them.
+fn on_disk(scrub_interval_ms: u64) -> Cluster {
+    let mut cluster = Cluster::start_with(|settings| {
+        without_checkpoints(settings);
+        settings.scrub_interval_ms = scrub_interval_ms;
+        patient(settings);
+    });
+    fill(&cluster);
+    let heir = cluster.backups()[0];
+    make_primary(&mut cluster, heir);
+    cluster
+}
+
+fn receive(client: &mut Client, numbers: impl IntoIterator<Item = u64>) {
+    for number in numbers {
+        let delivery = client.next_delivery(Instant::now() + PATIENCE).unwrap_or_else(|| panic!("{number} is missing"));
+        assert_eq!(number_of(&delivery.body), number);
+    }
+}
+
+fn consumer(cluster: &Cluster) -> Client {
+    let mut client = cluster.client();
+    client.consume("work", 0).unwrap();
+    client
+}
+
+fn await_repair(broker: &Broker, files: &[PathBuf]) {
+    await_true("the damaged files are gone", || files.iter().all(|file| !file.exists()));
+    broker.await_log("all damaged files are repaired");
+    assert!(!resumptions(broker).contains(&"Base".into()), "{}", broker.log());
 }
 
 #[test]
-fn a_primary_with_a_damaged_message_exits_and_its_successor_delivers_it() {
-    let mut cluster = Cluster::start_with(small);
-    let mut client = cluster.client();
-    client.select_confirms();
-    client.declare("work").unwrap();
-    for number in 0..MESSAGES {
-        client.publish("work", body(number));
+fn a_hundred_flipped_bits_on_three_replicas_are_repaired_under_load() {
+    let cluster = on_disk(500);
+    let epoch = cluster.lease().unwrap().epoch;
+    let damaged: Vec<Vec<PathBuf>> = Vec::from_iter((0..).zip(&cluster.brokers).map(|(at, broker)| {
+        broker.freeze(); // so that no repair moves a message between its search and its damage
+        let files = damage_all(&broker.settings.data, (0..100).filter(|bit| bit % 3 == at).map(|bit| 2 * bit));
+        broker.thaw();
+        files
+    }));
+    let (mut reader, mut worker) = (consumer(&cluster), cluster.client().publishing_to("traffic"));
+    receive(&mut reader, 0..MESSAGES);
+    pass_traffic_until(&mut worker, "the repairs", || damaged.iter().flatten().all(|file| !file.exists()));
+    for (broker, files) in cluster.brokers.iter().zip(&damaged) {
+        await_repair(broker, files);
+        await_true("the copies are counted", || broker.metric("repair_fetched_frames_total") >= Some(33));
     }
-    client.await_confirms().unwrap();
-    let damaged = cluster.primary();
-    let checkpoints = |cluster: &Cluster| cluster.brokers[damaged].metric("checkpoints_total").unwrap();
-    let goal = checkpoints(&cluster) + 2;
-    pass_traffic_until(&mut client, "two checkpoints", || checkpoints(&cluster) >= goal);
-    client.close();
+    assert_eq!(cluster.lease().unwrap().epoch, epoch);
+}
 
-    cluster.brokers[damaged].kill();
-    let segment = damage(&cluster.brokers[damaged].settings.data, DAMAGED);
-    cluster.brokers[damaged].restart();
-    make_primary(&mut cluster, damaged);
-    let mut client = cluster.client();
-    client.consume("work", 10).unwrap();
-    let mut next = 0;
-    while let Some(delivery) = client.next_delivery(Instant::now() + PATIENCE) {
-        assert_eq!(number_of(&delivery.body), next);
-        client.ack(delivery.delivery_tag, false);
-        next += 1;
+#[test]
+fn without_a_good_copy_only_its_queue_waits_until_an_administrator_gives_the_message_up() {
+    let mut cluster = on_disk(0);
+    let files = Vec::from_iter(cluster.brokers.iter().map(|broker| damage(&broker.settings.data, DAMAGED)));
+    let mut reader = consumer(&cluster);
+    receive(&mut reader, 0..DAMAGED);
+    cluster.brokers.iter().for_each(|broker| broker.await_metric("unreadable_messages", 1));
+    pass_traffic_until(&mut cluster.client().publishing_to("traffic"), "other queues work", || true);
+    let listed: Value = serde_json::from_str(&cluster.understudy(&["damage", "list", "--json"]).unwrap()).unwrap();
+    assert_eq!((&listed[0]["name"], &listed[1]), (&json!("work"), &Value::Null));
+    let record = listed[0]["record"].as_u64().unwrap();
+    let (Ok(problems) | Err(problems)) = cluster.understudy(&["problems"]);
+    assert!(problems.contains(&format!("record {record}, a message of queue 'work'")), "{problems}");
+
+    let give_up =
+        |cluster: &Cluster, record: u64| cluster.understudy(&["damage", "give-up", "--yes", &record.to_string()]);
+    assert!(give_up(&cluster, record + 1).unwrap_err().contains("is not among the unreadable"));
+    let away = cluster.backups()[0];
+    cluster
+        .brokers
+        .iter()
+        .for_each(|it| await_true("a restart skips the damage", || it.metric("checkpoints_total") > Some(0)));
+    cluster.brokers[away].kill();
+    assert!(give_up(&cluster, record).unwrap_err().contains("did not answer"));
+    cluster.brokers[away].restart();
+    // The primary leaves a peer that has failed alone for a moment.
+    await_true("it is given up", || give_up(&cluster, record).is_ok());
+    receive(&mut reader, DAMAGED + 1..MESSAGES);
+    cluster.brokers.iter().zip(files).for_each(|(broker, file)| await_repair(broker, &[file]));
+}
+
+#[test]
+fn replicas_that_all_start_with_damage_in_their_logs_repair_each_other() {
+    let mut cluster = Cluster::start_with(without_checkpoints);
+    fill(&cluster);
+    cluster.brokers.iter().for_each(Broker::freeze);
+    cluster.brokers.iter_mut().for_each(Broker::kill);
+    for (at, broker) in (0..).zip(&mut cluster.brokers) {
+        damage_all(&broker.settings.data, [10 + at, 100 + at]);
+        broker.restart();
     }
-    assert!(client.ended().is_some(), "it went silent after {next} messages");
-    assert!(next <= DAMAGED);
-    let broker = &mut cluster.brokers[damaged];
-    assert!(!broker.await_end().success());
-    let log = broker.log();
-    let said = log.lines().last().unwrap_or_default();
-    let name = segment.file_name().unwrap().to_str().unwrap();
-    assert!(
-        said.contains("messages cannot be read back: the log is damaged: ")
-            && said.contains(&format!("{name} at byte ")),
-        "{said}"
-    );
-
-    let new = cluster.await_other_primary(damaged);
-    let mut client = Client::guest(cluster.brokers[new].amqp());
-    let mut seen = Vec::new();
-    while let Some(got) = client.get("work", true) {
-        seen.push(number_of(&got.body));
-    }
-    assert!(seen.first().is_some_and(|first| *first <= next), "{next} to come, and it begins with {:?}", seen.first());
-    assert!(seen.iter().copied().eq(seen[0]..MESSAGES), "{seen:?}");
-    drop(client);
-
-    // The damaged replica no longer trusts its log: it leaves the in-sync set and rejoins after a full resync.
-    cluster.brokers[damaged].restart();
+    cluster.brokers.iter().for_each(|broker| broker.await_log("repaired the damaged log at startup"));
     cluster.await_all_in_sync();
-    let log = cluster.brokers[damaged].log();
-    assert!(log.contains("resume=Base"), "{log}");
-    assert!(segment.metadata().is_err(), "the damaged segment is gone");
+    receive(&mut consumer(&cluster), 0..MESSAGES);
+}
+
+#[test]
+fn records_that_a_backup_lacks_come_from_the_other_backup() {
+    let mut cluster = Cluster::start_with(without_checkpoints);
+    let [away, _] = cluster.backups();
+    let (primary, other) = published_while_away(&mut cluster, away, |_, _| ());
+    cluster.brokers[other].restart();
+    cluster.await_set(&[primary, other]);
+    let segment = damage(&cluster.brokers[primary].settings.data, DAMAGED);
+    cluster.brokers[away].restart();
+    cluster.await_all_in_sync();
+    assert_eq!(resumptions(&cluster.brokers[away]).last().map(String::as_str), Some("After"));
+    await_repair(&cluster.brokers[primary], &[segment]);
+    make_primary(&mut cluster, away);
+    receive(&mut consumer(&cluster), 0..MESSAGES);
 }
 
 /// Like [`small`], but without checkpoints, and the length of the log never makes a snapshot preferable.
 fn without_checkpoints(settings: &mut Settings) {
+    settings.scrub_interval_ms = 0; // readers find the damage
     let options =
         [("--segment-bytes", SEGMENT_BYTES), ("--memory-budget", BUDGET_BYTES), ("--resume-records", 1_000_000)];
     options.iter().for_each(|(option, value)| settings.extra.push(format!("{option}={value}")));
@@ -128,7 +198,7 @@ fn a_backup_gets_a_snapshot_if_the_records_it_lacks_are_unreadable() {
     });
     cluster.brokers[other].restart();
     cluster.await_set(&[primary, other]);
-    let segment = damage(&cluster.brokers[primary].settings.data, DAMAGED);
+    let [segment, _] = [primary, other].map(|at| damage(&cluster.brokers[at].settings.data, DAMAGED));
     cluster.brokers[away].restart();
     cluster.await_all_in_sync();
 
@@ -148,7 +218,7 @@ fn a_backup_gets_a_snapshot_if_the_records_it_lacks_are_unreadable() {
 }
 
 #[test]
-fn a_primary_with_unreadable_catch_up_data_exits_once_a_backup_can_take_over() {
+fn a_full_resync_waits_for_the_replica_with_the_good_copy() {
     let mut cluster = Cluster::start_with(small);
     let [away, _] = cluster.backups();
     // The checkpoints let this replica restart later, because its replay then begins after the damaged message.
@@ -168,13 +238,9 @@ fn a_primary_with_unreadable_catch_up_data_exits_once_a_backup_can_take_over() {
     assert_eq!(cluster.primary(), damaged);
 
     cluster.brokers[other].restart();
-    assert!(!cluster.brokers[damaged].await_end().success());
-    let log = cluster.brokers[damaged].log();
-    let said = log.lines().last().unwrap_or_default();
-    assert!(said.contains("messages that a backup fetches cannot be read back: the log is damaged: "), "{said}");
-    assert_eq!(cluster.await_other_primary(damaged), other);
-    cluster.brokers[damaged].restart();
     cluster.await_all_in_sync();
+    assert_eq!(cluster.primary(), damaged);
+    make_primary(&mut cluster, away);
     let mut client = cluster.client();
     (0..MESSAGES).for_each(|number| assert_eq!(number_of(&client.get("work", true).unwrap().body), number));
     assert!(client.get("work", true).is_none());

@@ -2,8 +2,12 @@
 
 use std::time::Instant;
 
+use understudy_protocol::{FieldTable, queue};
+
 use super::{SEGMENT_BYTES, make_primary, resumptions, small};
-use crate::harness::{Client, Cluster, PATIENCE, Places, Settings, SmallDisk, await_true, write_certificates};
+use crate::harness::{
+    Broker, Client, Cluster, PATIENCE, Places, Settings, SmallDisk, await_true, short, write_certificates,
+};
 
 const DISK_MEGABYTES: u32 = 64;
 const WATERMARK: u64 = 32 << 20;
@@ -106,4 +110,127 @@ fn a_disk_alarm_releases_the_log_that_is_kept_for_an_absent_backup() {
     cluster.brokers[absent].restart();
     cluster.await_all_in_sync();
     assert_eq!(resumptions(&cluster.brokers[absent]).last().map(String::as_str), Some("Base"));
+}
+
+/// Runs `test` with a single broker at its defaults, whose watermark is half of its disk.
+fn on_small_disk(test: impl FnOnce(&mut Broker, &SmallDisk)) {
+    let _places = Places::take(1);
+    let root = tempfile::tempdir().unwrap();
+    write_certificates(&root.path().join("tls"));
+    let mut settings = Settings::single(root.path());
+    std::fs::create_dir(&settings.data).unwrap();
+    let Some(disk) = SmallDisk::mount(&settings.data, DISK_MEGABYTES) else { return };
+    settings.through = disk.enter();
+    let mut broker = settings.start();
+    broker.await_ready();
+    test(&mut broker, &disk);
+}
+
+/// Without the queue, batches of publishes are copied for each stream. With it, packing copies them later.
+#[test]
+fn a_fanout_to_many_streams_stops_at_the_alarm() {
+    for queues in [0, 1] {
+        on_small_disk(|broker, _| {
+            let mut client = Client::guest(broker.amqp()).publishing_to("work");
+            let names = Vec::from_iter((0..100).map(|number| format!("s{number}")));
+            for (number, name) in names.iter().enumerate() {
+                let kind = if number < queues { "classic" } else { "stream" };
+                client.declare_with(name, FieldTable::new().with("x-queue-type", kind)).unwrap();
+                client
+                    .call(queue::Bind { queue: short(name), exchange: short("amq.fanout"), ..Default::default() })
+                    .unwrap();
+            }
+            let publisher = std::thread::spawn(move || {
+                (0..200).for_each(|_| client.publish_to("amq.fanout", "", vec![7; 10_000]));
+                client.await_confirms().unwrap();
+            });
+            broker.await_log("publishers are blocked");
+            await_true("the alarm has had time to fail", || broker.metric("checkpoints_total") > Some(0));
+            let mut administrator = Client::guest(broker.amqp()).publishing_to("work");
+            names.iter().for_each(|name| _ = administrator.delete(name).unwrap());
+            publisher.join().unwrap();
+            administrator.publish_confirmed("work", "more").unwrap();
+        });
+    }
+}
+
+#[test]
+fn an_alarm_compacts_segments_that_are_mostly_live_and_the_last_one_too() {
+    on_small_disk(|broker, disk| {
+        let mut client = Client::guest(broker.amqp()).publishing_to("work");
+        client.declare("kept").unwrap();
+        for number in 0..100 {
+            client.publish_confirmed(if number % 5 < 2 { "work" } else { "kept" }, vec![7; BODY_BYTES]).unwrap();
+        }
+        client.purge("work").unwrap();
+        disk.put_file(&broker.settings.data.join("other"), 8);
+        broker.await_log("the disk alarm has cleared");
+        assert_eq!(std::iter::from_fn(|| client.get("kept", true)).count(), 60);
+    });
+}
+
+#[test]
+fn a_broker_starts_on_a_full_volume_and_a_purge_makes_room() {
+    on_small_disk(|broker, disk| {
+        let mut client = Client::guest(broker.amqp()).publishing_to("work");
+        (0..80).for_each(|_| client.publish_confirmed("work", vec![7; BODY_BYTES]).unwrap());
+        broker.kill();
+        disk.fill(&broker.settings.data.join("other"));
+        broker.restart();
+        broker.await_ready();
+        let mut client = Client::guest(broker.amqp());
+        assert!(client.get("work", true).is_some());
+        assert_eq!(client.purge("work").unwrap(), 79);
+        await_true("the space is free", || broker.metric("disk_free_bytes") > Some(20 << 20));
+    });
+}
+
+/// Each message is in five queues. One backup has a disk of 32 MiB.
+#[test]
+fn a_backup_rejoins_on_a_volume_that_is_four_fifths_full_and_waits_on_one_that_is_too_small() {
+    let mut cluster = Cluster::start_with(|settings| {
+        super::patient(settings);
+        settings.extra.extend(["--segment-bytes=1048576", "--disk-free-watermark=3000000"].map(String::from));
+    });
+    let [small, other] = cluster.backups();
+    let (primary, data) = (cluster.primary(), cluster.brokers[small].settings.data.clone());
+    let Some(disk) = SmallDisk::mount(&data, 32) else { return };
+    cluster.brokers[small].settings.through = disk.enter();
+    cluster.brokers[small].restart();
+    let mut client = cluster.client().publishing_to("work");
+    for name in ["a", "b", "c", "d", "e"] {
+        client.declare(name).unwrap();
+        client.call(queue::Bind { queue: short(name), exchange: short("amq.fanout"), ..Default::default() }).unwrap();
+    }
+    (0..102).for_each(|number| client.publish_to("amq.fanout", "", vec![number; BODY_BYTES]));
+    client.await_confirms().unwrap();
+    cluster.brokers[small].await_ready();
+
+    // A primary that has had a full resync has no log for the absent backup.
+    cluster.brokers[small].kill();
+    client.publish_confirmed("work", "missed").unwrap();
+    cluster.brokers[other].kill();
+    cluster.await_set(&[primary]);
+    cluster.brokers[other].restart_empty();
+    cluster.await_set(&[primary, other]);
+    cluster.brokers[primary].restart();
+    assert_eq!(cluster.await_other_primary(primary), other);
+    cluster.brokers[primary].await_ready();
+    cluster.brokers[small].restart();
+    cluster.brokers[small].await_log("deleting the old log to make room");
+    cluster.await_all_in_sync();
+
+    cluster.brokers[small].kill();
+    let mut client = cluster.client().publishing_to("work");
+    (0..40).for_each(|_| client.publish_confirmed("work", vec![7; BODY_BYTES]).unwrap());
+    cluster.brokers[small].restart();
+    cluster.brokers[small].await_log("this volume has no room for the primary's messages");
+    disk.resize(&data, 64);
+    make_primary(&mut cluster, small);
+    let mut client = cluster.client();
+    for name in ["a", "e"] {
+        assert!(
+            (0..102).all(|number| client.get(name, true).unwrap().body.to_contiguous() == vec![number; BODY_BYTES])
+        );
+    }
 }

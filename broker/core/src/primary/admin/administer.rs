@@ -41,6 +41,7 @@ impl Primary {
             AdminRequest::RepairGroup(repair) => self.repair(repair, out)?,
             AdminRequest::RemoveSpreadObject(object) => self.remove_spread_object(object, out),
             AdminRequest::PurgeFragment(queue) => self.purge_fragment(&queue, out),
+            AdminRequest::GiveUp { records } => self.give_up(&records, out),
         }
         Ok(())
     }
@@ -117,7 +118,7 @@ impl Primary {
 
     /// A change to the topology of a virtual host that this set does not serve would be lost. A suspended set takes the
     /// topology of spread virtual hosts from the catalog before it resumes.
-    fn served(&self, vhost: VhostId) -> Result<VhostId, Refusal> {
+    pub(super) fn served(&self, vhost: VhostId) -> Result<VhostId, Refusal> {
         let checked =
             if self.state.vhost(vhost).is_spread() { self.check_role(vhost) } else { self.check_served(vhost) };
         checked.map(|()| vhost).map_err(|failure| Refusal::Refused(failure.text()))

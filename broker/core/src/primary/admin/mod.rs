@@ -2,6 +2,7 @@
 
 pub(crate) mod administer;
 pub(crate) mod browse;
+mod giving_up;
 pub(crate) mod move_selection;
 pub(crate) mod moving;
 mod pausing;

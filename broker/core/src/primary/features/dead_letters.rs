@@ -28,7 +28,7 @@ pub(crate) struct DeadLetters {
     pending: HashMap<QueueId, PendingLetters>,
     /// Queues that can continue, in turn; each at most once.
     runnable: VecDeque<QueueId>,
-    /// Queues whose first letter waits for memory.
+    /// Queues whose first letter waits for memory or disk space.
     postponed: BTreeSet<QueueId>,
     /// Records that are written and not committed, with their bytes.
     uncommitted: VecDeque<(Index, u64)>,
@@ -49,6 +49,7 @@ pub(crate) struct PendingLetters {
     /// The first one, if it is large.
     copy: Option<PartCopy>,
     is_runnable: bool,
+    has_lacked_disk: bool,
 }
 
 impl DeadLetters {
@@ -237,6 +238,15 @@ impl DeadLetters {
 impl PendingLetters {
     pub(crate) fn first(&self) -> Option<(Index, Reason)> {
         self.order.front().copied()
+    }
+
+    pub(crate) fn is_copying(&self) -> bool {
+        self.copy.is_some()
+    }
+
+    /// Returns `true` the first time.
+    pub(crate) fn note_lack_of_disk(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_lacked_disk, true)
     }
 
     /// Removes the first letter. Returns the parts that were copied for it.

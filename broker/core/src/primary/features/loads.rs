@@ -18,6 +18,7 @@ use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::features::dead_letters::DeadLetters;
 use crate::primary::features::moves::Moves;
 use crate::primary::features::streams::cache::BlockCache;
+use crate::primary::features::unreadable::Unreadable;
 use crate::queue::Queue;
 use crate::queue::entry::Entry;
 use crate::state::State;
@@ -43,6 +44,7 @@ pub(crate) struct Loads {
     /// Each queue's last batch for a search. In the queue, these messages would be the first to be evicted again.
     searched: BTreeMap<QueueId, SearchedBatch>,
     blocks: BlockCache,
+    unreadable: Unreadable,
 }
 
 #[derive(Debug)]
@@ -53,8 +55,8 @@ struct SearchedBatch {
 
 #[derive(Debug, Default)]
 struct QueueLoads {
-    /// The bytes and the number of messages of the batch in flight.
-    in_flight: Option<(u64, usize)>,
+    /// The bytes and the messages of the batch in flight.
+    in_flight: Option<(u64, Vec<Index>)>,
     is_throttled: bool,
     /// Each also has a reply waiting on its channel.
     gets: Vec<WaitingGet>,
@@ -88,6 +90,16 @@ impl Loads {
         self.queues.get(&id).is_some_and(|queue| queue.in_flight.is_some() || queue.is_throttled)
     }
 
+    /// Whether the queue waits before it asks for unreadable messages again.
+    pub(crate) fn will_retry(&self, id: QueueId) -> bool {
+        self.unreadable.has_any(id)
+    }
+
+    #[inline]
+    pub(crate) fn pop_retry(&mut self, cx: &Context) -> Option<QueueId> {
+        self.unreadable.pop_due(cx.time.steady)
+    }
+
     /// Requests the queue's next batch, if it needs one and has none in flight.
     pub(crate) fn request(
         &mut self,
@@ -102,12 +114,16 @@ impl Loads {
         if self.is_busy(id) {
             return;
         }
-        let waiting = self.queues.get(&id);
+        let (waiting, is_readable) = (self.queues.get(&id), |index: Index| !self.unreadable.has(id, index));
         let for_search = waiting.is_some_and(|loads| !loads.to_search.is_empty());
-        let for_gets = waiting.is_some_and(|loads| loads.gets.iter().any(|get| get.is_due(cx)));
-        let for_consumers =
-            !queue.is_stream() && consumers.has_any(id) && !queue.has_enough_ahead(consumers.has_ready(id));
+        let for_gets =
+            waiting.is_some_and(|loads| loads.gets.iter().any(|get| get.is_due(cx) && is_readable(get.index)));
+        let for_consumers = !queue.is_stream()
+            && consumers.has_any(id)
+            && !queue.has_enough_ahead(consumers.has_ready(id))
+            && queue.peek().is_none_or(|(next, _)| is_readable(next));
         let letters = dead_letters.of(id).filter(|pending| pending.needs_load(queue, cx.committed));
+        let letters = letters.filter(|pending| pending.first().is_some_and(|(first, _)| is_readable(first)));
         let moving = moves.loading(queue);
         if !for_gets && !for_search && !for_consumers && letters.is_none() && moving.is_none() {
             return;
@@ -118,7 +134,7 @@ impl Loads {
             return self.throttled.push_back(id);
         }
         let mut batch = queue.new_batch();
-        for get in loads.gets.iter_mut().filter(|get| get.is_due(cx)) {
+        for get in loads.gets.iter_mut().filter(|get| get.is_due(cx) && is_readable(get.index)) {
             get.requested = batch.add(get.index, get.bytes);
             if !get.requested {
                 break;
@@ -135,12 +151,14 @@ impl Loads {
             queue.look_ahead(cx.committed, Some(&mut batch));
         }
         moving.into_iter().for_each(|moving| moving.fill_load(queue, &mut batch));
+        batch.indexes.retain(|index| is_readable(*index));
+        loads.is_for_search &= !batch.indexes.is_empty();
         if !batch.indexes.is_empty() {
             queue.extend_reach();
             batch.indexes.sort_unstable();
             batch.indexes.dedup();
             let bytes: u64 = batch.bytes + batch.indexes.len() as u64 * MESSAGE_OVERHEAD_BYTES;
-            loads.in_flight = Some((bytes, batch.indexes.len()));
+            loads.in_flight = Some((bytes, batch.indexes.clone()));
             self.bytes += bytes;
             out.loads.push(Load { queue: id, indexes: batch.indexes });
         }
@@ -158,8 +176,14 @@ impl Loads {
         let loads = self.queues.get_mut(&id)?;
         let (bytes, requested) = loads.in_flight.take()?;
         self.bytes -= bytes;
-        if messages.len() < requested {
-            state.queue_mut(id)?.forget_ahead();
+        messages.sort_unstable_by_key(|(index, _)| *index);
+        if messages.len() < requested.len() {
+            let queue: &mut Queue = state.queue_mut(id)?;
+            queue.forget_ahead();
+            let absent = requested.into_iter().filter(|index| messages.binary_search_by_key(index, |it| it.0).is_err());
+            absent
+                .filter(|index| queue.contains(*index))
+                .for_each(|index| self.unreadable.add(id, index, cx.time.steady));
         }
         // Only the state's own list keeps parts in the log. A get that was acknowledged before its message came finds none.
         messages.retain_mut(|(index, message)| {
@@ -167,7 +191,6 @@ impl Loads {
             message.parts = state.parts().of(*index).filter(|_| is_large).cloned();
             message.parts.is_some() == is_large
         });
-        messages.sort_unstable_by_key(|(index, _)| *index);
         let is_for_search = std::mem::take(&mut loads.is_for_search);
         if state.queue(id)?.is_stream() {
             messages.drain(..).for_each(|(index, block)| self.blocks.insert(index, Arc::new(block), cx));
@@ -223,7 +246,7 @@ impl Loads {
     pub(crate) fn add_search(&mut self, id: QueueId, upcoming: impl Iterator<Item = Index>) {
         let loads = self.queues.entry(id).or_default();
         if loads.to_search.is_empty() && !loads.is_for_search {
-            loads.to_search.extend(upcoming.take(LOAD_MESSAGES));
+            loads.to_search.extend(upcoming.take(LOAD_MESSAGES).take_while(|index| !self.unreadable.has(id, *index)));
         }
     }
 
@@ -260,7 +283,11 @@ impl Loads {
         if let Some(stream) = queue.stream().filter(|_| loads.to_search.is_empty() && !loads.is_for_search) {
             let blocks =
                 stream.blocks_from(offset).take_while(|it| it.offset < offset.saturating_add(LOAD_MESSAGES as u64));
-            let is_missing = |index: &Index| *index <= committed && self.blocks.get(queue, *index).is_none();
+            let is_missing = |index: &Index| {
+                *index <= committed
+                    && self.blocks.get(queue, *index).is_none()
+                    && !self.unreadable.has(queue.id, *index)
+            };
             loads.to_search.extend(blocks.map(|block| block.index).take_while(is_missing));
         }
     }
@@ -295,17 +322,20 @@ impl Loads {
         if is_throttled {
             self.throttled.retain(|other| *other != id);
         }
-        self.bytes -= in_flight.map_or(0, |(bytes, _)| bytes);
+        self.bytes -= in_flight.as_ref().map_or(0, |(bytes, _)| *bytes);
         (gets.into_iter().map(|get| (get.origin, get.index, None)).collect(), in_flight.is_some())
     }
 
     pub(crate) fn assert_consistent(&self, state: &State, cx: &Context) {
-        let in_flight = self.queues.values().filter_map(|loads| loads.in_flight);
+        let in_flight = self.queues.values().filter_map(|loads| loads.in_flight.as_ref());
         assert_eq!(self.bytes, in_flight.map(|(bytes, _)| bytes).sum::<u64>(), "bytes being read");
         for (id, loads) in &self.queues {
             assert!(state.queue(*id).is_some(), "the loads of deleted queue {id} are kept");
             let is_due = loads.gets.iter().any(|get| get.is_due(cx));
-            assert!(!is_due || self.is_busy(*id), "a get of queue {id} waits for a message that is not requested");
+            assert!(
+                !is_due || self.is_busy(*id) || self.will_retry(*id),
+                "a get of queue {id} waits for a message that is not requested"
+            );
         }
     }
 }

@@ -20,5 +20,6 @@ pub(crate) mod settlements;
 pub(crate) mod shares;
 pub(crate) mod streams;
 pub(crate) mod transfers;
+mod unreadable;
 pub(crate) mod unused;
 pub(crate) mod warnings;

@@ -49,6 +49,8 @@ impl Primary {
     }
 
     fn write_publishes_of_batch(&mut self, out: &mut Outputs) {
+        // It may be written as single messages, which take less room than was set aside.
+        self.cx.disk_grants += u64::from(!self.has_disk_room());
         let batch = std::mem::take(&mut self.batch);
         let blocks = batch.blocks(&self.state, self.cx.time.wall_ms);
         let publishes = batch.into_publishes();

@@ -10,13 +10,15 @@ use crate::queue::Queue;
 impl Primary {
     pub(crate) fn assert_consistent(&self) {
         let Self { state, loads, consumers, .. } = self;
-        state.assert_consistent(|id| loads.is_loading(id));
+        state.assert_consistent(|id| loads.is_loading(id) || loads.will_retry(id));
         self.connections.assert_consistent(state);
         self.transactions.assert_consistent(&self.connections);
         consumers.assert_consistent(state);
         self.marks.assert_consistent(state);
         loads.assert_consistent(state, &self.cx);
-        self.dead_letters.assert_consistent(state, |id, index| loads.is_busy(id) || loads.waits_for_commit(id, index));
+        self.dead_letters.assert_consistent(state, |id, index| {
+            loads.is_busy(id) || loads.will_retry(id) || loads.waits_for_commit(id, index)
+        });
         self.retries.assert_consistent(state);
         self.expiries.assert_consistent(state);
         self.assert_handed_out_have_owners();
@@ -53,6 +55,7 @@ impl Primary {
                 || consumers.is_waiting(*id)
                 || state.is_paused(*id)
                 || loads.is_busy(*id)
+                || loads.will_retry(*id)
                 || self.fragments.is_withholding(*id)
                 || self.marks.waits_for_switchover(*id)
                 || self.marks.is_stalled(*id);

@@ -29,6 +29,13 @@ enum Next {
     Large,
 }
 
+/// What a letter may wait for.
+#[derive(Clone, Copy)]
+enum Patience {
+    None,
+    ForDisk { and_memory: bool },
+}
+
 /// The messages of one turn that leave their queue, and the letters that replace them.
 #[derive(Default)]
 struct Replacement {
@@ -58,7 +65,9 @@ impl Primary {
             && let Some(id) = self.dead_letters.pop_runnable()
         {
             let is_full = self.state.queue(id).is_some_and(|queue| self.shares.is_full(queue.vhost, &self.cx));
-            work -= self.write_turn(id, DEAD_LETTERS_PER_TURN.min(work), is_full, out).clamp(1, work);
+            work -= self
+                .write_turn(id, DEAD_LETTERS_PER_TURN.min(work), Patience::ForDisk { and_memory: is_full }, out)
+                .clamp(1, work);
             self.note_growth();
         }
         let finished = self.dead_letters.finish_rejections();
@@ -71,14 +80,14 @@ impl Primary {
 
     /// Gives a queue that is about to be deleted one turn at once, which writes the letters that are small and in memory.
     pub(in crate::primary) fn write_last_letters(&mut self, id: QueueId, out: &mut Outputs) {
-        let done = self.write_turn(id, DEAD_LETTERS_PER_TURN, false, out);
+        let done = self.write_turn(id, DEAD_LETTERS_PER_TURN, Patience::None, out);
         self.state.work().add(done);
     }
 
-    /// Returns how much of `share` it used. `may_wait`: the turn ends at a letter that needs more memory.
-    fn write_turn(&mut self, id: QueueId, share: usize, may_wait: bool, out: &mut Outputs) -> usize {
+    /// Returns how much of `share` it used.
+    fn write_turn(&mut self, id: QueueId, share: usize, patience: Patience, out: &mut Outputs) -> usize {
         let Some(mut pending) = self.dead_letters.take(id) else { return 0 };
-        let (done, continues) = self.write_letters(id, &mut pending, share, may_wait, out);
+        let (done, continues) = self.write_letters(id, &mut pending, share, patience, out);
         let first = pending.first();
         if first.is_some() {
             self.dead_letters.put_back(id, pending);
@@ -105,7 +114,7 @@ impl Primary {
         id: QueueId,
         pending: &mut PendingLetters,
         share: usize,
-        may_wait: bool,
+        patience: Patience,
         out: &mut Outputs,
     ) -> (usize, bool) {
         let (mut turn, mut done) = (Replacement::default(), 0);
@@ -116,7 +125,10 @@ impl Primary {
                 break true;
             }
             let work_before = self.state.work().units();
-            if may_wait && self.letter_needs_memory(id, pending) {
+            if let Patience::ForDisk { and_memory } = patience
+                && (self.letter_needs_disk(id, pending, turn.bytes)
+                    || and_memory && self.letter_needs_memory(id, pending))
+            {
                 done += self.state.work().units() - work_before;
                 self.dead_letters.postpone(id);
                 break false;

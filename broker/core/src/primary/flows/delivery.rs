@@ -51,6 +51,7 @@ impl Primary {
         self.write_settled(out);
         self.direct_replies.deliver(&mut self.connections, &self.cx, out);
         self.fragments.wake_due(&mut self.consumers, &self.cx);
+        self.retry_unreadable(out);
         self.pack_streams(out);
         if self.unacked_limits.is_review_due() {
             self.review_unacked();
@@ -78,7 +79,7 @@ impl Primary {
             || more_to_revoke
             || more_to_drop
             || more_to_remove
-            || self.packing.is_due(&self.cx)
+            || self.may_pack()
             || more_letters
             || more_unused
             || self.consumers.have_work()

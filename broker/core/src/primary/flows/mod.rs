@@ -9,6 +9,7 @@ pub(crate) mod consistency;
 pub(crate) mod dead_lettering;
 pub(crate) mod deletion;
 pub(crate) mod delivery;
+mod disk;
 mod displacement;
 mod memory;
 pub(crate) mod paging;

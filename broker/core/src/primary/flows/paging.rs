@@ -37,6 +37,17 @@ impl Primary {
         }
     }
 
+    pub(super) fn retry_unreadable(&mut self, out: &mut Outputs) {
+        while let Some(id) = self.loads.pop_retry(&self.cx) {
+            let Some(queue) = self.state.queue_mut(id) else { continue };
+            queue.forget_ahead();
+            self.dead_letters.wake(id);
+            self.watch_stream(id, Index(0));
+            self.consumers.wake(id);
+            self.load(id, out);
+        }
+    }
+
     pub(super) fn load_committed(&mut self, out: &mut Outputs) {
         while let Some(id) = self.loads.pop_committed(&self.cx) {
             self.dead_letters.wake(id);

@@ -30,6 +30,7 @@ impl Primary {
     pub(super) fn pack_streams(&mut self, out: &mut Outputs) {
         let mut work = 0;
         while work < PACKING_WORK_PER_STEP
+            && self.may_pack()
             && let Some(id) = self.packing.pop_due(&self.cx)
         {
             work += 1;
@@ -56,7 +57,7 @@ impl Primary {
                 self.loads.keep_block(index, block, &self.cx);
             }
         }
-        self.packing.is_due(&self.cx)
+        self.may_pack()
     }
 
     /// Sets readers aside until one makes progress. Returns the bytes delivered.

@@ -61,6 +61,11 @@ impl Primary {
     pub(super) fn commit_transaction(&mut self, caller: Caller, out: &mut Outputs) -> Result<(), Failure> {
         self.refuse_missing_queues(caller)?;
         self.check_offsets_storable(caller.origin)?;
+        let open = self
+            .connections
+            .get(caller.origin.connection)
+            .and_then(|it| it.working_channel(caller.origin.channel)?.transaction());
+        open.map_or(Ok(()), |transaction| self.check_disk_room(transaction, 1)).map_err(precondition_failed)?;
         let (origin, channel) = (caller.origin, self.connections.channel(caller.origin));
         // The channel closes, so nothing of the transaction takes effect.
         if let Some(queue) = channel.transaction().and_then(|transaction| full_queue(transaction, &self.state)) {

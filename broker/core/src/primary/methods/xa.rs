@@ -159,6 +159,7 @@ impl Primary {
         } else if let Some(queue) = full_queue(transaction, &self.state) {
             return Err(format!("{queue} is full; try again when it has room"));
         }
+        self.check_disk_room(transaction, 2)?;
         transaction.published.iter().try_for_each(|held| self.check_branch_publish(held))?;
         transaction.settled.iter().try_for_each(|(_, unacked, _)| self.check_branch_delivery(*unacked))
     }

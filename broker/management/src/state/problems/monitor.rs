@@ -84,7 +84,13 @@ impl Monitor {
             if now >= term.check_at {
                 term.check_at = now + CHECK_INTERVAL;
                 let facts: ProcessFacts = host.process_facts();
-                let found: Findings = process.run(status.me.name.as_str(), &host.own_report(), &facts, unix_seconds());
+                let (name, report) = (status.me.name.as_str(), host.own_report());
+                let mut found: Findings = process.run(name, &report, &facts, unix_seconds());
+                found.problems.extend(process.damage(
+                    name,
+                    own.reader().damage(),
+                    Duration::from_millis(report.uptime_ms),
+                ));
                 self.state().process = Some((now, found));
                 if is_primary {
                     self.check_cluster(host, own, term, &facts, now).await;

@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use understudy_journal::DamageReport;
+
 use super::{Findings, Problem, Reason, span};
 use crate::state::host::{NodeReport, ProcessFacts};
 
@@ -20,6 +22,7 @@ const MAX_DISK_READINGS: usize = 60;
 #[derive(Default)]
 pub(super) struct ProcessChecks {
     inconsistencies: (u64, Duration),
+    damage_found: (u64, Duration),
     catch_up_bytes_left: (u64, Duration),
     disk_free: VecDeque<(Duration, u64)>,
     /// The most seconds that a certificate for clients has had left, which estimates their lifetime.
@@ -54,6 +57,15 @@ impl ProcessChecks {
             add(Reason::CertificateUnusable, "cannot load its new certificate for clients, and uses the old one", None);
         }
         Findings { problems: found.problems.into_iter().map(|problem| problem.about("node", name)).collect(), ..found }
+    }
+
+    pub(super) fn damage(&mut self, name: &str, damage: DamageReport, uptime: Duration) -> Option<Problem> {
+        let state: &str = match unchanged_for(&mut self.damage_found, damage.found_total, uptime)? {
+            _ if damage.files > 0 => "has damaged files that are not repaired yet",
+            time if time < HOUR => "has found and repaired damage on its disk within the last hour",
+            _ => return None,
+        };
+        Some(Reason::StoreDamaged.with(format!("{name} {state}")).about("node", name))
     }
 
     fn certificates(&mut self, name: &str, report: &NodeReport, facts: &ProcessFacts, unix_seconds: i64) -> Findings {

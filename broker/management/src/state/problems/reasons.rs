@@ -48,6 +48,8 @@ reasons! {
     MemoryAlarm CRITICAL [MemoryAlarm] "Drain the queues or raise the memory limit.";
     DiskAlarm CRITICAL [DiskAlarm] "Drain the queues or enlarge the volume.";
     Inconsistency CRITICAL [Inconsistency] "It resyncs by itself. Check its disk, and save its log and the primary's.";
+    MessagesUnreadable CRITICAL [MessagesUnreadable]
+        "Bring back any missing replica. If none has a copy, see `understudy damage list` and `damage give-up`.";
     OperatorDown CRITICAL [OperatorDown ClusterUnattended]
         "Check that the operator runs, reaches the brokers and is not older than they are. Failover works without it.";
     ReplicaUnreachable WARNING [ReplicaNotInSync] "Check its process, log and network. Run `understudy status`.";
@@ -57,6 +59,7 @@ reasons! {
     LeaseNotRenewed WARNING [LeaseNotRenewed] "Restore its access to the Lease. Confirms stop if a replica fails now.";
     ManyFailovers WARNING [ManyFailovers] "Look for a common reason on the Overview or in `understudy failovers`.";
     DiskFilling WARNING [DiskFilling] "Drain the queues or enlarge the volume before publishers are blocked.";
+    StoreDamaged WARNING [StoreDamaged] "It repairs itself from the other replicas. Check its disk and its log.";
     UpgradeNeeded WARNING [UpgradeNeeded] "Run the same release on all replicas.";
     TokenKeysMissing WARNING [TokenKeysMissing] "Check its access to the issuer. Its log says why the fetch fails.";
     CertificateExpires WARNING [CertificateExpires] "Renew it, or check the operator or issuer that should renew it.";

@@ -89,7 +89,7 @@ fn deliveries(listed: &[Value], total: u64) -> String {
     }
 }
 
-fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+pub(super) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     columns(&Vec::from_iter(std::iter::once(head.map(str::to_owned)).chain(rows).map(Vec::from)))
 }
 

@@ -3,6 +3,7 @@
 
 mod api;
 pub(crate) mod clients;
+pub(crate) mod damage;
 mod details;
 mod diagnosis;
 mod find;

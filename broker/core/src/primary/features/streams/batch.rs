@@ -54,6 +54,12 @@ impl PublishBatch {
         self.publishes.is_empty()
     }
 
+    /// What its chunks will add to the log.
+    #[inline]
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub(crate) fn has_other_session(&self, stamp: &Stamp) -> bool {
         self.session.is_some_and(|session| session != stamp.session)
     }

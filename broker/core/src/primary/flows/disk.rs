@@ -1,0 +1,85 @@
+//! Holds back the commands that would add messages to the log while the replicas' disks have no room for them.
+
+use understudy_protocol::ChannelId;
+use understudy_record::QueueId;
+
+use crate::command::{Command, ConnectionId};
+use crate::context::DiskLevel;
+use crate::error;
+use crate::primary::Primary;
+use crate::primary::connections::connection::Transaction;
+use crate::primary::features::dead_letters::PendingLetters;
+
+impl Primary {
+    pub(crate) fn set_disk_room(&mut self, bytes: u64, spare: u64, level: DiskLevel) {
+        self.cx.disk_grants += u64::from(bytes > 0 && !self.has_disk_room());
+        (self.cx.disk_limit, self.cx.disk_level) = (self.state.written_bytes().saturating_add(bytes), level);
+        self.cx.disk_end = self.state.written_bytes().saturating_add(bytes.max(spare));
+    }
+
+    #[inline]
+    pub(crate) fn waits_for_disk(&self, id: ConnectionId, channel: ChannelId, command: &Command) -> bool {
+        !self.has_disk_room() && self.adds_messages(id, channel, command)
+    }
+
+    pub(crate) fn disk_grants(&self) -> u64 {
+        self.cx.disk_grants
+    }
+
+    pub(crate) fn disk_level(&self) -> DiskLevel {
+        self.cx.disk_level
+    }
+
+    /// `copies`: how often its messages will be logged. The parts of large ones are in the log already.
+    pub(in crate::primary) fn check_disk_room(&self, transaction: &Transaction, copies: u64) -> Result<(), String> {
+        let sizes =
+            transaction.published.iter().map(|held| &held.routed.message).map(|it| it.properties.len() + it.body.len());
+        match (copies * sizes.sum::<usize>() as u64, self.spare_bytes()) {
+            (needed, spare) if needed > spare => Err(format!(
+                "the transaction needs {needed} bytes of disk space, and {spare} are available; commit more often, or \
+                 expand the volumes"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the queue's first letter must wait, after `unwritten` bytes of earlier ones. The copy of a large one continues
+    /// in a critical alarm, because only its end frees the original.
+    pub(super) fn letter_needs_disk(&mut self, id: QueueId, pending: &mut PendingLetters, unwritten: u64) -> bool {
+        let first = self.state.queue(id).and_then(|queue| Some((queue, queue.entry(pending.first()?.0)?)));
+        let (Some((queue, entry)), spare) = (first, self.spare_bytes()) else { return false };
+        if pending.is_copying() {
+            return spare == 0;
+        }
+        let needed: u64 = entry.bytes().into();
+        if needed > spare && pending.note_lack_of_disk() {
+            let object = error::queue(self.state.vhost(queue.vhost).name(), &queue.spec.name);
+            let warning = format!("a dead letter waits for {needed} bytes of disk space, and {spare} are available");
+            self.warnings.warn(&object, &warning, &self.cx);
+        }
+        unwritten + needed > spare || self.cx.disk_level == DiskLevel::Critical
+    }
+
+    fn spare_bytes(&self) -> u64 {
+        self.cx.disk_end.saturating_sub(self.state.written_bytes())
+    }
+
+    /// Packing copies a message for each of its streams, so it stops at an alarm.
+    pub(super) fn may_pack(&self) -> bool {
+        self.packing.is_due(&self.cx) && self.cx.disk_level == DiskLevel::Normal && self.has_disk_room()
+    }
+
+    #[inline]
+    pub(super) fn has_disk_room(&self) -> bool {
+        self.state.written_bytes() + self.batch.bytes() < self.cx.disk_limit
+    }
+
+    fn adds_messages(&self, id: ConnectionId, channel: ChannelId, command: &Command) -> bool {
+        let connection = self.connections.get(id).filter(|it| !it.failed);
+        connection.and_then(|it| it.working_channel(channel)).is_some_and(|channel| match command {
+            Command::BasicPublish(_) | Command::PublishPart { .. } => true,
+            Command::TxCommit => channel.transaction().is_some_and(|it| !it.published.is_empty()),
+            _ => false,
+        })
+    }
+}

@@ -1,0 +1,41 @@
+//! What compaction may do with the volume's free space.
+
+const MIN_RESERVED_BYTES: u64 = 1 << 10;
+const MAX_RESERVED_BYTES: u64 = 256 << 20;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Space {
+    free: u64,
+    watermark: u64,
+}
+
+impl Space {
+    pub(super) fn new(free: u64, watermark: u64) -> Self {
+        Self { free, watermark }
+    }
+
+    pub(super) fn free(self) -> u64 {
+        self.free
+    }
+
+    /// Whether a disk alarm is active or near. It clears a fifth above the watermark.
+    pub(super) fn is_short(self) -> bool {
+        self.free < self.watermark.saturating_add(self.watermark / 4)
+    }
+
+    /// The bytes that copies leave free: an eighth of the watermark for acknowledgements and the checkpoint itself, and up to
+    /// a quarter for the publishes that a primary admits above half the watermark.
+    pub(super) fn reserved(self) -> u64 {
+        let admitted: u64 = self.free.saturating_sub(self.watermark / 2).min(self.watermark / 4);
+        (self.watermark / 8 + admitted).clamp(MIN_RESERVED_BYTES, MAX_RESERVED_BYTES)
+    }
+
+    pub(super) fn room(self) -> u64 {
+        self.free.saturating_sub(self.reserved())
+    }
+
+    /// A segment of which less is live is compacted. In a shortage, a byte is worth copying nine.
+    pub(super) fn min_live_percent(self) -> u64 {
+        if self.is_short() { 90 } else { 50 }
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads the intact frames that lie between the damaged parts of a segment.
+//!
+//! A damaged frame is passed by its length, if a valid item follows there. Otherwise its header is damaged, and the next item
+//! must be searched for. A message's body can contain valid frames, so those after a search count only if they lead to a
+//! sync mark or the end of the range, without another search and with ascending indexes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use understudy_record::{FRAME_HEADER_BYTES, Frame, FrameKind, Index, StoreId, peek_header};
+
+use crate::StorageFile;
+use crate::segment::{Cursor, Item, MARK_BYTES, MARK_KIND, ScanError, SegmentId, SegmentKind, encode_mark};
+use crate::storage::read_full;
+
+/// Bounds the checksums that the searches of one range compute.
+const MAX_CANDIDATES: usize = 256;
+const SEARCH_BYTES: usize = 64 << 10;
+
+pub(crate) struct Salvage {
+    file: Arc<dyn StorageFile>,
+    store: StoreId,
+    id: SegmentId,
+    range: Range<u64>,
+    candidates: usize,
+}
+
+impl Salvage {
+    /// Both ends of `range` must be boundaries of items.
+    pub(crate) fn new(file: Arc<dyn StorageFile>, store: StoreId, id: SegmentId, range: Range<u64>) -> Self {
+        Self { file, store, id, range, candidates: 0 }
+    }
+
+    /// Returns the frames that it finds of the ascending indexes `wanted`, and the first error that it met.
+    pub(crate) fn find(self, wanted: &[Index]) -> (BTreeMap<Index, Frame>, Option<ScanError>) {
+        let up_to: Index = wanted.last().copied().unwrap_or_default();
+        self.collect(up_to, |index, _, frame| wanted.binary_search(&index).is_ok().then(|| frame.detached()))
+    }
+
+    /// The same for whatever `pick` makes of an index, an offset and a frame.
+    pub(crate) fn collect<T>(
+        mut self,
+        up_to: Index,
+        mut pick: impl FnMut(Index, u64, &Frame) -> Option<T>,
+    ) -> (BTreeMap<Index, T>, Option<ScanError>) {
+        let (mut found, mut first_error): (BTreeMap<Index, T>, Option<ScanError>) = (BTreeMap::new(), None);
+        // The frames since a search, and the last index before it.
+        let mut unproven: Option<(BTreeMap<Index, T>, Index)> = None;
+        let (mut cursor, mut last): (Cursor, Index) = (self.cursor_at(self.range.start), Index(0));
+        while unproven.is_some() || last < up_to {
+            let offset: u64 = cursor.offset();
+            match cursor.next() {
+                Ok(Some(Item::Frame(frame))) => {
+                    let Some(index) = self.index_of(&frame) else { continue };
+                    let (frames, floor) = unproven.as_mut().map_or((&mut found, last), |(it, floor)| (it, *floor));
+                    if index <= last {
+                        frames.retain(|index, _| *index <= floor);
+                    }
+                    if index > floor {
+                        frames.extend(pick(index, offset, &frame).map(|picked| (index, picked)));
+                    }
+                    last = index;
+                }
+                Ok(mark) => {
+                    found.extend(unproven.take().into_iter().flat_map(|(frames, _)| frames));
+                    if mark.is_none() {
+                        break;
+                    }
+                }
+                Err(error) => {
+                    first_error.get_or_insert(error);
+                    let next: Option<u64> = self.after_item(offset).or_else(|| {
+                        last = unproven.take().map_or(last, |(_, floor)| floor);
+                        unproven = Some((BTreeMap::new(), last));
+                        self.search(offset + 1).ok()?
+                    });
+                    let Some(next) = next else { break };
+                    cursor = self.cursor_at(next);
+                }
+            }
+        }
+        (found, first_error)
+    }
+
+    /// `None` for a snapshot piece in a log segment, where those are not in order.
+    fn index_of(&self, frame: &Frame) -> Option<Index> {
+        match frame.kind {
+            FrameKind::Record => Some(frame.position.index),
+            FrameKind::Base => frame.message_index().filter(|_| self.id.kind == SegmentKind::Kept),
+        }
+    }
+
+    fn cursor_at(&self, offset: u64) -> Cursor {
+        Cursor::new(self.file.clone(), self.store, self.id, offset, self.range.end)
+    }
+
+    /// The next valid item after the damaged one at `offset`, if the headers between lead to it.
+    fn after_item(&self, mut offset: u64) -> Option<u64> {
+        loop {
+            let mut header: [u8; FRAME_HEADER_BYTES] = [0; FRAME_HEADER_BYTES];
+            read_full(&*self.file, &mut header, offset).ok()?;
+            offset += if header[4] == MARK_KIND { MARK_BYTES } else { peek_header(&header).ok()? } as u64;
+            if self.cursor_at(offset).next().is_ok() {
+                return (offset <= self.range.end).then_some(offset);
+            }
+        }
+    }
+
+    fn search(&mut self, mut start: u64) -> io::Result<Option<u64>> {
+        let mut window: Vec<u8> = vec![0; SEARCH_BYTES];
+        while start < self.range.end {
+            let filled: usize = read_full(&*self.file, &mut window, start)?;
+            for (bytes, offset) in window[..filled].array_windows::<FRAME_HEADER_BYTES>().zip(start..self.range.end) {
+                let is_mark: bool = bytes[4] == MARK_KIND && *bytes == encode_mark(self.store, self.id, offset);
+                let is_candidate: bool = self.candidates < MAX_CANDIDATES
+                    && peek_header(bytes).is_ok_and(|len| len > bytes.len() && offset + len as u64 <= self.range.end);
+                self.candidates += usize::from(is_candidate);
+                if is_mark || is_candidate && self.cursor_at(offset).next().is_ok() {
+                    return Ok(Some(offset));
+                }
+            }
+            let Some(passed) = filled.checked_sub(FRAME_HEADER_BYTES) else { break };
+            start += passed as u64 + 1;
+        }
+        Ok(None)
+    }
+}
