@@ -439,6 +439,25 @@ fn a_length_limit_drops_nothing_that_a_sessions_consumer_would_have_taken() {
 }
 
 #[test]
+fn a_length_limit_counts_the_room_under_a_shared_prefetch_once() {
+    let queue = declare_with("q", "durable", arguments(&[("x-max-length", 1_i32.into())]));
+    let mut story = of_ben([queue], [qos(2, true), consume("q", "c", ""), consume("q", "d", "")]);
+    story.auto_commit(false).say(1, 1, [(); 9].map(|()| persistent("q", "m")));
+    let mut next = story.taken_over_by(story.replica());
+    attach(&mut next, 3, "ben", 2);
+    let (last_tag, last_queue) = (DeliveryTag(0), short(""));
+    let channel = Restore::Channel { last_tag, prefetch: 0, shared_prefetch: 2, last_queue, transactional: false };
+    let consumers = ["c", "d"].map(|tag| {
+        let (queue, tag, arguments) = (short("q"), short(tag), arguments(&[]));
+        Restore::Consumer { queue, tag, prefetch: 0, no_ack: false, exclusive: false, paused: false, arguments }
+    });
+    let restores = [channel].into_iter().chain(consumers).map(|it| Command::Session(SessionCommand::Restore(it)));
+    next.say(3, 1, restores.chain([start(3)]));
+    assert_eq!(depths(story.commit().commit()), [(1, 2)], "without a failover");
+    assert_eq!(depths(next.wait(10).commit()), [(1, 2)]);
+}
+
+#[test]
 fn a_length_limit_spares_no_more_than_a_resumed_consumer_has_room_for() {
     for limit in [("x-max-length", 1_i32.into()), ("x-max-length-bytes", 4_i32.into())] {
         let queue = declare_with("q", "durable", arguments(&[limit]));

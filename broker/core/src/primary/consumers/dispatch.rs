@@ -223,6 +223,22 @@ impl Consumers {
         Some(credit.min(MAX_LOOK_AHEAD))
     }
 
+    /// At most [`Self::client_credit`]: the room under a channel's shared prefetch limit counts only once.
+    pub(crate) fn joint_credit(&self, id: QueueId, connections: &Connections) -> usize {
+        let turns = self.queues.get(&id).into_iter().flat_map(|queue| queue.turns.iter());
+        let ready = turns.filter(|id| !self.is_pull(*id)).take(MAX_COUNTED_CONSUMERS);
+        let mut by_channel: BTreeMap<(Origin, bool), usize> = BTreeMap::new();
+        for consumer in ready.filter_map(|id| self.by_id.get(&id)) {
+            *by_channel.entry((consumer.spec.origin, consumer.spec.no_ack)).or_default() +=
+                consumer.credit(connections);
+        }
+        let limited = |((origin, no_ack), credit): ((Origin, bool), usize)| {
+            let channel = connections.writable_channel(origin).filter(|_| !no_ack);
+            channel.map_or(credit, |channel| credit.min(channel.prefetch.room()))
+        };
+        by_channel.into_iter().map(limited).sum::<usize>().min(MAX_LOOK_AHEAD)
+    }
+
     /// Whether [`Self::client_credit`] may omit some consumers.
     pub(crate) fn has_too_many_to_count(&self, id: QueueId) -> bool {
         self.queues.get(&id).is_some_and(|queue| queue.all.len() > MAX_COUNTED_CONSUMERS)

@@ -80,7 +80,7 @@ impl Primary {
         self.marks.withdraw(queue);
         let is_flagged = |(index, _)| index <= self.marks.flag_up_to();
         // A consumer with room may have had deliveries on their way.
-        let credit: usize = self.consumers.client_credit(id, &self.connections).unwrap_or(0);
+        let credit: usize = self.consumers.joint_credit(id, &self.connections);
         let is_unknown: bool = queue.has_inherited()
             || queue.entries_from(Index(0)).next().is_some_and(is_flagged)
             || credit >= MAX_LOOK_AHEAD
