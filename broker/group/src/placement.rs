@@ -83,6 +83,8 @@ pub(crate) fn disputes(hints: &Hints, peers: &Peers) -> Vec<(String, String)> {
     let held = peers.iter().flat_map(|(set, peer)| peer.report.vhosts.iter().map(move |held| (set, held)));
     let dispute = |(set, held): (&String, &Held)| {
         let (owner, name) = (rival(set, held, hints, peers)?, &held.name);
+        // A report from before the end of a move. A real rival's attempts raise its generation.
+        hints.get(name).filter(|hint| held.generation >= hint.generation)?;
         let text = format!(
             "it serves vhost '{name}', which set '{owner}' owns; choose the copy to serve with `understudy group resolve \
              {name} --keep SET`"
@@ -185,5 +187,23 @@ impl<'a> Chooser<'a> {
     fn rule(&self, vhost: &str) -> Option<&'a Rule> {
         let compile = || self.state.spec().rules.iter().filter_map(|rule| Some((rule.regex().ok()?, rule))).collect();
         self.rules.get_or_init(compile).iter().find(|(regex, _)| regex.is_match(vhost)).map(|(_, rule)| *rule)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Report;
+
+    #[test]
+    fn a_report_from_before_the_end_of_a_move_is_no_dispute() {
+        let held = |role, generation| vec![Held { name: "v".into(), role, generation, ..Held::default() }];
+        let peer = |vhosts| Peer { report: Report { vhosts, ..Report::default() }.into(), error: None, refusal: None };
+        for (generation, expected) in [(2, 0), (3, 1), (9, 1)] {
+            let (owner, source) = (held(Role::Owned, 3), held(Role::Sending("a".into()), generation));
+            let hints = Hints::of("a", &owner);
+            let peers = Peers::from([("a".into(), peer(owner)), ("b".into(), peer(source))]);
+            assert_eq!(disputes(&hints, &peers).len(), expected, "{generation}");
+        }
     }
 }
