@@ -115,6 +115,14 @@ class Cluster(Group):
         """The Lease's in-sync set. Unlike a status, it tells a replica's new disk from its old one."""
         return set(json.loads(Path(self.focus_directory(), "lease", "lease.json").read_text())["in_sync"])
 
+    def damage(self, name: str) -> tuple[int, int]:
+        """How many damaged files the broker has found, and how many of them remain."""
+        address = next(broker["http"] for broker in self.brokers if broker["name"] == name)
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=self.timeout)) as connection:
+            connection.request("GET", "/metrics")
+            samples = dict(line.rsplit(" ", 1) for line in connection.getresponse().read().decode().splitlines())
+        return int(samples["understudy_damage_found_total"]), int(samples["understudy_damaged_files"])
+
     def backups(self) -> list[str]:
         return [name for name in self.members() if name != self.primary]
 
@@ -268,6 +276,7 @@ class Deployment:
         replicas = brokers.REPLICAS if self._replicated else 1
         # With the default lag, a replica without data would replay these short logs instead of copying a snapshot.
         options = ["--standby-port", "0", "--broker-arg=--resume-records=20"] if self._replicated else []
+        options += ["--broker-arg=--scrub-interval-ms=1000"] if self._replicated else []
         options += [] if self._io_threads is None else [f"--broker-arg=--io-threads={self._io_threads}"]
         # A standby is upgraded before its source (docs/standby.md).
         options += [] if "--replica-of" in arguments else ["--broker-bin", str(self._program)]

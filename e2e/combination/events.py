@@ -105,7 +105,7 @@ ENDING_DIRECT_CONNECTIONS = ("kill", "switchover", "restart", "cancelled-promoti
 
 def causes_of(name: str) -> list[Cause]:
     """The differences that an event or interruption can justify."""
-    if name == "restore-drill":
+    if name in ("restore-drill", "bit-rot"):
         return []
     if name in ("link-outage", "upstream-kill"):
         return [Cause.LINK_FAILURE]
@@ -207,6 +207,34 @@ def resync(scene: Scene) -> None:
     wait_for(lambda: None if cluster.stores_in_sync() - stores else f"{name} has not resynced", cluster.timeout)
     cluster.await_in_sync()
     scene.switch_over(name)
+
+
+@event("bit-rot", 2)
+def bit_rot(scene: Scene) -> None:
+    """The primary and a backup each get a flipped bit. Their scrubs find it, and they repair it while they serve."""
+    cluster = scene.cluster
+    cluster.await_in_sync()
+    found = {name: cluster.damage(name)[0] for name in (cluster.primary, scene.random.choice(cluster.backups()))}
+    for name in found:
+        with cluster.frozen(name):
+            flip_bit(Path(cluster.directory_of(name), name), scene.random)
+    scene.send()
+
+    def obstacle() -> str | None:
+        now = {name: cluster.damage(name) for name in found}
+        return None if all(now[it][0] > found[it] and not now[it][1] for it in found) else f"found and left: {now}"
+
+    wait_for(obstacle, cluster.timeout, 0.05)
+
+
+def flip_bit(store: Path, generator: Random) -> None:
+    """In the first half of the largest segment, which is durable. The zeros at its end are preallocated."""
+    sizes = {path: len(path.read_bytes().rstrip(b"\0")) for path in store.glob("*.seg")}
+    segment = max(sizes, key=lambda path: sizes[path])
+    with segment.open("r+b", buffering=0) as file:
+        offset = generator.randrange(sizes[segment] // 2)
+        byte = os.pread(file.fileno(), 1, offset)[0] ^ 1 << generator.randrange(8)
+        os.pwrite(file.fileno(), bytes([byte]), offset)
 
 
 @event("link-outage", 3)

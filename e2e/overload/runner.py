@@ -3,6 +3,9 @@
 A round has one fault. Then its clients leave, all replicas must be in sync with what was accepted, and an administrator
 deletes the virtual hosts, which must clear every alarm. The test fails on an OOM kill, an exit or failover that it did
 not cause, an error in a log, or if the quiet tenant is blocked, is refused or loses a confirmed message.
+
+With small volumes, a further tenant fills them before each fault. A disk alarm blocks every tenant, so the quiet one may
+then wait until the virtual hosts are deleted.
 """
 
 import argparse
@@ -22,6 +25,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from brokers import BrokerError
+from fillers import FILLERS
 from misbehaviours import MISBEHAVIOURS
 from quiet import QuietTenant
 from system import BROKERS, ROUTES, System
@@ -43,12 +47,16 @@ class Run:
 
     def play(self) -> None:
         arguments, began = self._arguments, time.monotonic()
-        kinds, routes, faults = (
-            shuffled(getattr(arguments, name), f"{arguments.seed} {name}") for name in ("only", "routes", "faults")
+        kinds, routes, faults, fillers = (
+            shuffled(getattr(arguments, name), f"{arguments.seed} {name}")
+            for name in ("only", "routes", "faults", "fillers")
         )
         self._await_service()
         while True:
             mix = {kind: next(routes) for kind in itertools.islice(kinds, arguments.mix)}
+            if arguments.volume:
+                mix[next(fillers)] = next(routes)
+                self._quiet.fault_ended_at = math.inf
             fault = next(faults, None)
             load = ", ".join(f"{kind} via {route}" for kind, route in mix.items()) or "no misbehaviour"
             print(f"{time.monotonic() - began:4.0f} s: {load}; {fault or 'no fault'}", flush=True)
@@ -56,8 +64,9 @@ class Run:
             self._system.await_in_sync()
             for name in mix:
                 self._system.delete_tenant(name)
-            self._await("the end of all memory alarms", self._system.has_no_alarm)
+            self._await("the end of all alarms", self._system.has_no_alarm)
             self._await_service()
+            self._quiet.fault_ended_at = min(self._quiet.fault_ended_at, time.monotonic())
             print(f"        quiet p99 {self._quiet.recent_p99_ms():.0f} ms; up to {self._system.recent_peaks()}")
             if time.monotonic() - began >= arguments.seconds:
                 return self._finish()
@@ -69,10 +78,12 @@ class Run:
                 self._system.add_tenant(name)
                 # A gateway awaits the commit of each declaration, so thousands would take longer than the round.
                 port = self._system.port("primary")
-                self._tenants.append(Tenant(name, MISBEHAVIOURS[name], route, port, self._arguments.limit))
+                self._tenants.append(Tenant(name, (MISBEHAVIOURS | FILLERS)[name], route, port, self._arguments.limit))
             for tenant in self._tenants:
                 tenant.port.value = self._system.port(tenant.route)
                 tenant.start()
+            if self._arguments.volume:
+                return self._fill_volumes(seconds, fault)
             self._await("load from every tenant", lambda: all(tenant.steps.value for tenant in self._tenants))
             self._watch(seconds * SHARE_BEFORE_FAULT)
             if fault:
@@ -84,6 +95,14 @@ class Run:
                 tenant.stop()
                 print(f"        {tenant.name}: {tenant.steps.value} steps, {tenant.refusals.value} refusals")
             self._tenants.clear()
+
+    def _fill_volumes(self, seconds: float, fault: str | None) -> None:
+        self._await("a disk alarm", self._system.has_disk_alarm)
+        self._watch(seconds / 2)
+        if fault:
+            self._system.inject(fault)
+            self._await(f"the restart after {fault}", self._system.has_restarted)
+        self._watch(seconds / 2)
 
     def _inject(self, fault: str) -> None:
         # Otherwise the fault would excuse a stall that began before it.
@@ -102,7 +121,7 @@ class Run:
         self._check()
         if errors := self._system.complaints():
             raise Failure("errors in the logs:\n" + "\n".join(errors[:20]))
-        if not self._quiet.p99_ms() <= self._arguments.max_p99_ms:
+        if not self._arguments.volume and not self._quiet.p99_ms() <= self._arguments.max_p99_ms:
             raise Failure(f"the quiet tenant's p99 is not within {self._arguments.max_p99_ms:g} ms")
 
     def _await_service(self) -> None:
@@ -168,12 +187,14 @@ def add_choice(parser: argparse.ArgumentParser, flag: str, what: str, names: Seq
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--limit", type=mebibytes, default=256, help="memory of each process (default: 256MiB)")
+    parser.add_argument("--volume", type=mebibytes, help="volume of each broker, which is filled (default: none)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30), help="of the rounds (default: random)")
     parser.add_argument("--seconds", type=positive, default=120, help="start no round after this time (default: 120)")
     parser.add_argument("--round-seconds", type=positive, help="load in a round (default: 20 for each 256 MiB)")
     parser.add_argument("--mix", type=positive, default=2, help="misbehaviours in a round (default: 2)")
     parser.add_argument("--max-p99-ms", type=float, default=math.inf, help="fail above this latency (default: never)")
     add_choice(parser, "--only", "misbehaviours", list(MISBEHAVIOURS), optional=True)
+    add_choice(parser, "--fillers", "tenants that fill a --volume", list(FILLERS), optional=False)
     add_choice(parser, "--routes", "routes of the misbehaving clients", ROUTES, optional=False)
     add_choice(parser, "--faults", "faults", FAULTS, optional=True)
     arguments = parser.parse_args()
@@ -183,7 +204,7 @@ def parse_arguments() -> argparse.Namespace:
 
 def find_failures(home: Path, arguments: argparse.Namespace) -> list[str]:
     with contextlib.ExitStack() as stack:
-        system = System(stack, home, arguments.limit << 20)
+        system = System(stack, home, arguments.limit << 20, arguments.volume and arguments.volume << 20)
         stack.callback(system.report)
         quiet = QuietTenant(system)
         stack.callback(quiet.report)

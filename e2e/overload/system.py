@@ -16,6 +16,7 @@ from typing import Any
 
 import brokers
 import cgroups
+import volumes
 from connections import PASSWORD
 from local_group import Group
 from xa.processes import Process
@@ -23,6 +24,7 @@ from xa.processes import Process
 ROUTES = ("primary", "backup", "gateway")
 BROKERS, GATEWAY = ("dev-0", "dev-1", "dev-2"), "gateway"
 SAMPLE_SECONDS = 0.5
+ALARMS = ("understudy_memory_alarm", "understudy_disk_alarm")
 ACCOUNT = ("understudy_memory_used_bytes", "understudy_memory_reserve_bytes")
 
 # A process joins its cgroup before it starts, so that it detects the limit. The arguments get the values of a pod.
@@ -46,13 +48,17 @@ esac && exec {programs}/$program "$@"
 
 
 class System(Group):
-    def __init__(self, stack: contextlib.ExitStack, home: Path, limit: int) -> None:
+    def __init__(self, stack: contextlib.ExitStack, home: Path, limit: int, volume: int | None) -> None:
         self._home, self._limit, wrapper = home, limit, home / "in-cgroup"
         super().__init__(1, [f"--broker-bin={wrapper}"], gateway=False)
         self._groups = stack.enter_context(cgroups.limited([*BROKERS, GATEWAY], limit))
         joins = "\n".join(f"  {name}) echo $$ >{shlex.quote(str(it.procs))} ;;" for name, it in self._groups.items())
         wrapper.write_text(WRAPPER.format(joins=joins, programs=shlex.quote(os.path.abspath(os.environ["BIN_DIR"]))))
         wrapper.chmod(0o755)
+
+        for name in BROKERS:
+            if volume:
+                stack.enter_context(volumes.mounted(home / "brokers" / name, volume))
 
         self._problems: list[str] = []
         self._signalled: set[int] = set()
@@ -136,14 +142,19 @@ class System(Group):
             self._signalled.add(self.pids[name])
             if action == "wipe":
                 self.freeze(name)
-                shutil.rmtree(Path(self.brokers_directory, name))
+                # The directory may be a mount point.
+                for entry in Path(self.brokers_directory, name).iterdir():
+                    shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
             os.kill(self.pids[name], signal.SIGTERM if action == "restart" else signal.SIGKILL)
 
     def has_restarted(self) -> bool:
         return not self._expects_election and self._signalled.isdisjoint(self.pids.values())
 
     def has_no_alarm(self) -> bool:
-        return all(self._metrics(name).get("understudy_memory_alarm") == 0 for name in BROKERS)
+        return all(metrics.get(alarm) == 0 for metrics in map(self._metrics, BROKERS) for alarm in ALARMS)
+
+    def has_disk_alarm(self) -> bool:
+        return any(self._metrics(name).get("understudy_disk_alarm") for name in BROKERS)
 
     def recent_peaks(self) -> str:
         """The highest resident memory + socket buffers that were sampled since the last call."""
@@ -169,7 +180,7 @@ class System(Group):
         with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
             connection.request("GET", "/metrics")
             text = connection.getresponse().read().decode()
-            for metric, labels, value in re.findall(r"^(understudy_memory_\w+)(.*) (\S+)$", text, re.MULTILINE):
+            for metric, labels, value in re.findall(r"^(understudy_(?:memory|disk)_\w+)(.*) (\S+)$", text, re.MULTILINE):
                 # Socket buffers are not resident memory.
                 sums[metric] += 0 if "sockets" in labels else float(value)
         return sums
