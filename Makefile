@@ -150,7 +150,8 @@ STEPS_clients = "behaviours BEHAVIOURS='--only ours --seed $$seed'" "conformance
 STEPS_management = "management-suites MANAGEMENT_SUITES='--only ours'" \
 	"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" console bench-routes
 STEPS_combination = "combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'"
-STEPS_overload = $(foreach limit,256MiB 1GiB,"overload OVERLOAD='--limit $(limit) --seconds 1800 --seed $$seed'")
+STEPS_overload = $(foreach limit,256MiB 1GiB,"overload OVERLOAD='--limit $(limit) --seconds 1800 --seed $$seed'") \
+	"overload OVERLOAD='--volume 400MiB --seconds 900 --seed $$seed'"
 STEPS_kubernetes = e2e e2e-ipv6 upgrade-check
 STEPS_packaging = dist-check cargo-install-check push-check oldest-kubernetes apple-check
 steps_of = $(or $(STEPS_$(1)),$(error unknown part '$(1)'; use $(sort $(patsubst STEPS_%,%,$(filter STEPS_%,$(.VARIABLES))))))
@@ -390,7 +391,7 @@ apple-check: need ## Type-check the command line, the broker, the gateway and th
 	tools/check-apple
 
 ##@ Benchmarks (docs/benchmarks.md)
-.PHONY: bench bench-amqp10 bench-backup bench-cold-standby bench-console bench-gateway bench-group bench-growth
+.PHONY: bench bench-amqp10 bench-backup bench-cold bench-cold-standby bench-console bench-gateway bench-group bench-growth
 .PHONY: bench-instructions bench-latency bench-links bench-management bench-perftest bench-recovery bench-routes
 .PHONY: bench-standby bench-storage bench-streams bench-xa failovers scale
 
@@ -402,6 +403,9 @@ bench-amqp10: release ## Compare the throughput of AMQP 1.0 with that of AMQP 0-
 
 bench-backup: release ## Back up 5 GiB under load, restore it and consume every message: BENCH="--bytes 1GiB"
 	target/release/understudy-bench backup $(BENCH)
+
+bench-cold: release ## Measure a backup file, a full resync and a scrub of 10 GiB with a cold page cache: BENCH="--bytes 2GiB"
+	target/release/understudy-bench cold $(BENCH)
 
 bench-cold-standby: release ## Freeze and kill the writer of a local shared-store pair, and time the takeover
 	e2e/links/run cold-standby

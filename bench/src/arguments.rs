@@ -61,6 +61,8 @@ pub(crate) enum Command {
     Management(ManagementArgs),
     /// Back up a large backlog under load, restore it and consume it; exit with 1 if a goal is missed
     Backup(recovery::BackupArgs),
+    /// Measure a backup file, a full resync and a scrub with a cold page cache; exit with 1 if a goal is missed
+    Cold(recovery::ColdArgs),
     /// Measure a remote standby's cost, lag and planned promotion over a delayed link; exit with 1 if a goal is missed
     Standby(recovery::StandbyArgs),
     /// Measure the rates, memory, seek time and restart time of streams; exit with 1 if a goal is missed

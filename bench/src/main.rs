@@ -16,6 +16,7 @@ use understudy_bench::limit::{limit, plot, svg, table};
 use understudy_bench::storage::backlog::backlog;
 use understudy_bench::storage::backup::backup;
 use understudy_bench::storage::catch_up::catch_up;
+use understudy_bench::storage::cold::cold;
 use understudy_bench::storage::group::group;
 use understudy_bench::storage::growth::growth;
 use understudy_bench::storage::management::management;
@@ -86,6 +87,7 @@ async fn dispatch(command: Command) -> anyhow::Result<bool> {
         }
         Command::Growth(args) => printed(growth(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Backup(args) => printed(backup(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
+        Command::Cold(args) => printed(cold(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Standby(args) => printed(standby(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Streams(args) => printed(streams(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Gateway(args) => printed(gateway(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),

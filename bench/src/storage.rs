@@ -5,6 +5,7 @@
 pub mod backlog;
 pub mod backup;
 pub mod catch_up;
+pub mod cold;
 pub mod group;
 pub mod growth;
 mod half_load;

@@ -1,9 +1,10 @@
-//! Arguments of the benchmarks of backup files and remote standbys.
+//! Arguments of the benchmarks of backup files, cold stores and remote standbys.
 
 use std::time::Duration;
 
 use clap::Args;
 use understudy_bench::storage::backup::BackupPlan;
+use understudy_bench::storage::cold::ColdPlan;
 use understudy_bench::storage::standby::StandbyPlan;
 
 use super::{OursArgs, parse_bytes};
@@ -23,6 +24,31 @@ pub(crate) struct BackupArgs {
 impl BackupArgs {
     pub(crate) fn plan(&self) -> BackupPlan {
         BackupPlan { dev: self.ours.plan(3), bytes: self.bytes, duration: Duration::from_secs(self.duration) }
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct ColdArgs {
+    /// Total size of the backlog, in B, KiB, MiB or GiB; the run needs five times that on disk
+    #[arg(long, default_value = "10GiB", value_parser = parse_bytes)]
+    bytes: u64,
+    /// Number of queues, whose messages alternate in the log
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    queues: u16,
+    /// Pairs of loads with and without a scrub
+    #[arg(long, default_value_t = 7)]
+    rounds: u16,
+    /// Duration of each load in seconds
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(2..=600))]
+    duration: u64,
+    #[command(flatten)]
+    pub(crate) ours: OursArgs,
+}
+
+impl ColdArgs {
+    pub(crate) fn plan(&self) -> ColdPlan {
+        let duration: Duration = Duration::from_secs(self.duration);
+        ColdPlan::new(self.ours.plan(3), self.bytes, self.queues.into(), self.rounds.into(), duration)
     }
 }
 

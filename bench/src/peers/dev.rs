@@ -119,8 +119,18 @@ impl DevCluster {
         dev_arguments: &[String],
         limit: Duration,
     ) -> Result<Self, PeerError> {
-        let DevPlan { binary, parent, replicas, amqp_port, broker_arguments } = plan;
-        let dir = parent.join(format!("understudy-bench-{:016x}", rand::random::<u64>()));
+        let dir = plan.parent.join(format!("understudy-bench-{:016x}", rand::random::<u64>()));
+        Self::start_in(dir, plan, dev_arguments, limit).await
+    }
+
+    /// `dir` may be that of a cluster that has [stopped](Self::stop_keeping_files).
+    pub(crate) async fn start_in(
+        dir: PathBuf,
+        plan: &DevPlan,
+        dev_arguments: &[String],
+        limit: Duration,
+    ) -> Result<Self, PeerError> {
+        let DevPlan { binary, replicas, amqp_port, broker_arguments, .. } = plan;
         std::fs::create_dir_all(&dir)?;
         let log = std::fs::File::create(dir.join("dev.log"))?;
         let mut supervisor = Command::new(binary)
