@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "proto/backups.proto",
             "proto/statistics.proto",
             "proto/repairs.proto",
+            "proto/backlog_runs.proto",
         ],
         ["proto"],
     )?;

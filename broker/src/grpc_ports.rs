@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use tonic::service::InterceptorLayer;
+use understudy_proto::backlog_runs_server::BacklogRunsServer;
 use understudy_proto::backlogs_server::BacklogsServer;
 use understudy_proto::catalog_server::CatalogServer;
 use understudy_proto::control_server::ControlServer;
@@ -16,10 +17,11 @@ use understudy_proto::replica_server::ReplicaServer;
 use understudy_proto::set_backups_server::SetBackupsServer;
 use understudy_proto::spread_commands_server::SpreadCommandsServer;
 use understudy_proto::statistics_server::StatisticsServer;
+use understudy_proto::transfer_offers_server::TransferOffersServer;
 use understudy_proto::tunnels_server::TunnelsServer;
 
 use crate::control::{ControlService, DisasterRecoveryService, HibernationService, SetBackupService};
-use crate::group::{CatalogService, TransferService};
+use crate::group::{CatalogService, OfferService, TransferService};
 use crate::links::{self, BacklogService, FragmentService};
 use crate::management::{Management, ViaGroupPort};
 use crate::peers::{Incoming, MAX_MESSAGE_BYTES, RepairService, ReplicaService, relay_server_builder, server_builder};
@@ -40,6 +42,7 @@ pub(crate) fn serve_cluster(
         .add_service(replication)
         .add_service(repairs)
         .add_service(BacklogsServer::new(replica.clone()))
+        .add_service(BacklogRunsServer::new(replica.clone()))
         .add_service(RelaysServer::new(replica.clone()))
         .add_service(TunnelsServer::new(replica.clone()))
         .add_service(ObservationServer::new(replica))
@@ -74,6 +77,7 @@ pub(crate) fn serve_group(listener: TcpListener, host: &Arc<links::Host>, manage
         .add_service(FragmentService::server(host.clone()))
         .add_service(BacklogService::server(host.clone()))
         .add_service(TransferService::server(host.group.clone()))
+        .add_service(TransferOffersServer::new(OfferService(host.group.clone())))
         .add_service(management.into_service());
     let incoming = tls.incoming(listener);
     tokio::spawn(async move {

@@ -62,6 +62,10 @@ impl NodeIo for ProcessIo {
         self.journal.free_bytes()
     }
 
+    fn stored_bytes(&self) -> u64 {
+        self.log_reads.reader.stored_bytes() + Quarantine::of(&self.config.data_dir).bytes()
+    }
+
     fn release_old_log(&mut self) {
         self.journal.release_old_log(Quarantine::of(&self.config.data_dir));
     }

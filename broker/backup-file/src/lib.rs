@@ -14,4 +14,4 @@ pub use blocks::{Trailer, Writer};
 pub use error::Error;
 pub use group::{Backup, GroupReader, GroupWriter, SetFile};
 pub use replay::{Contents, Summary, inspect, verify};
-pub use restore::{PendingStore, restore};
+pub use restore::{PendingStore, restore, restored_bytes};

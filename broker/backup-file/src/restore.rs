@@ -27,6 +27,19 @@ pub fn restore(
     PendingStore::fill(input, storage, id, progress)?.finish().map(|contents| contents.summary)
 }
 
+/// About the size of the store that [`restore`] would create. Checks the file like [`verify`](crate::verify).
+///
+/// # Errors
+/// If the file is unusable.
+pub fn restored_bytes(input: impl Read) -> Result<u64, Error> {
+    let (mut bodies, mut bytes): (SingleBodies, u64) = Default::default();
+    replay(input, &mut |_| {}, &mut |frames| {
+        bytes += bodies.reduce(frames.to_vec()).iter().map(|frame| frame.len() as u64).sum::<u64>();
+        Ok(())
+    })?;
+    Ok(bytes)
+}
+
 /// A store that has a file's contents, but from which no broker serves until it is finished.
 pub struct PendingStore {
     journal: Journal,

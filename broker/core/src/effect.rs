@@ -136,6 +136,7 @@ pub struct Outputs {
 /// A request to read messages from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Load {
+    /// Names the answer. It is no queue's ID if the messages belong to several streams.
     pub queue: QueueId,
     /// Ascending, at most [`crate::LOAD_MESSAGES`], all committed.
     pub indexes: Vec<Index>,

@@ -156,7 +156,7 @@ pub use queue::image::SnapshotScope;
 pub use request::admin::AdminRequest;
 pub use spread::{FragmentCounts, FragmentUse, QueueLifetime, SpreadObject, SpreadStep};
 pub use state::accounts::GUEST;
-pub use state::backlog::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk};
+pub use state::backlog::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk, RunLimits};
 pub use state::divergence::Difference;
 pub use state::error::ApplyError;
 pub use state::parameters::is_internal_component;

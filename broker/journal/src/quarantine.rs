@@ -33,6 +33,17 @@ impl Quarantine {
         self.path.exists() && !self.path.join(KEEP_NAME).exists()
     }
 
+    /// The size of its files, or 0 if they cannot be listed.
+    pub fn bytes(&self) -> u64 {
+        fs::read_dir(&self.path)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .flat_map(|file| file.metadata())
+            .map(|it| it.len())
+            .sum()
+    }
+
     /// Creates the `keep` file, which leaves the deletion to an administrator. Durable on return.
     pub fn keep(&self) -> io::Result<()> {
         File::create(self.path.join(KEEP_NAME))?;

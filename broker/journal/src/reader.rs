@@ -3,12 +3,12 @@
 //! was truncated or replaced during a read, and return [`ReadError::Changed`] then.
 
 mod damaged;
+mod prefetch;
 mod scrub;
 mod shared;
 mod snapshot;
 
 use std::io;
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use understudy_record::{Frame, FrameKind, Index, Position, StoreId};
@@ -166,6 +166,13 @@ impl LogReader {
     /// The last record written.
     pub fn last(&self) -> Position {
         lock(&self.shared).last
+    }
+
+    /// The size of all segments. During a full resync, those of the old log count too.
+    pub fn stored_bytes(&self) -> u64 {
+        let own = |shared: &Shared| shared.lengths().map(|(_, len)| len).sum::<u64>();
+        let shared = lock(&self.shared);
+        own(&shared) + shared.previous.as_ref().map_or(0, |previous| own(&lock(previous)))
     }
 
     /// Reads consecutive records from `index` on: about `max_bytes`, but at least one. Returns none if the log ends
@@ -354,31 +361,6 @@ impl LogReader {
             at = Some((id, cursor, exact));
         }
         Ok(frames)
-    }
-
-    /// Lets the disk read scattered messages in parallel. One queue's messages lie between those of other queues, and
-    /// reading them in turn would wait for the disk once per message.
-    fn prefetch(&self, indexes: &[Index]) -> Result<(), ReadError> {
-        let mut segments: Vec<(SegmentId, Vec<Range<u64>>)> = Vec::new();
-        for &index in indexes {
-            let Some(located) = self.locate(index)? else { continue };
-            let length = Cursor::first_read_bytes(located.reach()) as u64;
-            let range = located.offset..located.end.min(located.offset.saturating_add(length));
-            match segments.last_mut().filter(|(id, _)| *id == located.id) {
-                None => segments.push((located.id, vec![range])),
-                Some((_, ranges)) => {
-                    match ranges.last_mut().filter(|last| (last.start..=last.end).contains(&range.start)) {
-                        Some(last) => last.end = last.end.max(range.end),
-                        None => ranges.push(range),
-                    }
-                }
-            }
-        }
-        // The kernel's read-ahead covers a single run.
-        if segments.iter().map(|(_, ranges)| ranges.len()).sum::<usize>() > 1 {
-            segments.iter().for_each(|(id, ranges)| self.storage.prefetch(&id.name(), ranges));
-        }
-        Ok(())
     }
 
     /// Locates a message, loading the segment's sparse index if necessary. `None` if no segment covers `index`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{Frame, Member};
+use understudy_replication::Base;
 
 use crate::context::Context;
 
@@ -45,6 +46,21 @@ impl Intake {
             self.released_at = Some(cx.now);
             cx.io.release_old_log();
         }
+    }
+
+    /// Whether a snapshot may fit once the old log is gone. Queues can share messages, so only the largest is sure to need its
+    /// size. Otherwise the caller disconnects.
+    pub(crate) fn admits(&mut self, base: &Base, cx: &Context) -> bool {
+        let needed: u64 = base.queues.iter().map(|queue| queue.bytes).max().unwrap_or(0);
+        let available: u64 = cx.io.free_bytes().saturating_add(cx.io.stored_bytes());
+        if needed > available {
+            self.paused_until = cx.now + RESYNC_PAUSE;
+            tracing::error!(
+                "a full resync needs at least {needed} bytes, and this volume has room for {available}, so the replica waits; \
+                 expand the volume"
+            );
+        }
+        needed <= available
     }
 
     /// The caller disconnects. `to_copy`: the bytes that a full resync has yet to receive.

@@ -44,6 +44,11 @@ pub trait NodeIo: Send {
         u64::MAX
     }
 
+    /// [`LogReader::stored_bytes`](understudy_journal::LogReader::stored_bytes), and the size of a quarantined log.
+    fn stored_bytes(&self) -> u64 {
+        0
+    }
+
     /// Queues [`JournalWorker::release_old_log`](crate::JournalWorker::release_old_log), in order with the journal's commands.
     fn release_old_log(&mut self) {}
 

@@ -313,6 +313,8 @@ pub enum ExtraVariant {
     ReferToEarlierSnapshot,
     /// A replica deletes its old log during a full resync, however few others are in sync.
     ReleaseNeededLog,
+    /// A move gives all copies of a message the deadline of the first.
+    ShareAcrossDeadlines,
 }
 
 impl ExtraVariant {
@@ -355,6 +357,7 @@ impl ExtraVariant {
         Self::PublishWithoutDisk,
         Self::ReferToEarlierSnapshot,
         Self::ReleaseNeededLog,
+        Self::ShareAcrossDeadlines,
     ];
 
     /// Enables this variant on this thread.

@@ -94,7 +94,8 @@ impl Bug {
                 | ExtraVariant::ArriveWithoutHold
                 | ExtraVariant::ClaimSourceIds
                 | ExtraVariant::MoveWithoutDeadlines
-                | ExtraVariant::MoveWithoutKeys,
+                | ExtraVariant::MoveWithoutKeys
+                | ExtraVariant::ShareAcrossDeadlines,
             )
             | Self::Group(_) => Scenario::Group,
             Self::Extra(_) => Scenario::Sessions,

@@ -71,6 +71,10 @@ impl NodeIo for SimIo {
         self.shelf().free_bytes.unwrap_or(u64::MAX)
     }
 
+    fn stored_bytes(&self) -> u64 {
+        self.shelf().reader.as_ref().map_or(0, LogReader::stored_bytes)
+    }
+
     fn release_old_log(&mut self) {
         self.shelf().acts.push(Act::ReleaseOldLog);
     }

@@ -109,6 +109,11 @@ impl Group {
 
     pub(super) async fn place_here(&self, vhost: &str, change: PlacementChange) -> Result<Option<String>, Status> {
         let vhost = ShortStr::try_from(vhost).map_err(|_| Status::invalid_argument("a name is too long"))?;
+        if let PlacementChange::MoveTo(to) = &change
+            && let Some(refusal) = self.lack_of_room(&vhost, to).await
+        {
+            return Ok(Some(refusal));
+        }
         let _lock = self.lock_catalog().await;
         self.node.await_earlier_changes().await?;
         match self.local().await?.change_placement(&vhost, change) {

@@ -6,7 +6,7 @@
 //! - The first set's primary runs the coordinator's rounds (`coordinator`) and its exchanges with each set (`exchange`). It
 //!   answers the group's HTTP routes (`requests`), and makes declarations in spread virtual hosts (`declarations`).
 //! - `spread` carries out clients' other commands in spread virtual hosts: temporary queues, removals and purges.
-//! - `transfer` sends and receives the steps of a virtual host's move.
+//! - `transfer` sends and receives the steps of a virtual host's move, if there is `room` for it.
 //! - `routing` and `definitions` make the sets look like one cluster to the CLI and the operator.
 
 mod board;
@@ -20,6 +20,7 @@ mod metrics;
 mod policies;
 mod preview;
 mod requests;
+mod room;
 mod routing;
 mod service;
 mod spread;
@@ -27,7 +28,7 @@ mod transfer;
 mod view;
 mod wire;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tonic::Status;
@@ -38,6 +39,7 @@ use understudy_journal::LogReader;
 use self::board::Board;
 use self::channels::Channels;
 pub(crate) use self::metrics::GroupMetrics;
+pub(crate) use self::room::OfferService;
 pub(crate) use self::service::CatalogService;
 pub(crate) use self::transfer::TransferService;
 pub(crate) use self::view::View;
@@ -62,6 +64,8 @@ pub(crate) struct Group {
     applied: watch::Sender<Arc<Applied>>,
     board: Board,
     older_backups: OlderBackups,
+    /// Set once the log is open.
+    log: OnceLock<LogReader>,
 }
 
 /// The parts that exist only with the group flags.
@@ -85,12 +89,14 @@ impl Group {
             applied: watch::Sender::default(),
             board: Board::default(),
             older_backups: OlderBackups::default(),
+            log: OnceLock::new(),
         })
     }
 
     /// Starts the tasks that work while this replica is the primary.
     pub(crate) fn start(self: &Arc<Self>, log: LogReader) {
         if self.membership.is_some() {
+            self.log.get_or_init(|| log.clone());
             tokio::spawn(self.clone().follow_state());
             tokio::spawn(coordinator::run(self.clone()));
             tokio::spawn(transfer::send_moves(self.clone(), log));

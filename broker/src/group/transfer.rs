@@ -116,6 +116,7 @@ struct Failure {
 /// Sends steps until the move is complete or cancelled, or one fails.
 async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
     let (mut answer, mut phase): (Option<TransferAnswer>, _) = (None, MovePhase::Copying);
+    let mut shares_bodies: bool = false;
     loop {
         let outgoing = match group.node.core().ask(|reply| ControlEvent::AdvanceTransfer(answer.take(), reply)).await {
             Ok(Some(outgoing)) => outgoing,
@@ -135,7 +136,12 @@ async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
             _ if outgoing.is_paused => phase = MovePhase::Paused,
             _ => {}
         }
-        let outcome = send_step(group, log, outgoing, &to).await;
+        let begun: Option<ShortStr> = (outgoing.step == TransferStep::Begin).then(|| outgoing.vhost.clone());
+        let mut outcome = send_step(group, log, outgoing, &to, shares_bodies).await;
+        // Not before, because beginning deletes the copy of an earlier attempt.
+        if let Some(vhost) = begun.filter(|_| outcome.is_ok()) {
+            outcome = group.check_room(&vhost, &to).await.map(|shares| shares_bodies = shares);
+        }
         if phase == MovePhase::Sealed && outcome.is_ok() {
             tracing::info!(?vhost, ?to, "moved a virtual host");
         }
@@ -143,9 +149,16 @@ async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
     }
 }
 
-async fn send_step(group: &Group, log: &LogReader, outgoing: OutgoingTransfer, to: &str) -> Result<(), String> {
+async fn send_step(
+    group: &Group,
+    log: &LogReader,
+    outgoing: OutgoingTransfer,
+    to: &str,
+    shares_bodies: bool,
+) -> Result<(), String> {
     let from = group.own_set().and_then(|name| ShortStr::try_from(name).ok());
-    let mut step = TransferReader::new(outgoing, from.ok_or("this broker runs without --group-set")?);
+    let mut step = TransferReader::new(outgoing, from.ok_or("this broker runs without --group-set")?)
+        .sharing_bodies(shares_bodies);
     loop {
         let (mut reader, target) = (log.clone(), to.to_owned());
         let read = move || {

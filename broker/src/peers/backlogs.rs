@@ -64,7 +64,7 @@ impl wire::backlogs_server::Backlogs for ReplicaService {
     }
 }
 
-fn backlog_requests(epoch: u64, sync_id: u64, queues: Vec<wire::QueueCursor>) -> Vec<BacklogRequest> {
+pub(super) fn backlog_requests(epoch: u64, sync_id: u64, queues: Vec<wire::QueueCursor>) -> Vec<BacklogRequest> {
     let requests = queues.into_iter().map(|wire::QueueCursor { queue, from }| BacklogRequest {
         epoch: Epoch(epoch),
         sync_id: SyncId(sync_id),
@@ -75,7 +75,7 @@ fn backlog_requests(epoch: u64, sync_id: u64, queues: Vec<wire::QueueCursor>) ->
 }
 
 /// Fetches chunks from the core thread, which may answer only the first few requests.
-async fn fetch_chunks(
+pub(super) async fn fetch_chunks(
     events: &mpsc::Sender<Event>,
     requests: Vec<BacklogRequest>,
 ) -> Result<Vec<BacklogReply>, Status> {

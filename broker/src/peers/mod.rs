@@ -2,11 +2,13 @@
 //! everything else is gRPC.
 //!
 //! - A backup or observer finds its primary (`dial`, `source`) and follows it (`upstream`).
-//! - The primary serves the log (`backup_streams`, `observation`) and a snapshot's messages, the *backlogs* (`backlogs`).
+//! - The primary serves the log (`backup_streams`, `observation`) and a snapshot's messages, the *backlogs* (`backlogs`,
+//!   `backlog_runs`).
 //! - A backup proxies, or *relays*, its clients to the primary (`relay`, `relayed`).
 //! - Any replica supplies what another cannot read from its disk (`repairs`).
 
 mod addresses;
+mod backlog_runs;
 mod backlogs;
 mod backup_file;
 mod backup_streams;

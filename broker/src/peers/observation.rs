@@ -6,6 +6,7 @@ use tonic::{Request, Response, Status, Streaming};
 use understudy_core::QueueFilter;
 use understudy_node::{FollowerEvent, ObserverEvent};
 use understudy_proto as wire;
+use understudy_proto::backlog_runs_server::BacklogRunsServer;
 use understudy_proto::backlogs_server::BacklogsServer;
 use understudy_proto::follower_message::Message;
 use understudy_proto::observation_server::{Observation, ObservationServer};
@@ -27,6 +28,7 @@ pub(crate) fn serve_standbys(
     let router = server_builder()
         .add_service(ObservationServer::new(service.clone()))
         .add_service(BacklogsServer::new(service.clone()))
+        .add_service(BacklogRunsServer::new(service.clone()))
         .add_service(repairs)
         .add_service(ReplicaServer::new(service));
     let incoming = tls.incoming(listener);

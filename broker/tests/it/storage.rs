@@ -3,6 +3,7 @@
 //! fills many segments and almost nothing stays in memory.
 
 mod backlog;
+mod copies;
 mod damage;
 mod disk_use;
 mod numbered;

@@ -8,10 +8,10 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use understudy_backup_file::{Backup, Contents, Summary, inspect};
+use understudy_backup_file::{Backup, Contents, Summary, inspect, restored_bytes};
 
 pub(crate) use self::group::{GroupFiles, GroupSummary, fill_stores};
 use crate::object_storage::{Location, Purpose, Url};
@@ -102,6 +102,37 @@ impl Source {
                 let files = GroupFiles::new(&sets, contents, reader.is_synchronized())?;
                 files.finish(reader.position()).map(Verified::Group)
             }
+        })
+    }
+
+    /// Fails if the stores of `set`, or of all sets, do not fit in `dir`. A stream cannot be measured in advance.
+    pub(crate) fn ensure_fits(&self, dir: &Path, set: Option<&str>) -> anyhow::Result<()> {
+        if matches!(self, Self::File(path) if !path.is_file()) {
+            return Ok(());
+        }
+        let space = rustix::fs::statvfs(dir).with_context(|| format!("cannot measure {}", dir.display()))?;
+        let free: u64 = space.f_bavail.saturating_mul(space.f_frsize);
+        if tokio::task::block_in_place(|| self.open())?.1 <= free {
+            return Ok(());
+        }
+        // The stores may still fit: an earlier release repeated bodies, and a group has other sets.
+        self.read(|backup| {
+            let needed: u64 = match backup {
+                Backup::Cluster(input) => restored_bytes(input)?,
+                Backup::Group(mut reader) => {
+                    let sets: Vec<String> = reader.sets().to_vec();
+                    let chosen = sets.iter().filter(|listed| set.is_none_or(|set| set == *listed));
+                    reader.read_sets(chosen.map(|set| (set.as_str(), restored_bytes)))?.into_iter().sum()
+                }
+            };
+            ensure!(
+                needed <= free,
+                "it needs {} of disk space, and {} has {}; use a larger volume",
+                mebibytes(needed),
+                dir.display(),
+                mebibytes(free)
+            );
+            Ok(())
         })
     }
 

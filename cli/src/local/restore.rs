@@ -23,6 +23,8 @@ pub(crate) async fn restore(options: &DevOptions, file: &Path) -> anyhow::Result
     let config = Config::try_from(options)?;
     ensure_unused(&config)?;
     let source = Source::find(file, Purpose::Restore).await?;
+    let dir: &Path = config.first.dir.path();
+    source.ensure_fits(dir.ancestors().find(|it| it.exists()).unwrap_or(".".as_ref()), None)?;
     source.read(|backup| match backup {
         Backup::Cluster(input) => {
             let contents = restore_cluster(&config, input)?;

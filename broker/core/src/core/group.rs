@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use understudy_record::{ShortStr, VhostId, VhostPlacement};
+use understudy_record::{Index, ShortStr, VhostId, VhostPlacement};
 
+use crate::bounds::MESSAGES_PER_SLICE;
 use crate::core::Core;
 use crate::effect::Outputs;
 use crate::primary::Primary;
+use crate::queue::Queue;
+use crate::queue::oldest_first::oldest_first;
 use crate::state::vhost::Vhost;
 use crate::transfer::{Holding, MoveStatus, OutgoingTransfer, TransferAnswer, TransferRequest};
 
@@ -56,6 +59,30 @@ impl Core {
 
     pub fn move_status(&self) -> Option<MoveStatus> {
         self.primary().and_then(Primary::move_status)
+    }
+
+    /// Whether this replica is the primary, and takes a [`Record::Publish`](understudy_record::Record::Publish) of a move for
+    /// several queues.
+    pub fn shares_moved_bodies(&self) -> bool {
+        self.primary().is_some_and(Primary::shares_moved_bodies)
+    }
+
+    /// The size of one slice of the messages that a move of the virtual host would copy, from the index `from` on. A message
+    /// counts once, however many queues have it. Also returns where the next slice begins, if there is one.
+    pub fn distinct_bytes(&self, vhost: &ShortStr, from: Index) -> (u64, Option<Index>) {
+        let ids = self.state().vhosts().named(vhost).into_iter().flat_map(Vhost::queue_ids);
+        let queues = ids.filter_map(|id| self.state().queue(id)).filter(|queue| !queue.spec.exclusive);
+        let sizes = |queue| Queue::entries_from(queue, from).map(|(index, entry)| (index, entry.bytes()));
+        let sources: Vec<_> = queues.map(sizes).collect();
+        // Each slice visits all queues.
+        let (limit, mut visited, mut bytes): (usize, usize, u64) = (MESSAGES_PER_SLICE.max(sources.len()), 0, 0);
+        for message in oldest_first(sources) {
+            if visited >= limit {
+                return (bytes, Some(message.index));
+            }
+            (visited, bytes) = (visited + message.queues, bytes + u64::from(message.bytes));
+        }
+        (bytes, None)
     }
 
     /// Takes the answer to the last step of this set's move, and returns the next step. `None`: there is no move, or an attempt

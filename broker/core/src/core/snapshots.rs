@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::queue::Queue;
 use crate::queue::entry::Entry;
 use crate::queue::image::SnapshotScope;
-use crate::state::backlog::{BacklogChunk, HeldChunk};
+use crate::state::backlog::{BacklogChunk, HeldChunk, RunLimits};
 use crate::state::error::ApplyError;
 use crate::state::topology::TopologyReader;
 
@@ -79,7 +79,19 @@ impl Core {
         max_bytes: usize,
         max_items: usize,
     ) -> BacklogChunk {
-        self.state().backlog_chunk(queue, from.into(), sync_point, max_bytes, max_items)
+        let limits = RunLimits { items: max_items, bytes: max_bytes, copied_bytes: max_bytes };
+        self.backlog_run(&[(queue, from.into())], sync_point, limits).remove(0)
+    }
+
+    /// The same for several queues at once, with one chunk for each. The chunks have the newest of all remaining messages, so they
+    /// can be read in one pass over the log. Those of queues with only older messages are empty.
+    pub fn backlog_run(
+        &self,
+        cursors: &[(QueueId, BacklogCursor)],
+        sync_point: Index,
+        limits: RunLimits,
+    ) -> Vec<BacklogChunk> {
+        self.state().backlog_run(cursors, sync_point, limits)
     }
 
     /// The same by reference, for a checkpoint: the content stays in the log.

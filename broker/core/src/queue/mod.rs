@@ -15,6 +15,7 @@ pub(crate) mod lane;
 pub(crate) mod lane_mark;
 pub(crate) mod length;
 pub(crate) mod marks;
+pub(crate) mod oldest_first;
 pub(crate) mod position;
 pub(crate) mod property_sizes;
 pub(crate) mod read_ahead;

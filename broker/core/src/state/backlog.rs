@@ -1,10 +1,15 @@
 //! Reads the messages of a snapshot: for a replica that resyncs, or by reference for a checkpoint.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use understudy_record::{BacklogCursor, HeldKey, HeldMessage, Index, Message, PartRef, QueueId};
 
+use crate::queue::Queue;
+use crate::queue::entry::Entry;
 use crate::state::State;
 
 /// Part of a queue's backlog.
@@ -23,8 +28,13 @@ impl BacklogChunk {
     /// A chunk of `parts` that starts at `from` and has up to about `max_bytes`.
     pub fn of_parts(parts: &Arc<[PartRef]>, from: BacklogCursor, max_bytes: usize) -> Self {
         let mut chunk = Self { items: Vec::new(), next: from, done: false, held: vec![parts.clone()] };
-        let mut room = max_bytes as u64;
-        chunk.done = chunk.add_parts(Index(0), parts, &mut room, usize::MAX);
+        let mut bytes: usize = 0;
+        while bytes < max_bytes
+            && let Some(part) = chunk.add_part(Index(0), parts)
+        {
+            bytes += part.bytes as usize;
+        }
+        chunk.done = parts_read(chunk.next, Index(0)) >= parts.len();
         chunk
     }
 
@@ -35,20 +45,29 @@ impl BacklogChunk {
         })
     }
 
-    /// Adds the message's unread parts while there is room. Returns `false` if some remain.
-    fn add_parts(&mut self, message: Index, parts: &[PartRef], room: &mut u64, max_items: usize) -> bool {
-        let read = self.next.begun.filter(|(begun, _)| *begun == message).map_or(0, |(_, read)| read);
-        for (at, part) in parts.iter().enumerate().skip(read) {
-            if *room == 0 || self.items.len() >= max_items {
-                self.next.begun = Some((message, at));
-                return false;
-            }
-            *room = room.saturating_sub(part.bytes.into());
-            self.items.push(BacklogItem::Part(*part));
-        }
-        self.next.begun = Some((message, parts.len()));
-        true
+    /// Adds the message's first unread part, if it has one.
+    fn add_part(&mut self, message: Index, parts: &[PartRef]) -> Option<PartRef> {
+        let read: usize = parts_read(self.next, message);
+        let part: PartRef = *parts.get(read)?;
+        self.next.begun = Some((message, read + 1));
+        self.items.push(BacklogItem::Part(part));
+        Some(part)
     }
+}
+
+fn parts_read(cursor: BacklogCursor, message: Index) -> usize {
+    cursor.begun.filter(|(begun, _)| *begun == message).map_or(0, |(_, read)| read)
+}
+
+/// Where the chunks of one request end. The item that reaches a limit is the last.
+#[derive(Clone, Copy, Debug)]
+pub struct RunLimits {
+    /// Messages and parts, once for each queue. Omitted messages count too, so that this bounds the work.
+    pub items: usize,
+    /// Each message or part counts once. Its other queues still get it after this limit.
+    pub bytes: usize,
+    /// Each counts once for each queue.
+    pub copied_bytes: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,46 +105,73 @@ pub struct HeldChunk {
 }
 
 impl State {
-    pub(crate) fn backlog_chunk(
+    /// One chunk for each cursor. Together they have the newest items that remain, so they cover one stretch of the log.
+    pub(crate) fn backlog_run(
         &self,
-        id: QueueId,
-        from: BacklogCursor,
+        cursors: &[(QueueId, BacklogCursor)],
         sync_point: Index,
-        max_bytes: usize,
-        max_items: usize,
-    ) -> BacklogChunk {
-        let mut chunk = BacklogChunk { items: Vec::new(), next: from, done: true, held: Vec::new() };
-        let Some(queue) = self.queues.get(&id).filter(|queue| queue.is_replicated()) else { return chunk };
-        let mut entries = queue.entries_down_from(from.before.min(sync_point.next())).peekable();
-        let mut room = max_bytes as u64;
-        // Omitted messages count towards the limit, which also bounds the work. A chunk may therefore be empty.
-        let mut omitted = 0;
-        while chunk.items.len() + omitted < max_items && room > 0 {
-            let Some((index, entry)) = entries.peek().copied() else { break };
-            if entry.is_unreplicated() {
-                entries.next();
-                omitted += 1;
-                chunk.next = index.into();
-                continue;
-            }
-            if let Some(parts) = self.parts.of(index).filter(|_| entry.is_large()) {
-                chunk.held.push(parts.clone());
-                let whole = chunk.add_parts(index, parts, &mut room, max_items);
-                if !whole || room == 0 || chunk.items.len() >= max_items {
-                    break;
-                }
-            }
-            entries.next();
-            room = room.saturating_sub(entry.memory_bytes().into());
-            let delivery_count = queue.delivery_count_at(sync_point, index, entry);
-            let (message, bytes) = (entry.message().cloned(), entry.bytes());
-            let expires_ms = queue.expires(index).map_or(0, NonZeroU64::get);
-            let message = BacklogMessage { index, delivery_count, expires_ms, message, bytes };
-            chunk.items.push(BacklogItem::Message(message));
-            chunk.next = index.into();
+        limits: RunLimits,
+    ) -> Vec<BacklogChunk> {
+        let (mut chunks, mut sources): (Vec<BacklogChunk>, Vec<_>) = Default::default();
+        // Each queue's next message and how many of its parts were read, so that queues pass a shared message in step.
+        let mut heads: BinaryHeap<(Index, Reverse<usize>, Reverse<usize>)> = BinaryHeap::new();
+        for (at, &(id, from)) in cursors.iter().enumerate() {
+            let queue: Option<&Queue> = self.queues.get(&id).filter(|queue| queue.is_replicated());
+            let before: Index = from.before.min(sync_point.next());
+            let mut source = queue.map(|queue| (queue, queue.entries_down_from(before).peekable()));
+            let head: Option<Index> = source.as_mut().and_then(|(_, entries)| Some(entries.peek()?.0));
+            heads.extend(head.map(|index| (index, Reverse(parts_read(from, index)), Reverse(at))));
+            chunks.push(BacklogChunk { items: Vec::new(), next: from, done: head.is_none(), held: Vec::new() });
+            sources.push(source);
         }
-        chunk.done = entries.peek().is_none();
-        chunk
+        let (mut items, mut bytes, mut copied_bytes, mut last): (usize, usize, usize, Option<(Index, usize)>) =
+            Default::default();
+        while let Some(mut head) = heads.peek_mut() {
+            let (index, Reverse(read), Reverse(at)) = *head;
+            let is_repeated: bool = last.replace((index, read)) == Some((index, read));
+            if items >= limits.items || copied_bytes >= limits.copied_bytes || bytes >= limits.bytes && !is_repeated {
+                break;
+            }
+            let (Some((queue, entries)), chunk) = (&mut sources[at], &mut chunks[at]) else { break };
+            let Some(&(_, entry)) = entries.peek() else { break };
+            let size: usize = self.add_item(chunk, queue, (index, entry), sync_point) as usize;
+            (items, copied_bytes) = (items + 1, copied_bytes + size);
+            bytes += if is_repeated { 0 } else { size };
+            entries.next_if(|_| chunk.next.before == index);
+            match entries.peek() {
+                Some(&(next, _)) => *head = (next, Reverse(parts_read(chunk.next, next)), Reverse(at)),
+                None => (_, chunk.done) = (PeekMut::pop(head), true),
+            }
+        }
+        chunks
+    }
+
+    /// Adds the message's next part, or else the message, and returns its size. An unreplicated message is only passed.
+    fn add_item(
+        &self,
+        chunk: &mut BacklogChunk,
+        queue: &Queue,
+        (index, entry): (Index, &Entry),
+        sync_point: Index,
+    ) -> u32 {
+        if entry.is_unreplicated() {
+            chunk.next = index.into();
+            return 0;
+        }
+        if let Some(parts) = entry.is_large().then(|| self.parts.of(index)).flatten() {
+            if !chunk.held.last().is_some_and(|held| Arc::ptr_eq(held, parts)) {
+                chunk.held.push(parts.clone());
+            }
+            if let Some(part) = chunk.add_part(index, parts) {
+                return part.bytes;
+            }
+        }
+        let delivery_count: u32 = queue.delivery_count_at(sync_point, index, entry);
+        let (message, bytes) = (entry.message().cloned(), entry.bytes());
+        let expires_ms: u64 = queue.expires(index).map_or(0, NonZeroU64::get);
+        chunk.items.push(BacklogItem::Message(BacklogMessage { index, delivery_count, expires_ms, message, bytes }));
+        chunk.next = index.into();
+        entry.memory_bytes()
     }
 
     pub(crate) fn held_chunk(&self, id: QueueId, before: Index, sync_point: Index, max_messages: usize) -> HeldChunk {

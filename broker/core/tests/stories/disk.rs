@@ -1,9 +1,11 @@
 //! Messages that the log cannot supply, and disks without room.
 
-use understudy_core::{AdminRequest, ChannelId, Command, ConnectionId, DiskLevel, Outputs};
+use std::collections::BTreeSet;
+
+use understudy_core::{AdminRequest, ChannelId, Command, ConnectionId, DiskLevel, Outputs, RunLimits, STREAMS_SINCE};
 use understudy_protocol::FieldValue;
 use understudy_protocol::stream::OFFSET;
-use understudy_record::Index;
+use understudy_record::{BacklogCursor, Index};
 
 use crate::harness::*;
 use crate::streams::{append, bounds, declare_stream, read, subscribe};
@@ -160,4 +162,77 @@ fn a_large_dead_letter_begins_only_if_it_fits_and_then_ends() {
     story.core.set_disk_room(100, 7000, DiskLevel::Normal);
     story.hold_parts().wait(500).core.set_disk_room(0, 7000, DiskLevel::Critical);
     assert_eq!(lengths(&story.answer_parts().answer_parts().core), [0, 1]);
+}
+
+/// Two queues have every message, and a third has only the oldest.
+#[test]
+fn queues_pass_through_their_backlogs_in_step() {
+    let mut story = marked_story();
+    story.say(1, 1, ["a", "b", "c"].map(|name| declare(name, "durable"))).say(1, 1, [publish("c", "old")]);
+    story.say(1, 1, ["a", "b"].map(|name| bind(name, "amq.fanout", "")));
+    story.say(
+        1,
+        1,
+        [publish_to("amq.fanout", "", "one"), part("1234"), part("5678"), publish_to("amq.fanout", "", "9")],
+    );
+    let (core, last) = (&story.core, story.core.last_index());
+    let runs = |limits: RunLimits| {
+        let mut cursors = Vec::from_iter(core.queues().into_iter().map(|(queue, ..)| (queue, BacklogCursor::START)));
+        Vec::from_iter(std::iter::from_fn(|| {
+            let chunks = core.backlog_run(&cursors, last, limits);
+            cursors.iter_mut().zip(&chunks).for_each(|((_, from), chunk)| *from = chunk.next);
+            let counts = Vec::from_iter(chunks.iter().map(|chunk| chunk.items.len()));
+            (counts != [0; 3] || chunks.iter().any(|chunk| !chunk.done)).then_some(counts)
+        }))
+    };
+    let limits = RunLimits { items: 100, bytes: 1, copied_bytes: 100 };
+    assert_eq!(runs(limits), [[1, 1, 0], [1, 1, 0], [1, 1, 0], [1, 1, 0], [0, 0, 1]]);
+    assert_eq!(runs(RunLimits { items: 5, bytes: 100, ..limits }), [[3, 2, 0], [1, 2, 1]]);
+    assert_eq!(runs(RunLimits { copied_bytes: 1, ..limits }).len(), 9);
+    assert_eq!(core.distinct_bytes(&short("/"), Index(0)), (5 + 5 + 11, None));
+}
+
+/// Their runs are more than one round can hold, and more than the cache of blocks.
+#[test]
+fn slow_streams_are_packed_with_one_read_of_each_message() {
+    let (mut story, names) = (marked_story(), Vec::from_iter((0..150).map(|number| format!("s{number}"))));
+    story.core.set_cluster_version(STREAMS_SINCE);
+    let (kind, body) = (|| arguments(&[("x-queue-type", text_value("stream"))]), "m".repeat(60_000));
+    story.say(1, 1, names.iter().map(|name| declare_with(name, "durable", kind()))).say(1, 1, [Command::TxSelect]);
+    let add = |story: &mut Story| {
+        story.say(1, 1, names.iter().map(|name| publish(name, &body)).chain([Command::TxCommit])).skip();
+    };
+    (0..4).for_each(|_| add(&mut story));
+    add(story.evict());
+    // Packing continues when its chunks have left the memory.
+    for _ in 0..3 {
+        story.core.evict(story.core.last_index(), u64::MAX);
+        story.wait(10);
+    }
+    assert_eq!(lengths(&story.core), [1; 150]);
+    let loads = &story.loaded;
+    let read = Vec::from_iter(loads.iter().flat_map(|load| &load.indexes));
+    assert!(read.len() >= 150 * 4 && read.len() == BTreeSet::from_iter(&read).len(), "{} reads", read.len());
+    let passes = loads.chunk_by(|one, next| one.indexes.last() < next.indexes.first()).count();
+    assert!(passes <= 3, "{passes} passes over the log");
+}
+
+#[test]
+fn packing_waits_for_an_unreadable_message_without_delaying_other_streams() {
+    let mut story = marked_story();
+    declare_stream(&mut story, &[]);
+    let small = [("x-queue-type", text_value("stream")), ("x-stream-max-segment-size-bytes", FieldValue::I32(60))];
+    story.say(1, 1, [declare_with("t", "durable", arguments(&small))]);
+    let both = |story: &mut Story, offsets: std::ops::Range<u64>| {
+        offsets.for_each(|it| {
+            _ = story.say(1, 1, [publish("s", &format!("s{it:03}")), publish("t", &format!("t{it:03}"))])
+        });
+    };
+    both(&mut story, 0..5);
+    let record = record_of(story.evict(), "s002");
+    story.unreadable.push(record);
+    both(&mut story, 5..10);
+    assert_eq!(lengths(&story.wait(1500).core), [10, 1]);
+    story.unreadable.clear();
+    assert_eq!(lengths(&story.wait(1500).core), [1, 1]);
 }

@@ -32,6 +32,8 @@ pub(crate) struct Story {
     open: Vec<(u64, u16)>,
     /// Each step commits and confirms at once.
     auto_commit: bool,
+    /// All loads so far.
+    pub(crate) loaded: Vec<Load>,
     /// Pending message loads.
     loads: VecDeque<Load>,
     /// Pending part loads.
@@ -122,6 +124,7 @@ impl Story {
             text,
             open,
             auto_commit,
+            loaded: Vec::new(),
             loads,
             part_loads,
             auto_part_load,
@@ -413,6 +416,7 @@ impl Story {
             }
             let twice = self.loads.iter().any(|other| other.queue == load.queue);
             assert!(!twice, "a second load for queue {} while one is on its way", load.queue);
+            self.loaded.push(load.clone());
             self.loads.push_back(load);
         }
     }

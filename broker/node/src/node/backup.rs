@@ -171,6 +171,7 @@ impl Node {
         let has_room: bool = match event {
             UpstreamEvent::Message(PrimaryMessage::Records(records)) => fits(&records.frames, &self.cx),
             UpstreamEvent::Backlog(backlog, _) => fits(&backlog.frames, &self.cx),
+            UpstreamEvent::Message(PrimaryMessage::Base(base)) => return self.intake.admits(base, &self.cx),
             _ => return true,
         };
         if let (Role::Backup(backup, _), true) = (&self.role, !has_room || self.cx.alarms.disk.is_some()) {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use understudy_core::{BacklogChunk, BacklogItem, Core, SnapshotScope, TopologyReader};
+use understudy_core::{BacklogChunk, BacklogItem, Core, RunLimits, SnapshotScope, TopologyReader};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{BasePiece, Frame, Index, PartRef, Position, QueueId};
+use understudy_record::{BacklogCursor, BasePiece, Frame, Index, PartRef, Position, QueueId};
 use understudy_replication::{BacklogQueue, Primary, PrimaryOutput, StreamId, SyncId};
 
 use super::streams::Streams;
@@ -17,8 +17,16 @@ use crate::{BacklogRequest, BacklogSender, ChunkPlans, ChunkToSend};
 
 /// One chunk of a backlog: large enough for the disk and the network, small enough that the core thread selects it in some tens
 /// of microseconds.
-const BACKLOG_CHUNK_BYTES: usize = 512 << 10;
-const BACKLOG_CHUNK_MESSAGES: usize = 512;
+const CHUNK: RunLimits = RunLimits { items: 512, bytes: 512 << 10, copied_bytes: 512 << 10 };
+
+/// The chunks of several queues. Repeated bodies cost checksums, but are neither read nor, as a rule, sent again.
+const RUN: RunLimits = RunLimits { items: 2048, bytes: 1 << 20, copied_bytes: 8 << 20 };
+
+/// A donor sends every copy.
+const PLANNED_RUN: RunLimits = RunLimits { copied_bytes: RUN.bytes, ..RUN };
+
+/// Twice what a backup asks for.
+const MAX_BATCH_QUEUES: usize = 1024;
 
 /// No queue has this ID. A backup uses it to fetch the unclaimed parts.
 const UNCLAIMED: QueueId = QueueId(Index(0));
@@ -139,8 +147,8 @@ impl CatchUps {
         replication: &mut Primary,
         cx: &mut Context,
     ) {
-        match self.next_chunk(request, replication, cx) {
-            Ok(chunk) => cx.io.read_backlog(chunk, reply),
+        match self.next_chunks(&[request], CHUNK, replication, cx) {
+            Ok(mut chunks) => cx.io.read_backlog(chunks.remove(0), reply),
             Err(reason) => _ = reply.send(Err(reason)),
         }
     }
@@ -151,15 +159,11 @@ impl CatchUps {
         replication: &mut Primary,
         cx: &mut Context,
     ) {
-        let selected = self.next_chunks(requests.iter().map(|(request, _)| *request), replication, cx);
-        let mut chunks = Vec::new();
-        for (next, (_, reply)) in selected.into_iter().zip(requests) {
-            match next {
-                Ok(next) => chunks.push((next, reply)),
-                Err(reason) => _ = reply.send(Err(reason)),
-            }
+        let (requests, replies): (Vec<BacklogRequest>, Vec<BacklogSender>) = requests.into_iter().unzip();
+        match self.next_chunks(&requests, RUN, replication, cx) {
+            Ok(chunks) => cx.io.read_backlogs(chunks.into_iter().zip(replies).collect()),
+            Err(reason) => replies.into_iter().for_each(|reply| _ = reply.send(Err(reason.clone()))),
         }
-        cx.io.read_backlogs(chunks);
     }
 
     /// Selects chunks for a backup to read. They can be selected again, so the receiver can still fetch them from here.
@@ -169,67 +173,39 @@ impl CatchUps {
         replication: &mut Primary,
         cx: &mut Context,
     ) -> Result<ChunkPlans, String> {
-        let chunks = self.next_chunks(requests.into_iter(), replication, cx).into_iter().collect::<Result<_, _>>()?;
+        let chunks = self.next_chunks(&requests, PLANNED_RUN, replication, cx)?;
         Ok(ChunkPlans::new(chunks, replication))
     }
 
-    /// Stops once the chunks add up to twice the limits of one chunk. A backup's batches are about half of that.
+    /// One chunk for each of the first requests. A batch belongs to one snapshot.
     fn next_chunks(
         &self,
-        requests: impl Iterator<Item = BacklogRequest>,
+        requests: &[BacklogRequest],
+        limits: RunLimits,
         replication: &mut Primary,
         cx: &mut Context,
-    ) -> Vec<Result<ChunkToSend, String>> {
-        let (mut chunks, mut items, mut bytes) = (Vec::new(), 0, 0);
-        for request in requests.take(2 * BACKLOG_CHUNK_MESSAGES) {
-            if items >= 2 * BACKLOG_CHUNK_MESSAGES || bytes >= 2 * BACKLOG_CHUNK_BYTES {
-                break;
-            }
-            match self.next_chunk(request, replication, cx) {
-                Ok(mut next) => {
-                    if is_broken(Variant::FinishBatchEarly) && next.chunk.done {
-                        next.chunk.items.pop_if(|item| matches!(item, BacklogItem::Message(_)));
-                    }
-                    let weigh = |item: &BacklogItem| match item {
-                        BacklogItem::Part(part) => part.bytes as usize,
-                        BacklogItem::Message(message) => message.bytes as usize,
-                    };
-                    // Skipping an unreplicated message is work too.
-                    items += next.chunk.items.len() + cx.core.omitted_messages(next.queue).min(BACKLOG_CHUNK_MESSAGES);
-                    bytes += next.chunk.items.iter().map(weigh).sum::<usize>();
-                    chunks.push(Ok(next));
-                }
-                Err(reason) => chunks.push(Err(reason)),
-            }
-        }
-        chunks
-    }
-
-    fn next_chunk(
-        &self,
-        request: BacklogRequest,
-        replication: &mut Primary,
-        cx: &mut Context,
-    ) -> Result<ChunkToSend, String> {
-        if request.epoch != replication.epoch() {
-            return Err(format!("epoch {} is over: it is {} now", request.epoch, replication.epoch()));
+    ) -> Result<Vec<ChunkToSend>, String> {
+        let Some(&BacklogRequest { epoch, sync_id, .. }) = requests.first() else { return Ok(Vec::new()) };
+        if epoch != replication.epoch() {
+            return Err(format!("epoch {epoch} is over: it is {} now", replication.epoch()));
         }
         let CatchUp { snapshot_index, unclaimed } =
-            self.active.get(&request.sync_id).ok_or("this catch-up is not known here")?;
-        let chunk = if request.queue == UNCLAIMED {
-            BacklogChunk::of_parts(unclaimed, request.from, BACKLOG_CHUNK_BYTES)
-        } else {
-            let (bytes, messages) = (BACKLOG_CHUNK_BYTES, BACKLOG_CHUNK_MESSAGES);
-            cx.core.backlog_chunk(request.queue, request.from, *snapshot_index, bytes, messages)
+            self.active.get(&sync_id).ok_or("this catch-up is not known here")?;
+        let alike = requests.iter().take(MAX_BATCH_QUEUES).take_while(|it| (it.epoch, it.sync_id) == (epoch, sync_id));
+        let cursors: Vec<(QueueId, BacklogCursor)> = alike.map(|request| (request.queue, request.from)).collect();
+        let mut chunks: Vec<BacklogChunk> = cx.core.backlog_run(&cursors, *snapshot_index, limits);
+        if let Some(at) = cursors.iter().position(|(queue, _)| *queue == UNCLAIMED) {
+            chunks[at] = BacklogChunk::of_parts(unclaimed, cursors[at].1, CHUNK.bytes);
+        }
+        let sync_point = Position { epoch, index: *snapshot_index };
+        let finish = |(&(queue, _), mut chunk): (&(QueueId, BacklogCursor), BacklogChunk)| {
+            if is_broken(Variant::FinishBatchEarly) && chunk.done && requests.len() > 1 {
+                chunk.items.pop_if(|item| matches!(item, BacklogItem::Message(_)));
+            }
+            replication.handle_fetch(cx.now, sync_id, queue, chunk.done);
+            ChunkToSend { queue, sync_point, committed: replication.committed(), as_of: cx.core.last_index(), chunk }
         };
-        replication.handle_fetch(cx.now, request.sync_id, request.queue, chunk.done);
-        Ok(ChunkToSend {
-            queue: request.queue,
-            sync_point: Position { epoch: request.epoch, index: *snapshot_index },
-            committed: replication.committed(),
-            as_of: cx.core.last_index(),
-            chunk,
-        })
+        Ok(cursors.iter().zip(chunks).map(finish).collect())
     }
 }
 

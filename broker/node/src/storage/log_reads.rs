@@ -1,6 +1,7 @@
 //! Blocking reads of the log: records for lagging backups, evicted messages for queues, and backlogs for full resyncs.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,9 @@ const READ_BYTES: usize = 1 << 20;
 /// The pause before retrying a read that failed for lack of a system resource.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// The parts that one request has read.
+type Parts = BTreeMap<Index, Body>;
+
 /// Part of a queue's backlog, to be sent to a backup.
 #[derive(Debug)]
 pub struct ChunkToSend {
@@ -33,8 +37,12 @@ impl ChunkToSend {
     /// Reads and encodes the chunk, and sends the reply. Returns an event for the node if the log is damaged.
     #[must_use]
     pub fn answer(self, reader: &mut LogReader, reply: oneshot::Sender<Result<BacklogReply, String>>) -> Option<Event> {
+        self.answer_with(reader, &mut Parts::new(), reply)
+    }
+
+    fn answer_with(self, reader: &mut LogReader, parts: &mut Parts, reply: BacklogSender) -> Option<Event> {
         let epoch = self.sync_point.epoch;
-        let filled = self.fill(reader);
+        let filled = self.fill(reader, parts);
         let event = match &filled {
             Err(LogReadError::Damaged(reason)) => Some(Event::BacklogDamaged(epoch, reason.clone())),
             _ => None,
@@ -43,23 +51,26 @@ impl ChunkToSend {
         event
     }
 
-    /// The same for several chunks. Their messages are read in one pass over the log, not with one seek per queue.
+    /// The same for several chunks. Their messages are read in one pass over the log, and the frames of one message share its body.
     #[must_use]
     pub fn answer_all(chunks: Vec<(Self, BacklogSender)>, reader: &mut LogReader) -> Option<Event> {
         let mut stored: Vec<Index> = chunks.iter().flat_map(|(chunk, _)| chunk.stored()).collect();
         stored.sort_unstable();
         stored.dedup();
+        if chunks.iter().any(|(it, _)| !it.chunk.done) {
+            reader.prefetch_before(&stored);
+        }
         // After an error each chunk reads for itself, and the one that is affected reports it.
         let read = read_messages(reader, &stored).unwrap_or_default().into_iter();
         let read: BTreeMap<_, _> = read.filter_map(|(index, message)| Some((index, Arc::new(message?)))).collect();
-        let mut event = None;
+        let (mut event, mut parts): (Option<Event>, Parts) = Default::default();
         for (mut chunk, reply) in chunks {
             for item in &mut chunk.chunk.items {
                 if let BacklogItem::Message(BacklogMessage { index, message: message @ None, .. }) = item {
                     *message = read.get(index).cloned();
                 }
             }
-            event = event.or(chunk.answer(reader, reply));
+            event = event.or(chunk.answer_with(reader, &mut parts, reply));
         }
         event
     }
@@ -74,8 +85,11 @@ impl ChunkToSend {
 
     /// # Errors
     /// If a message or part cannot be read from the log.
-    fn fill(mut self, reader: &mut LogReader) -> Result<BacklogReply, LogReadError> {
+    fn fill(mut self, reader: &mut LogReader, parts: &mut Parts) -> Result<BacklogReply, LogReadError> {
         let stored: Vec<Index> = self.stored().collect();
+        if !self.chunk.done {
+            reader.prefetch_before(&stored);
+        }
         // Newest first, as they are used.
         let mut read = read_messages(reader, &stored)?.into_iter().rev();
         let gone = |index| {
@@ -89,7 +103,10 @@ impl ChunkToSend {
             let piece = match item {
                 BacklogItem::Part(PartRef { index, bytes: part_bytes }) => {
                     bytes += u64::from(part_bytes);
-                    let body = read_part(reader, index)?.ok_or_else(|| gone(index))?;
+                    let body: Body = match parts.entry(index) {
+                        Entry::Occupied(known) => known.get().clone(),
+                        Entry::Vacant(new) => new.insert(read_part(reader, index)?.ok_or_else(|| gone(index))?).clone(),
+                    };
                     BasePiece::Part { index, body }
                 }
                 BacklogItem::Message(BacklogMessage { index, delivery_count, expires_ms, message, .. }) => {

@@ -9,6 +9,7 @@ use understudy_core::{
 };
 use understudy_journal::LogReader;
 use understudy_record::stream::{StreamChange, StreamRecord};
+use understudy_record::variant::ExtraVariant;
 use understudy_record::{Index, Message, Record, SessionChange, ShortStr};
 use understudy_replication::LogReadError;
 
@@ -31,6 +32,7 @@ pub struct TransferReader {
     records: VecDeque<TransferRecord>,
     /// Keeps the parts in the log.
     items: Vec<TransferItem>,
+    shares_bodies: bool,
 }
 
 impl TransferReader {
@@ -44,7 +46,15 @@ impl TransferReader {
             step: Some(step),
             records: VecDeque::new(),
             items: Vec::new(),
+            shares_bodies: false,
         }
+    }
+
+    /// If the target [shares bodies](understudy_core::Core::shares_moved_bodies), one record serves all queues in which a message
+    /// has the same deadline and no cached key.
+    #[must_use]
+    pub fn sharing_bodies(self, shares_bodies: bool) -> Self {
+        Self { shares_bodies, ..self }
     }
 
     /// # Errors
@@ -55,7 +65,7 @@ impl TransferReader {
             Some(TransferStep::Finish(counts)) => TransferStep::Finish(counts),
             Some(TransferStep::Activate) => TransferStep::Activate,
             Some(TransferStep::Records(items)) => {
-                (self.records, self.items) = (read_items(&items, reader)?, items);
+                (self.records, self.items) = (read_items(&items, self.shares_bodies, reader)?, items);
                 TransferStep::Records(self.take_records(reader)?)
             }
             None if self.records.is_empty() => return Ok(None),
@@ -90,7 +100,9 @@ impl TransferReader {
 /// The entries of a record's list, and the bytes of what it has besides.
 fn weigh(record: &Record) -> (usize, usize) {
     match record {
-        Record::Publish { message, .. } => (0, message.body.len() + message.properties.len()),
+        Record::Publish { targets, message } => {
+            (SETTLEMENTS_PER_MESSAGE * targets.len().saturating_sub(1), message.body.len() + message.properties.len())
+        }
         Record::Part { body } => (0, body.len()),
         Record::Dequeue { messages, .. } | Record::Requeue { messages, .. } => (messages.len(), 0),
         Record::Retain { messages, .. } => (messages.len(), 0),
@@ -108,7 +120,11 @@ fn weigh(record: &Record) -> (usize, usize) {
     }
 }
 
-fn read_items(items: &[TransferItem], reader: &mut LogReader) -> Result<VecDeque<TransferRecord>, LogReadError> {
+fn read_items(
+    items: &[TransferItem],
+    shares_bodies: bool,
+    reader: &mut LogReader,
+) -> Result<VecDeque<TransferRecord>, LogReadError> {
     let stored = items.iter().filter_map(|item| match item {
         TransferItem::Message { index, message: None, .. } => Some(*index),
         _ => None,
@@ -117,17 +133,29 @@ fn read_items(items: &[TransferItem], reader: &mut LogReader) -> Result<VecDeque
     stored.sort_unstable();
     stored.dedup();
     let read: BTreeMap<Index, Option<Message>> = read_messages(reader, &stored)?.into_iter().collect();
-    let mut records = VecDeque::with_capacity(items.len());
+    let mut records: VecDeque<TransferRecord> = VecDeque::with_capacity(items.len());
+    // The last record is a message that came without the notice of a key.
+    let (mut is_open, mut follows_notice): (bool, bool) = (false, false);
     for item in items {
         let (queue, index, expires_ms, message, parts) = match item {
             TransferItem::Record(record) => {
                 records.push_back(TransferRecord::clone(record));
+                (is_open, follows_notice) = (false, matches!(record.record, Record::Marks { .. }));
                 continue;
             }
             TransferItem::Message { queue, index, expires_ms, message, parts } => {
                 (*queue, *index, *expires_ms, message, parts)
             }
         };
+        let may_share: bool = shares_bodies && !std::mem::take(&mut follows_notice);
+        if let Some(last) = records.back_mut().filter(|last| is_open && last.index == index)
+            && (last.expires_ms == expires_ms || ExtraVariant::ShareAcrossDeadlines.is_enabled())
+            && let Record::Publish { targets, .. } = &mut last.record
+            && targets.len() < TRANSFER_BATCH_MESSAGES
+        {
+            targets.push(queue);
+            continue;
+        }
         // If the queue still has a message that the log lacks, the target's final count differs and the attempt fails.
         let Some(message) = message.as_deref().or_else(|| read.get(&index)?.as_ref()) else { continue };
         for part in parts.iter().flat_map(|parts| parts.iter()) {
@@ -143,6 +171,7 @@ fn read_items(items: &[TransferItem], reader: &mut LogReader) -> Result<VecDeque
             expires_ms,
             record: Record::Publish { targets: vec![queue], message },
         });
+        is_open = may_share;
     }
     Ok(records)
 }

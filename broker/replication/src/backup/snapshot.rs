@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::version::ClusterVersion;
 use understudy_record::{BasePiece, Epoch, Frame, Index};
 
 use super::{Backup, BackupOutput, Building, Connection, FollowError, Session};
@@ -17,9 +16,6 @@ use crate::primary::RESUME_TIMEOUTS;
 /// can take several seconds under a bandwidth limit.
 const STALL_TIMEOUTS: u32 = 5;
 const MIN_STALL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// From this cluster version on, every primary answers a request for several queues.
-const BATCHES_SINCE: ClusterVersion = ClusterVersion(4);
 
 impl Backup {
     /// Handles the heartbeat that the primary sends until the snapshot is ready.
@@ -135,7 +131,7 @@ impl Backup {
     pub(super) fn fetch_next(&mut self, out: &mut Vec<BackupOutput>) {
         let Building::Snapshot(catch_up) = &mut self.building else { return };
         let (epoch, sync_id) = (self.known_epoch, catch_up.id().sync_id);
-        while let Some(request) = catch_up.next_request(self.cluster_version >= BATCHES_SINCE) {
+        while let Some(request) = catch_up.next_request(self.cluster_version) {
             out.push(fetch(epoch, sync_id, request));
         }
         let reached = self.history.last().index >= self.floor; // the log has every record that the chunks reflect

@@ -22,6 +22,9 @@ const CHANNEL: ChannelId = ChannelId(1);
 const WORK: &str = "work";
 /// Its messages expire into [`LATE`], and it caches their deduplication keys.
 pub(super) const TIMED: &str = "timed";
+/// They get copies of some messages of [`WORK`], which share their deadline only with each other.
+pub(super) const COPIES: [&str; 2] = ["copy-1", "copy-2"];
+const FANOUT: &str = "amq.fanout";
 /// Delays messages for [`LATE`].
 const DELAYS: &str = "delays";
 const LATE: &str = "late";
@@ -174,6 +177,7 @@ impl Connection {
         let (exchange, routing_key, headers) = match rng.random_range(0..10) {
             0 => ("", TIMED, Some(FieldTable::new().with("x-deduplication-header", id as i64))),
             1 => (DELAYS, LATE, Some(FieldTable::new().with("x-delay", 150_i32))),
+            2 | 3 => (FANOUT, WORK, None),
             _ => ("", WORK, None),
         };
         let properties = BasicProperties { delivery_mode: Some(2), headers, ..Default::default() }.encode();
@@ -220,6 +224,10 @@ fn set_up(consumes: bool) -> Vec<Method> {
         confirm::Select::default().into(),
         basic::Qos { prefetch_count: 4, ..Default::default() }.into(),
     ];
+    let lasting = FieldTable::new().with("x-message-ttl", 86_400_000_i32).with("x-max-length", 8_i32);
+    methods.extend(COPIES.map(|it| declare(it, lasting.clone())));
+    let bind = |it| Method::from(queue::Bind { queue: name(it), exchange: name(FANOUT), ..Default::default() });
+    methods.extend([WORK].into_iter().chain(COPIES).map(bind));
     let consume = |it| basic::Consume { queue: name(it), consumer_tag: name(it), ..Default::default() }.into();
     methods.extend([WORK, LATE].into_iter().filter(|_| consumes).map(consume));
     methods

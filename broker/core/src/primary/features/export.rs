@@ -1,8 +1,8 @@
 //! Turns one virtual host into batches of records for the target of a move, while the virtual host keeps changing.
 //!
-//! Each batch has the changes to the topology, the changes to messages that were copied earlier, and further messages, oldest
-//! first. After a complete batch the copy equals the virtual host at that moment. Exclusive queues are left out, unless
-//! they move with their session.
+//! Each batch has the changes to the topology, the oldest further messages of all queues, and the changes to messages that were
+//! copied. After a complete batch the copy equals the virtual host at that moment. Exclusive queues are left out, unless they
+//! move with their session.
 //!
 //! A queue's deduplication cache is copied with its messages, in their common order, so the target evicts what the source has
 //! evicted. A key whose message has left travels as a stand-in (`routing::moved_keys`).
@@ -23,6 +23,8 @@ use crate::bounds::{
 use crate::compat::queue_pause::QueuePause;
 use crate::queue::Queue;
 use crate::queue::copied::CopiedChanges;
+use crate::queue::entry::Entry;
+use crate::queue::oldest_first::oldest_first;
 use crate::state::State;
 use crate::state::vhost::Vhost;
 use crate::transfer::{TransferItem, TransferRecord};
@@ -42,11 +44,14 @@ pub(crate) struct Export {
     bytes_copied: u64,
 }
 
+/// A message's index, whether it has a cached key, and its deadline. In this order, copies that can share a record are adjacent.
+type Place = (Index, bool, u64);
+
 /// A batch in the making.
 #[derive(Default)]
 struct Batch {
     items: Vec<TransferItem>,
-    messages: usize,
+    messages: Vec<(Place, TransferItem)>,
     bytes: u64,
 }
 
@@ -71,21 +76,37 @@ impl Export {
             self.add_topology(state, &mut batch.items);
         }
         self.add_pauses(state, &mut batch.items);
-        let mut is_complete = true;
+        let (horizon, is_complete): (Index, bool) = self.horizon(state);
+        let mut later: Vec<TransferItem> = Vec::new();
         for id in self.queues.keys() {
             let Some(mut changes) = state.queue_mut(*id).map(Queue::take_copied_changes) else { continue };
             let Some(queue) = state.queue(*id) else { continue };
             let before = batch.bytes;
-            let (up_to, has_all) = batch.add_messages(queue, state, &mut changes);
+            let up_to: Index = batch.add_messages(queue, horizon, state, &mut changes);
             if let Some(stream) = queue.stream().filter(|_| up_to > queue.copied_up_to()) {
-                batch.items.extend(stream_items(*id, stream.block_changes(queue.copied_up_to().next()..=up_to)));
+                later.extend(stream_items(*id, stream.block_changes(queue.copied_up_to().next()..=up_to)));
             }
-            add_changes(queue, changes, &mut batch.items);
+            add_changes(queue, changes, &mut later);
             state.queue_mut(*id).into_iter().for_each(|queue| queue.note_copied(up_to, batch.bytes - before));
-            is_complete &= has_all;
         }
         self.bytes_copied += batch.bytes;
+        // Stable, so that a key's notice stays before its message.
+        batch.messages.sort_by_key(|(place, _)| *place);
+        batch.items.extend(batch.messages.into_iter().map(|(_, item)| item).chain(later));
         (batch.items, is_complete)
+    }
+
+    /// The newest index of the next batch, and whether nothing lies beyond it.
+    fn horizon(&self, state: &State) -> (Index, bool) {
+        let uncopied = |queue| uncopied(queue).map(|(index, entry, _)| (index, entry.map_or(0, Entry::bytes)));
+        let (mut horizon, mut messages, mut bytes): (Index, usize, u64) = Default::default();
+        for next in oldest_first(self.queues(state).map(uncopied).collect()) {
+            if messages >= TRANSFER_BATCH_MESSAGES || bytes >= TRANSFER_BATCH_BYTES {
+                return (horizon, false);
+            }
+            (horizon, messages, bytes) = (next.index, messages + next.queues, bytes + u64::from(next.bytes));
+        }
+        (horizon, true)
     }
 
     /// The state that only clients change, for the last batch. Messages up to `flag_up_to` count as delivered.
@@ -184,41 +205,46 @@ impl Export {
 }
 
 impl Batch {
-    /// Adds the queue's next messages and cached keys, and their delivery counts to `changes`. Returns the newest that is copied,
-    /// and whether the queue has none beyond it.
-    fn add_messages(&mut self, queue: &Queue, state: &State, changes: &mut CopiedChanges) -> (Index, bool) {
-        let mut up_to = queue.copied_up_to();
-        let (from, cache) = (up_to.next(), queue.key_cache());
-        let mut keys = cache.into_iter().flat_map(|cache| cache.held_from(from.0)).peekable();
-        let mut entries = queue.entries_from(from).peekable();
-        loop {
-            let next = [entries.peek().map(|(index, _)| *index), keys.peek().map(|held| Index(held.place))];
-            let Some(index) = next.into_iter().flatten().min() else { return (up_to, true) };
-            if self.messages >= TRANSFER_BATCH_MESSAGES || self.bytes >= TRANSFER_BATCH_BYTES {
-                return (up_to, false);
-            }
-            let held = keys.next_if(|held| held.place == index.0);
-            if let Some((_, entry)) = entries.next_if(|(next, _)| *next == index) {
-                self.items.extend(held.map(key_notice));
-                self.items.push(TransferItem::Message {
-                    queue: queue.id,
-                    index,
-                    expires_ms: queue.expires(index).map_or(0, |deadline| deadline.get()),
-                    message: entry.message().cloned(),
-                    parts: state.parts().of(index).cloned(),
-                });
+    /// Adds the queue's messages and cached keys up to `horizon`, and their delivery counts to `changes`. Returns the newest that
+    /// is copied.
+    fn add_messages(&mut self, queue: &Queue, horizon: Index, state: &State, changes: &mut CopiedChanges) -> Index {
+        let mut up_to: Index = queue.copied_up_to();
+        for (index, entry, held) in uncopied(queue).take_while(|(index, ..)| *index <= horizon) {
+            let expires_ms: u64 = queue.expires(index).map_or(0, |deadline| deadline.get());
+            let place: Place = (index, held.is_some(), expires_ms);
+            if let Some(entry) = entry {
+                self.messages.extend(held.map(|held| (place, key_notice(held))));
+                let (message, parts) = (entry.message().cloned(), state.parts().of(index).cloned());
+                self.messages
+                    .push((place, TransferItem::Message { queue: queue.id, index, expires_ms, message, parts }));
                 changes.returned.extend((entry.delivery_count > 0).then_some((index, entry.delivery_count)));
                 changes.retained.extend(queue.retained.reason(index).map(|_| index));
                 self.bytes += u64::from(entry.bytes());
-            } else if let Some(message) = cache.zip(held).and_then(|(cache, it)| cache.stand_in(it.key, it.expires_ms))
+            } else if let Some(message) =
+                queue.key_cache().zip(held).and_then(|(cache, it)| cache.stand_in(it.key, it.expires_ms))
             {
                 let record = Record::Publish { targets: vec![queue.id], message };
-                self.items.push(TransferItem::Record(Box::new(TransferRecord { index, expires_ms: 0, record })));
+                self.messages
+                    .push((place, TransferItem::Record(Box::new(TransferRecord { index, expires_ms: 0, record }))));
                 changes.removed.push(index);
             }
-            (self.messages, up_to) = (self.messages + 1, index);
+            up_to = index;
         }
+        up_to
     }
+}
+
+/// The queue's messages and cached keys that are not copied yet, oldest first.
+fn uncopied(queue: &Queue) -> impl Iterator<Item = (Index, Option<&Entry>, Option<HeldKey>)> {
+    let from: Index = queue.copied_up_to().next();
+    let mut keys = queue.key_cache().into_iter().flat_map(move |cache| cache.held_from(from.0)).peekable();
+    let mut entries = queue.entries_from(from).peekable();
+    std::iter::from_fn(move || {
+        let next = [entries.peek().map(|(index, _)| *index), keys.peek().map(|held| Index(held.place))];
+        let index: Index = next.into_iter().flatten().min()?;
+        let entry: Option<&Entry> = entries.next_if(|(next, _)| *next == index).map(|(_, entry)| entry);
+        Some((index, entry, keys.next_if(|held| held.place == index.0)))
+    })
 }
 
 /// Tells the target that the next message has a key in its queue's cache, and when that expires. A target of release 0.1.1

@@ -95,6 +95,15 @@ impl Loads {
         self.unreadable.has_any(id)
     }
 
+    pub(crate) fn is_unreadable(&self, id: QueueId, index: Index) -> bool {
+        self.unreadable.has(id, index)
+    }
+
+    /// Another kind of load has failed to bring this message.
+    pub(crate) fn note_unreadable(&mut self, id: QueueId, index: Index, cx: &Context) {
+        self.unreadable.add(id, index, cx.time.steady);
+    }
+
     #[inline]
     pub(crate) fn pop_retry(&mut self, cx: &Context) -> Option<QueueId> {
         self.unreadable.pop_due(cx.time.steady)

@@ -30,7 +30,10 @@ impl Primary {
     }
 
     pub(crate) fn delivery_bytes(&self) -> u64 {
-        self.shares.delivery_bytes() + self.direct_replies.bytes() + self.loads.cached_bytes()
+        self.shares.delivery_bytes()
+            + self.direct_replies.bytes()
+            + self.loads.cached_bytes()
+            + self.packing.gathered_bytes()
     }
 
     pub(crate) fn mark_forwarder(&mut self, id: ConnectionId) {

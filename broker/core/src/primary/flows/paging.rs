@@ -7,6 +7,7 @@ use crate::primary::Primary;
 use crate::primary::connections::deliveries::Settlement;
 use crate::primary::connections::reply::Answer;
 use crate::primary::features::loads::LoadedGet;
+use crate::primary::features::streams::gathering::GATHERED;
 
 impl Primary {
     pub(crate) fn evict(&mut self, stored: Index, budget: u64) -> bool {
@@ -14,6 +15,9 @@ impl Primary {
     }
 
     pub(crate) fn handle_loaded(&mut self, id: QueueId, messages: Vec<(Index, Message)>, out: &mut Outputs) {
+        if id == GATHERED {
+            return self.receive_gathered(messages, out);
+        }
         self.moves.note_loaded(id, &messages);
         let Some(gets) = self.loads.receive(id, messages, &mut self.state, &mut self.dead_letters, &self.cx) else {
             return;

@@ -34,10 +34,15 @@ impl Primary {
             && let Some(id) = self.packing.pop_due(&self.cx)
         {
             work += 1;
-            let missing = self.packing.pack(id, &mut self.state, self.loads.blocks(), &mut work, &self.cx, out);
-            if !missing.is_empty() {
-                self.loads.add_search(id, missing.into_iter());
-                self.load(id, out);
+            self.packing.pack(id, &mut self.state, &self.loads, &mut work, &self.cx, out);
+        }
+        self.packing.gather(self.may_pack(), out);
+    }
+
+    pub(super) fn receive_gathered(&mut self, messages: Vec<(Index, Message)>, out: &mut Outputs) {
+        for (index, id) in self.packing.receive(messages, out) {
+            if self.state.queue(id).is_some_and(|queue| queue.contains(index)) {
+                self.loads.note_unreadable(id, index, &self.cx);
             }
         }
     }

@@ -14,31 +14,36 @@ use crate::state::incoming::{Deadlines, Placement, release_time};
 const LONG_AGO_MS: u64 = 1;
 
 impl Primary {
+    /// Whether one record of a move may name several queues.
+    pub(crate) fn shares_moved_bodies(&self) -> bool {
+        self.cx.cluster_version >= EXTENDED_RECORDS_SINCE
+    }
+
     /// `key_ms` is `None` if the source has announced no cached key for the message.
     pub(super) fn write_with_deadlines(
         &mut self,
-        id: QueueId,
+        ids: &[QueueId],
         message: Message,
         message_ms: u64,
         key_ms: Option<u64>,
         announces_keys: bool,
         out: &mut Outputs,
     ) -> Index {
-        if self.cx.cluster_version < EXTENDED_RECORDS_SINCE {
+        if let (&[id], ..EXTENDED_RECORDS_SINCE) = (ids, self.cx.cluster_version) {
             return self.write_at_derived_time(id, message, Deadlines { message_ms, key_ms: key_ms.unwrap_or(0) }, out);
         }
-        let queue: Option<&Queue> = self.state.queue(id);
+        let queues = || ids.iter().filter_map(|id| self.state.queue(*id));
         let unannounced = |cache: &Keys| match announces_keys {
             true => LONG_AGO_MS,
             // A source of 0.1.1 may still have the key. Counting from the time 0 keeps it only if it has no TTL.
             false => cache.expiry(&headers_of(&message.properties), 0),
         };
-        let key_ms: Option<u64> = key_ms.or_else(|| queue?.key_cache().map(unannounced));
-        let has_ttl: bool = queue.is_some_and(|queue| lifetime_ms(queue, &message).is_some());
+        let key_ms: Option<u64> = key_ms.or_else(|| queues().find_map(Queue::key_cache).map(unannounced));
+        let has_ttl: bool = queues().any(|queue| lifetime_ms(queue, &message).is_some());
         if (message_ms > 0 || has_ttl || key_ms.is_some()) && !ExtraVariant::MoveWithoutDeadlines.is_enabled() {
             self.state.write(ExtendedRecord::Deadlines { message_ms, key_ms: key_ms.unwrap_or(0) }.into(), out);
         }
-        self.state.write_message(vec![id], message, false, out)
+        self.state.write_message(ids.to_vec(), message, false, out)
     }
 
     /// Logs the key that `message` carries, if it is a [stand-in](crate::routing::moved_keys). Returns whether it did.

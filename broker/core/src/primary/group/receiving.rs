@@ -153,9 +153,17 @@ impl Primary {
         match record {
             Record::Marks { marks } if marks.is_empty() => import.next_key = Some((source, expires_ms)),
             Record::Publish { targets, message } => {
-                let [queue] = targets[..] else { return Err(unexpected("a message for several queues")) };
-                if key.is_some() || !self.write_carried_key(queue_of(import, queue)?.id, &message, out) {
-                    let index = self.import_message(import, queue, message, expires_ms, key.map(|(_, ms)| ms), out)?;
+                let ids = targets.iter().map(|queue| Ok(queue_of(import, *queue)?.id));
+                let mut ids: Vec<QueueId> = ids.collect::<Result<_, String>>()?;
+                ids.sort_unstable();
+                match ids[..] {
+                    [id] if key.is_none() && self.write_carried_key(id, &message, out) => return Ok(()),
+                    [_] => {}
+                    [_, ..] if key.is_none() && self.shares_moved_bodies() => {}
+                    _ => return Err(unexpected("a message for several queues, or for none")),
+                }
+                let index = self.import_message(import, ids, message, expires_ms, key.map(|(_, ms)| ms), out)?;
+                for queue in targets {
                     queue_of(import, queue)?.messages.insert(source, index);
                 }
             }
@@ -257,24 +265,23 @@ impl Primary {
     fn import_message(
         &mut self,
         import: &mut Import,
-        source: QueueId,
+        ids: Vec<QueueId>,
         mut message: Message,
         message_ms: u64,
         key_ms: Option<u64>,
         out: &mut Outputs,
     ) -> Result<Index, String> {
-        let id = queue_of(import, source)?.id;
         let claimed = message.parts.take();
         if let Some(parts) = &claimed {
             let parts = parts.iter().map(|part| import.parts.get(&part.index).copied()).collect::<Option<_>>();
             message.parts = Some(parts.ok_or_else(|| unexpected("a message without its parts"))?);
         }
         self.state
-            .check_publish(self.state.last_index().next(), &[id], &[], &message)
+            .check_publish(self.state.last_index().next(), &ids, &[], &message)
             .map_err(|error| unexpected(&error.to_string()))?;
         claimed.iter().flat_map(|parts| parts.iter()).for_each(|part| _ = import.parts.remove(&part.index));
-        let index = self.write_with_deadlines(id, message, message_ms, key_ms, import.announces_keys, out);
-        self.note_published(id, index);
+        let index = self.write_with_deadlines(&ids, message, message_ms, key_ms, import.announces_keys, out);
+        ids.into_iter().for_each(|id| self.note_published(id, index));
         Ok(index)
     }
 

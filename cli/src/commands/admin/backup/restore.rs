@@ -53,6 +53,7 @@ pub(super) async fn restore(
         "{shown} is not empty, and a restore never overwrites data; use an empty directory"
     );
     let source = Source::find(file, Purpose::Restore).await?;
+    source.ensure_fits(dir, set)?;
     // The mark is a hidden file, so it may be left from the store that this one replaces.
     Mark::Seal.set(dir, false).with_context(cannot_write)?;
     record_source(dir, file).with_context(cannot_write)?;

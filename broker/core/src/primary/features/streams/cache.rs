@@ -15,7 +15,7 @@ use crate::queue::Queue;
 const MAX_BYTES: u64 = 2 * MAX_LOADING_BYTES;
 
 /// The memory of a message besides its content.
-const OVERHEAD_BYTES: usize = 256;
+pub(super) const OVERHEAD_BYTES: usize = 256;
 
 /// A cached large message keeps its parts in the log.
 const LIFETIME: Duration = Duration::from_secs(5);

@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod cache;
+pub(crate) mod gathering;
 pub(crate) mod offsets;
 pub(crate) mod packing;
 pub(crate) mod retention;

@@ -10,10 +10,11 @@ use understudy_record::stream::{StreamBlock, StreamChange, StreamRecord, pack_ch
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{Index, Message, QueueId, Record, SessionChange, Settled, Stamp};
 
-use super::cache::BlockCache;
+use super::gathering::{Gathering, RunBlock};
 use crate::collections::timers::Timers;
 use crate::context::Context;
 use crate::effect::Outputs;
+use crate::primary::features::loads::Loads;
 use crate::queue::Queue;
 use crate::state::State;
 
@@ -35,6 +36,7 @@ pub(crate) struct Packing {
     runs: HashMap<QueueId, Run>,
     /// Blocks that are in their final form, and still in memory.
     finished: BTreeSet<(Index, QueueId)>,
+    gathering: Gathering,
 }
 
 /// The offsets `from..to`, which will be the next chunk.
@@ -78,36 +80,61 @@ impl Packing {
         self.is_due(cx).then(|| self.gates.pop_due(cx.committed))?
     }
 
-    /// Writes the stream's next chunk if it is complete, and adds to `work`. Returns the messages that must be read first.
+    /// Writes the stream's next chunk if it is complete and in memory, or has its blocks read. Adds to `work`.
     pub(crate) fn pack(
         &mut self,
         id: QueueId,
         state: &mut State,
-        cache: &BlockCache,
+        loads: &Loads,
         work: &mut usize,
         cx: &Context,
         out: &mut Outputs,
-    ) -> Vec<Index> {
-        let queue = state.queue(id).filter(|queue| !queue.is_held());
-        let Some((queue, blocks)) = queue.and_then(|it| Some((it, self.complete_run(it, work, cx)?))) else {
-            return Vec::new();
-        };
-        let (mut messages, mut missing) = (Vec::with_capacity(blocks.len()), Vec::new());
-        for block in &blocks {
-            match cache.get(queue, block.index) {
-                Some(message) => messages.push((*block, &**message)),
-                None => missing.push(block.index),
+    ) {
+        let queue = state.queue(id).filter(|queue| !queue.is_held() && !self.gathering.delays(id));
+        let Some((queue, blocks)) = queue.and_then(|it| Some((it, self.complete_run(it, work, cx)?))) else { return };
+        *work += blocks.len();
+        let content = |index: Index| loads.blocks().get(queue, index).or_else(|| self.gathering.get(index));
+        let messages: Option<Vec<(StreamBlock, &Message)>> =
+            blocks.iter().map(|block| Some((*block, &**content(block.index)?))).collect();
+        match (messages, blocks.last()) {
+            (Some(messages), Some(last)) => {
+                let chunk = pack_chunk(&messages);
+                *work += chunk.body.len() / BYTES_PER_UNIT;
+                self.note_finished(id, write_chunk(id, &blocks, chunk, state, out));
+                self.runs.insert(id, Run::at(last.end()));
+                self.watch(id, last.index);
+            }
+            // The retry of an unreadable block wakes its stream.
+            _ if blocks.iter().any(|block| loads.is_unreadable(id, block.index)) => {}
+            _ => {
+                let describe =
+                    |it: &StreamBlock| Some((it.index, queue.entry(it.index)?.bytes(), content(it.index).cloned()));
+                let run: Vec<RunBlock> = blocks.iter().filter_map(describe).collect();
+                self.gathering.join(id, run);
             }
         }
-        *work += blocks.len();
-        if let Some(last) = blocks.last().filter(|_| missing.is_empty()) {
-            let chunk = pack_chunk(&messages);
-            *work += chunk.body.len() / BYTES_PER_UNIT;
-            self.note_finished(id, write_chunk(id, &blocks, chunk, state, out));
-            self.runs.insert(id, Run::at(last.end()));
-            self.watch(id, last.index);
+    }
+
+    /// Continues the reading of blocks. `is_busy`: more streams are about to be packed.
+    pub(crate) fn gather(&mut self, is_busy: bool, out: &mut Outputs) {
+        if !self.gates.is_due(Index(0)) {
+            self.gathering.advance().into_iter().for_each(|id| self.gates.set(id, Some(Index(0))));
         }
-        missing
+        out.loads.extend(self.gathering.next_load(is_busy));
+    }
+
+    /// Takes the answer to a load for [`GATHERED`](super::gathering::GATHERED). Returns the blocks that it lacks, each with its
+    /// stream.
+    pub(crate) fn receive(&mut self, messages: Vec<(Index, Message)>, out: &mut Outputs) -> Vec<(Index, QueueId)> {
+        let lacking: Vec<(Index, QueueId)> = self.gathering.receive(messages);
+        self.gathering.take_members().into_iter().for_each(|id| self.gates.set(id, Some(Index(0))));
+        out.loads.extend(self.gathering.next_load(true));
+        lacking
+    }
+
+    /// The estimated memory of the blocks that are read for packing.
+    pub(crate) fn gathered_bytes(&self) -> u64 {
+        self.gathering.bytes()
     }
 
     pub(crate) fn note_finished(&mut self, id: QueueId, index: Index) {

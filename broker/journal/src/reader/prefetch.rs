@@ -1,0 +1,65 @@
+//! Tells the disk what readers will need, where the kernel's own read-ahead would not find out.
+
+use std::ops::Range;
+
+use understudy_record::Index;
+
+use super::{LogReader, ReadError, lock};
+use crate::segment::{Cursor, SegmentId};
+
+/// A reader that moves backwards has the block before its current one requested.
+const BACKWARD_BLOCK_BYTES: u64 = 4 << 20;
+
+/// Linux ignores what one request asks for beyond the device's read-ahead size, which is at least this by default.
+const REQUEST_BYTES: u64 = 128 << 10;
+
+impl LogReader {
+    /// For a reader that is about to read `indexes`, which ascend, and then the messages before them. Does nothing if those
+    /// lie too far apart for large reads to pay.
+    pub fn prefetch_before(&self, indexes: &[Index]) {
+        let (Some(&oldest), Some(&newest)) = (indexes.first(), indexes.last()) else { return };
+        // A snapshot's messages are stored newest first.
+        if lock(&self.shared).older.table.as_ref().is_some_and(|table| oldest <= table.last()) {
+            return;
+        }
+        let (Ok(Some(oldest)), Ok(Some(newest))) = (self.locate(oldest), self.locate(newest)) else { return };
+        let span: u64 = if newest.id == oldest.id { newest.offset } else { oldest.end }.saturating_sub(oldest.offset);
+        if oldest.exact || span > BACKWARD_BLOCK_BYTES {
+            return;
+        }
+        let block: u64 = oldest.offset / BACKWARD_BLOCK_BYTES;
+        for block in (block.saturating_sub(1)..=block).rev() {
+            let range: Range<u64> = block * BACKWARD_BLOCK_BYTES..oldest.end.min((block + 1) * BACKWARD_BLOCK_BYTES);
+            let starts = range.clone().step_by(REQUEST_BYTES as usize);
+            let mut requests: Vec<Range<u64>> = starts.map(|at| at..range.end.min(at + REQUEST_BYTES)).collect();
+            // The storage tests the last range to see whether the block is cached, and its start is read last.
+            requests.rotate_left(usize::from(!range.is_empty()));
+            self.storage.prefetch(&oldest.id.name(), &requests);
+        }
+    }
+
+    /// Lets the disk read scattered messages in parallel. One queue's messages lie between those of other queues, and
+    /// reading them in turn would wait for the disk once per message.
+    pub(super) fn prefetch(&self, indexes: &[Index]) -> Result<(), ReadError> {
+        let mut segments: Vec<(SegmentId, Vec<Range<u64>>)> = Vec::new();
+        for &index in indexes {
+            let Some(located) = self.locate(index)? else { continue };
+            let length = Cursor::first_read_bytes(located.reach()) as u64;
+            let range = located.offset..located.end.min(located.offset.saturating_add(length));
+            match segments.last_mut().filter(|(id, _)| *id == located.id) {
+                None => segments.push((located.id, vec![range])),
+                Some((_, ranges)) => {
+                    match ranges.last_mut().filter(|last| (last.start..=last.end).contains(&range.start)) {
+                        Some(last) => last.end = last.end.max(range.end),
+                        None => ranges.push(range),
+                    }
+                }
+            }
+        }
+        // The kernel's read-ahead covers a single run.
+        if segments.iter().map(|(_, ranges)| ranges.len()).sum::<usize>() > 1 {
+            segments.iter().for_each(|(id, ranges)| self.storage.prefetch(&id.name(), ranges));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,224 @@
+//! Fetches the backlogs of a snapshot, on a connection of their own, and passes their chunks to the core thread.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::Streaming;
+use understudy_node::UpstreamEvent;
+use understudy_proto as wire;
+use understudy_proto::backlog_runs_client::BacklogRunsClient;
+use understudy_proto::backlogs_client::BacklogsClient;
+use understudy_proto::replica_client::ReplicaClient;
+use understudy_record::{BacklogCursor, Index, QueueId};
+use understudy_replication::Backlog;
+
+use super::{BacklogSources, DIAL_TIMEOUT, Fetch, UpstreamShared, no_answer};
+use crate::peers::{MAX_MESSAGE_BYTES, backlog_runs, convert};
+
+/// Backlog fetches pause while this many bytes wait for the disk, so that a catch-up does not fill memory. The limit is
+/// low to keep each sync short, for the sake of live records and other users of the disk.
+const QUEUED_BYTES: usize = 2 << 20;
+
+/// The timeout of one request for several queues. The primary may delay its answer by some seconds to stay within its
+/// catch-up bandwidth.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A signal that the core thread has handled a chunk, and the next cursor if there is more.
+type Passed = (oneshot::Receiver<()>, Option<BacklogCursor>);
+
+impl UpstreamShared {
+    /// Fetches one queue's backlog. An error closes the connection, and the catch-up resumes on the next one.
+    pub(super) async fn fetch(
+        self: Arc<Self>,
+        fetch: Fetch,
+        sources: Arc<BacklogSources>,
+        queue: QueueId,
+        from: BacklogCursor,
+    ) {
+        if let Err(reason) = self.fetch_all(fetch, &sources, queue, from).await {
+            let reason = format!("queue {queue} cannot be fetched: {reason}");
+            self.send_event(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
+        }
+    }
+
+    /// Like [`Self::fetch`], for several queues.
+    pub(super) async fn fetch_batch(
+        self: Arc<Self>,
+        fetch: Fetch,
+        sources: Arc<BacklogSources>,
+        queues: Vec<(QueueId, BacklogCursor)>,
+    ) {
+        let count = queues.len();
+        if let Err(reason) = self.fetch_whole_batch(fetch, &sources, queues).await {
+            let reason = format!("{count} queues cannot be fetched: {reason}");
+            self.send_event(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
+        }
+    }
+
+    async fn fetch_all(
+        &self,
+        fetch: Fetch,
+        sources: &BacklogSources,
+        queue: QueueId,
+        mut from: BacklogCursor,
+    ) -> Result<(), String> {
+        while sources.donors.is_some() {
+            let chunk = match self.request_chunks(fetch, sources, &[(queue, from)]).await {
+                Ok(chunks) => chunks.into_iter().next().ok_or("the response contains no queue")?,
+                Err(status) if status.code() == tonic::Code::Unimplemented => break,
+                Err(status) => return Err(status.message().to_owned()),
+            };
+            let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
+            let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
+            from = next;
+            self.queued.below(QUEUED_BYTES).await;
+        }
+        let Fetch { epoch, sync_id, .. } = fetch;
+        let mut client = ReplicaClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let request = wire::FetchQueueRequest {
+            epoch: epoch.0,
+            sync_id: sync_id.0,
+            queue: queue.0.0,
+            follower: Some(wire::wire_identity(&self.me)),
+            from: Some(convert::cursor_to_wire(from)),
+        };
+        // The first call opens the connection. The primary responds before it reads any chunk, so this is quick.
+        let opened = timeout(DIAL_TIMEOUT, client.fetch_queue(request)).await;
+        let opened = opened.map_err(|_| no_answer(DIAL_TIMEOUT))?;
+        let mut chunks = opened.map_err(|status| status.message().to_owned())?.into_inner();
+        loop {
+            let chunk = chunks.message().await.map_err(|status| status.message().to_owned())?;
+            let chunk = chunk.ok_or("the primary closed the stream before the last chunk")?;
+            let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
+            // Stop if the queue is done, or if the receiver has abandoned this connection.
+            let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
+            from = next;
+            self.queued.below(QUEUED_BYTES).await;
+        }
+    }
+
+    async fn fetch_whole_batch(
+        &self,
+        fetch: Fetch,
+        sources: &BacklogSources,
+        mut queues: Vec<(QueueId, BacklogCursor)>,
+    ) -> Result<(), String> {
+        if sources.donors.is_none() {
+            let mut client =
+                BacklogRunsClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            let opened = timeout(DIAL_TIMEOUT, client.fetch(self.batch_request(fetch, &queues))).await;
+            match opened.map_err(|_| no_answer(DIAL_TIMEOUT))? {
+                Ok(runs) => return self.pass_runs(fetch, runs.into_inner(), queues.into_iter().collect()).await,
+                Err(status) if status.code() == tonic::Code::Unimplemented => {}
+                Err(status) => return Err(status.message().to_owned()),
+            }
+        }
+        while !queues.is_empty() {
+            self.queued.below(QUEUED_BYTES).await;
+            let chunks = self.request_chunks(fetch, sources, &queues).await;
+            let chunks = chunks.map_err(|status| status.message().to_owned())?;
+            let unanswered = queues.split_off(chunks.len().min(queues.len()));
+            let mut last = None;
+            for ((queue, from), chunk) in std::mem::replace(&mut queues, unanswered).into_iter().zip(chunks) {
+                let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
+                queues.extend(next.map(|next| (queue, next)));
+                last = Some(is_taken);
+            }
+            if last.ok_or("the primary's response contains no queue")?.await.is_err() {
+                break; // the connection was abandoned
+            }
+        }
+        Ok(())
+    }
+
+    async fn pass_runs(
+        &self,
+        fetch: Fetch,
+        mut runs: Streaming<wire::BacklogRun>,
+        mut cursors: BTreeMap<QueueId, BacklogCursor>,
+    ) -> Result<(), String> {
+        while !cursors.is_empty() {
+            self.queued.below(QUEUED_BYTES).await;
+            let run = runs.message().await.map_err(|status| status.message().to_owned())?;
+            let run: wire::BacklogRun = run.ok_or("the primary closed the stream before the last chunk")?;
+            self.received.backlog.inc_by(run.pieces.iter().map(Bytes::len).sum::<usize>() as u64);
+            let mut last: Option<oneshot::Receiver<()>> = None;
+            for (queue, chunk) in backlog_runs::decode(run)? {
+                let from: BacklogCursor =
+                    cursors.remove(&queue).ok_or("the primary sent a queue that was not requested")?;
+                let (is_taken, next) = self.pass_on(fetch, queue, from, chunk).await?;
+                cursors.extend(next.map(|next| (queue, next)));
+                last = Some(is_taken);
+            }
+            if last.ok_or("the primary's response contains no queue")?.await.is_err() {
+                break; // the connection was abandoned
+            }
+        }
+        Ok(())
+    }
+
+    fn batch_request(&self, fetch: Fetch, queues: &[(QueueId, BacklogCursor)]) -> wire::FetchQueuesRequest {
+        let cursor = |(queue, from): &(QueueId, BacklogCursor)| wire::QueueCursor {
+            queue: queue.0.0,
+            from: Some(convert::cursor_to_wire(*from)),
+        };
+        wire::FetchQueuesRequest {
+            epoch: fetch.epoch.0,
+            sync_id: fetch.sync_id.0,
+            follower: Some(wire::wire_identity(&self.me)),
+            queues: queues.iter().map(cursor).collect(),
+        }
+    }
+
+    /// Requests one chunk of each queue. The response may cover only the first few queues.
+    async fn request_chunks(
+        &self,
+        fetch: Fetch,
+        sources: &BacklogSources,
+        queues: &[(QueueId, BacklogCursor)],
+    ) -> Result<Vec<wire::BacklogChunk>, tonic::Status> {
+        let request: wire::FetchQueuesRequest = self.batch_request(fetch, queues);
+        let chunks = async {
+            if let Some(donors) = &sources.donors {
+                return donors.fetch(&self.route, sources.primary.clone(), request).await;
+            }
+            let mut client = BacklogsClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            Ok(client.fetch_queues(request).await?.into_inner().chunks)
+        };
+        let chunks = timeout(BATCH_TIMEOUT, chunks).await;
+        chunks.map_err(|_| tonic::Status::deadline_exceeded(no_answer(BATCH_TIMEOUT)))?
+    }
+
+    /// Counts the chunk's bytes, and [passes it on](Self::pass_on).
+    async fn pass_chunk(
+        &self,
+        fetch: Fetch,
+        queue: QueueId,
+        from: BacklogCursor,
+        chunk: wire::BacklogChunk,
+    ) -> Result<Passed, String> {
+        self.received.backlog.inc_by(chunk.pieces.iter().map(Bytes::len).sum::<usize>() as u64);
+        self.pass_on(fetch, queue, from, chunk).await
+    }
+
+    /// Passes a chunk to the core thread.
+    async fn pass_on(
+        &self,
+        fetch: Fetch,
+        queue: QueueId,
+        from: BacklogCursor,
+        chunk: wire::BacklogChunk,
+    ) -> Result<Passed, String> {
+        let frames = convert::frames(chunk.pieces).map_err(|error| error.to_string())?;
+        let (as_of, done, next) = (Index(chunk.as_of), chunk.done, convert::cursor(chunk.next));
+        let (sync_id, messages, bytes) = (fetch.sync_id, chunk.messages, chunk.bytes);
+        let backlog = Backlog { sync_id, queue, from, next, as_of, frames, messages, bytes, done };
+        let (taken, is_taken) = oneshot::channel();
+        self.send_event(fetch.link, UpstreamEvent::Backlog(backlog, taken)).await;
+        Ok((is_taken, (!done).then_some(next)))
+    }
+}
