@@ -552,7 +552,8 @@ spec:
                     type: integer
                   scrubInterval:
                     description: |-
-                      Duration of one scrub pass, in which each backup compares its whole state with the primary's. At most `1440m`;
+                      Duration of one scrub pass, in which each backup compares its whole state with the primary's and each replica
+                      verifies its disk. A large store takes longer, up to a day. At most `1440m`;
                       `0s` disables scrubbing. Default: `10m`.
                     maxLength: 10
                     nullable: true
