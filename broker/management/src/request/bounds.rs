@@ -8,3 +8,6 @@ pub(crate) const MAX_OBJECT_BYTES: usize = 256 << 10;
 
 /// Payload bytes in one response. A list of messages ends early once it has this much.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 16 << 20;
+
+/// A page of damaged records ends early once it has this many entries, because a message can be in many queues.
+pub(crate) const MAX_DAMAGE_ENTRIES: usize = 10_000;

@@ -1,9 +1,9 @@
 //! Estimates the memory that a request needs, from its route, its body and the number of objects that it may read.
 
 use http::Method;
-use understudy_core::{BranchFigures, Core, ObjectCounts};
+use understudy_core::{BranchFigures, Core, ObjectCounts, RECORDS_PER_LOOKUP};
 
-use crate::request::bounds::{MAX_OBJECT_BYTES, MAX_PAYLOAD_BYTES};
+use crate::request::bounds::{MAX_DAMAGE_ENTRIES, MAX_OBJECT_BYTES, MAX_PAYLOAD_BYTES};
 
 /// For each object: its row, its sort key and their copies. Settings and the details of consumers are kept as JSON trees.
 const ROW_BYTES: usize = 768;
@@ -82,6 +82,8 @@ impl Growth {
             (_, ["understudy", "problems" | "failovers" | "standbys"]) => {
                 return Self::Known(Load { bytes: REPORT_BYTES, waits_for_commit: false });
             }
+            // A page ends with the lookup that reaches its limit, and one record can be in every queue.
+            (_, ["understudy", "damage"]) => |it| (MAX_DAMAGE_ENTRIES + it.queues * RECORDS_PER_LOOKUP) * ROW_BYTES,
             (_, ["understudy", "transactions", ..]) => return Self::WithBranches,
             (_, ["exchanges"] | ["exchanges", _]) => |it| it.exchanges * ROW_BYTES,
             (_, ["bindings", ..] | [_, _, _, "bindings", ..]) => |it| (it.queues + it.bindings) * ROW_BYTES,

@@ -6,15 +6,13 @@ use understudy_core::{AdminRequest, RECORDS_PER_LOOKUP, RecordUse};
 use understudy_record::Index;
 
 use crate::error::{ApiError, Result};
+use crate::request::bounds::MAX_DAMAGE_ENTRIES;
 use crate::request::call::Call;
 use crate::response::{self, Response};
 use crate::state::problems::{Problem, Reason};
 
 /// The most records that one request examines or gives up.
 const MAX_RECORDS: usize = 1024;
-
-/// A page ends early once it has this many entries, because a message can be in many queues.
-const PAGE_ENTRIES: usize = 10_000;
 
 const NAMED_IN_PROBLEM: usize = 5;
 
@@ -49,7 +47,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     let mut after: Option<u64> = Some(call.number("after")?.unwrap_or(0));
     let mut items: Vec<Damaged> = Vec::new();
     for _ in 0..MAX_RECORDS / RECORDS_PER_LOOKUP {
-        let Some(from) = after.filter(|_| items.len() < PAGE_ENTRIES) else { break };
+        let Some(from) = after.filter(|_| items.len() < MAX_DAMAGE_ENTRIES) else { break };
         let records: Vec<Index> = call.primary().reader().unreadable(Index(from), RECORDS_PER_LOOKUP);
         after = records.get(RECORDS_PER_LOOKUP - 1).map(|last| last.0);
         items.extend(describe(&call, records).await?);
