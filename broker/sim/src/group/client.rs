@@ -224,8 +224,8 @@ fn set_up(consumes: bool) -> Vec<Method> {
         confirm::Select::default().into(),
         basic::Qos { prefetch_count: 4, ..Default::default() }.into(),
     ];
-    let lasting = FieldTable::new().with("x-message-ttl", 86_400_000_i32).with("x-max-length", 8_i32);
-    methods.extend(COPIES.map(|it| declare(it, lasting.clone())));
+    let brief = FieldTable::new().with("x-message-ttl", 400_i32);
+    methods.extend(COPIES.map(|it| declare(it, brief.clone())));
     let bind = |it| Method::from(queue::Bind { queue: name(it), exchange: name(FANOUT), ..Default::default() });
     methods.extend([WORK].into_iter().chain(COPIES).map(bind));
     let consume = |it| basic::Consume { queue: name(it), consumer_tag: name(it), ..Default::default() }.into();
