@@ -4,8 +4,8 @@ A round has one fault. Then its clients leave, all replicas must be in sync with
 deletes the virtual hosts, which must clear every alarm. The test fails on an OOM kill, an exit or failover that it did
 not cause, an error in a log, or if the quiet tenant is blocked, is refused or loses a confirmed message.
 
-With small volumes, a further tenant fills them before each fault. A disk alarm blocks every tenant, so the quiet one may
-then wait until the virtual hosts are deleted.
+With small volumes, a further tenant fills them before each fault. A disk alarm blocks every tenant, so the quiet one
+may then wait until the virtual hosts are deleted.
 """
 
 import argparse

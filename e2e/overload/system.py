@@ -180,7 +180,9 @@ class System(Group):
         with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
             connection.request("GET", "/metrics")
             text = connection.getresponse().read().decode()
-            for metric, labels, value in re.findall(r"^(understudy_(?:memory|disk)_\w+)(.*) (\S+)$", text, re.MULTILINE):
+            for metric, labels, value in re.findall(
+                r"^(understudy_(?:memory|disk)_\w+)(.*) (\S+)$", text, re.MULTILINE
+            ):
                 # Socket buffers are not resident memory.
                 sums[metric] += 0 if "sockets" in labels else float(value)
         return sums
