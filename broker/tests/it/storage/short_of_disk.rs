@@ -163,7 +163,8 @@ fn an_alarm_compacts_segments_that_are_mostly_live_and_the_last_one_too() {
             client.publish_confirmed(if number % 5 < 2 { "work" } else { "kept" }, vec![7; BODY_BYTES]).unwrap();
         }
         client.purge("work").unwrap();
-        disk.put_file(&broker.settings.data.join("other"), 8);
+        // With the reserve of 4 MiB, 31 MiB are free now and 41 MiB after compaction. The alarm clears at 38.4 MiB.
+        disk.put_file(&broker.settings.data.join("other"), 4);
         broker.await_log("the disk alarm has cleared");
         assert_eq!(std::iter::from_fn(|| client.get("kept", true)).count(), 60);
     });
@@ -213,8 +214,8 @@ fn a_backup_rejoins_on_a_volume_that_is_four_fifths_full_and_waits_on_one_that_i
     cluster.await_set(&[primary]);
     cluster.brokers[other].restart_empty();
     cluster.await_set(&[primary, other]);
+    assert_eq!(cluster.fail_over(), (primary, other));
     cluster.brokers[primary].restart();
-    assert_eq!(cluster.await_other_primary(primary), other);
     cluster.brokers[primary].await_ready();
     cluster.brokers[small].restart();
     cluster.brokers[small].await_log("deleting the old log to make room");
