@@ -36,6 +36,8 @@ class Cause(Enum):
     INTERRUPTION = auto()
     # A broker failure, if a connection had ended before it.
     FAILURE_AFTER_CLOSE = auto()
+    # A broker failure, if a priority queue with a limit had held messages before its first consumer.
+    FAILURE_AFTER_DROP = auto()
 
 
 Incident = tuple[Cause, Period]
@@ -105,6 +107,13 @@ ALLOWANCES = (
         "in a priority queue, a failover may flag messages that are older than one that an ended session has taken "
         "(docs/sessions.md)",
         Cause.FAILURE_AFTER_CLOSE,
+        "",
+        as_redelivered_by_priority_queues,
+    ),
+    Allowance(
+        "in a priority queue, a failover may flag messages that are older than one that was dropped before any session "
+        "used the queue (docs/sessions.md)",
+        Cause.FAILURE_AFTER_DROP,
         "",
         as_redelivered_by_priority_queues,
     ),

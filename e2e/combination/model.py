@@ -31,6 +31,8 @@ class Queue:
     owner: str | None = None
     auto_delete: bool = False
     had_consumer: bool = False
+    # It had a limit and held messages before its first consumer.
+    may_have_dropped_unused: bool = False
 
     def has(self, argument: str) -> bool:
         return argument in self.arguments

@@ -127,6 +127,8 @@ class Run:
         causes = [*causes_of(name), *more_causes]
         if Cause.BROKER_FAILURE in causes and self._workload.has_lost_a_client():
             causes.append(Cause.FAILURE_AFTER_CLOSE)
+        if Cause.BROKER_FAILURE in causes and self._workload.has_early_priority_drops():
+            causes.append(Cause.FAILURE_AFTER_DROP)
         self._incidents += [(cause, Period(time.monotonic(), math.inf)) for cause in causes]
         self.events[name] += 1
 

@@ -87,10 +87,12 @@ class ComparisonTest(unittest.TestCase):
             with self.subTest(actual):
                 self.assertEqual(differs_at("contents of q0", expected, actual, Cause.INTERRUPTION), position)
 
-    def test_a_priority_queue_may_flag_messages_only_after_a_close(self) -> None:
+    def test_a_priority_queue_may_flag_messages_only_after_a_close_or_an_early_drop(self) -> None:
         ranked: dict[str, object] = {"priority queue": True}
         for count, cause, position in [
             (0, Cause.FAILURE_AFTER_CLOSE, None),
+            (0, Cause.FAILURE_AFTER_DROP, None),
+            (0, Cause.BROKER_FAILURE, 0),
             (0, Cause.LINK_FAILURE, 0),
             (1, Cause.FAILURE_AFTER_CLOSE, 0),
         ]:

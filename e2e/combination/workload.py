@@ -164,6 +164,9 @@ class Workload:
     def has_lost_a_client(self) -> bool:
         return self._connections > sum(client.is_open for client in self.clients)
 
+    def has_early_priority_drops(self) -> bool:
+        return any(it.may_have_dropped_unused and it.has("x-max-priority") for it in self.queues)
+
     def has_ranked_clients(self) -> bool:
         """Whether consumer priorities decide between two connections in any queue."""
         ranked = [it for it in self.queues if not it.pooled and not it.has("x-single-active-consumer")]
@@ -353,6 +356,8 @@ class Workload:
         if missing := [queue.name for queue in self.queues if queue.name not in figures]:
             raise Failure(f"these queues have disappeared: {missing}")
         self.depths = {queue.name: figures[queue.name]["messages_ready"] for queue in self.queues}
+        for queue in self.queues:
+            queue.may_have_dropped_unused |= queue.limited and not queue.had_consumer and self.depths[queue.name] > 0
         return next(filter(None, (self._unrest_of(queue, figures[queue.name]) for queue in self.queues)), None)
 
     def _unrest_of(self, queue: Queue, figures: dict[str, int]) -> str | None:
