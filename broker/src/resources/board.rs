@@ -54,13 +54,14 @@ impl AlarmBoard {
         if watermark == 0 { RARE_CHECK_BYTES } else { watermark / CHECKS_PER_WATERMARK }
     }
 
+    /// What writes can use. The reserve does not count until it is released.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn note_free(&self, bytes: u64) {
         reserve::release_if_needed(&self.data_dir, bytes);
-        self.free_bytes.store(bytes, Ordering::Relaxed);
+        self.free_bytes.store(bytes.saturating_sub(reserve::size(&self.data_dir)), Ordering::Relaxed);
     }
 
     /// Returns `false` once the core thread has ended.

@@ -160,13 +160,13 @@ fn an_alarm_compacts_segments_that_are_mostly_live_and_the_last_one_too() {
         let mut client = Client::guest(broker.amqp()).publishing_to("work");
         client.declare("kept").unwrap();
         for number in 0..100 {
-            client.publish_confirmed(if number % 5 < 2 { "work" } else { "kept" }, vec![7; BODY_BYTES]).unwrap();
+            client.publish_confirmed(if number % 20 < 9 { "work" } else { "kept" }, vec![7; BODY_BYTES]).unwrap();
         }
         client.purge("work").unwrap();
-        // With the reserve of 4 MiB, 31 MiB are free now and 41 MiB after compaction. The alarm clears at 38.4 MiB.
-        disk.put_file(&broker.settings.data.join("other"), 4);
+        // Copies must leave 12 MiB and the reserve file of 4 MiB, so there is room for 14.7 MiB. They need 13.8 MiB.
+        disk.put_file(&broker.settings.data.join("other"), 8);
         broker.await_log("the disk alarm has cleared");
-        assert_eq!(std::iter::from_fn(|| client.get("kept", true)).count(), 60);
+        assert_eq!(std::iter::from_fn(|| client.get("kept", true)).count(), 55);
     });
 }
 
@@ -191,7 +191,8 @@ fn a_broker_starts_on_a_full_volume_and_a_purge_makes_room() {
 fn a_backup_rejoins_on_a_volume_that_is_four_fifths_full_and_waits_on_one_that_is_too_small() {
     let mut cluster = Cluster::start_with(|settings| {
         super::patient(settings);
-        settings.extra.extend(["--segment-bytes=1048576", "--disk-free-watermark=3000000"].map(String::from));
+        let options = ["--segment-bytes=1048576", "--checkpoint-bytes=4194304", "--disk-free-watermark=3000000"];
+        settings.extra.extend(options.map(String::from));
     });
     let [small, other] = cluster.backups();
     let (primary, data) = (cluster.primary(), cluster.brokers[small].settings.data.clone());
@@ -214,6 +215,7 @@ fn a_backup_rejoins_on_a_volume_that_is_four_fifths_full_and_waits_on_one_that_i
     cluster.await_set(&[primary]);
     cluster.brokers[other].restart_empty();
     cluster.await_set(&[primary, other]);
+    assert_eq!(resumptions(&cluster.brokers[other]).last().map(String::as_str), Some("Base"));
     assert_eq!(cluster.fail_over(), (primary, other));
     cluster.brokers[primary].restart();
     cluster.brokers[primary].await_ready();
