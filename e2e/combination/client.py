@@ -315,7 +315,7 @@ class Channel:
             "redelivered": method.redelivered,
             "count": headers.get("x-delivery-count", 0),
             "quorum": queue is not None and queue.arguments.get("x-queue-type") == "quorum",
-            "priority queue": queue is not None and queue.has("x-max-priority"),
+            "priority queue": queue.name if queue is not None and queue.has("x-max-priority") else None,
             "deaths": [f"{it['reason']} in {it['queue']} x{it['count']}" for it in headers.get("x-death", [])],
             # A reply's routing key is random.
             "route": f"{method.exchange}/{method.routing_key}" if queue else "",

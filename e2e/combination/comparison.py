@@ -36,11 +36,17 @@ class Cause(Enum):
     INTERRUPTION = auto()
     # A broker failure, if a connection had ended before it.
     FAILURE_AFTER_CLOSE = auto()
-    # A broker failure, if a priority queue with a limit had held messages before its first consumer.
+    # A broker failure, for a priority queue with a limit that had held messages before its first consumer.
     FAILURE_AFTER_DROP = auto()
 
 
-Incident = tuple[Cause, Period]
+class Incident(NamedTuple):
+    cause: Cause
+    period: Period
+    # The only priority queue that it can affect, if there is one.
+    queue: str | None = None
+
+
 # The names of the messages that an allowance applies to.
 Affected = Collection[object]
 
@@ -153,11 +159,13 @@ class Difference:
 
 
 def affected_by(cause: Cause, incidents: list[Incident], stream: list[Observation]) -> Affected:
-    periods = [period for kind, period in incidents if kind is cause]
     return {
         it["message"]
+        for kind, period, queue in incidents
+        if kind is cause
         for it in stream
-        if isinstance(in_transit := it.get(IN_TRANSIT), Period) and any(map(in_transit.overlaps, periods))
+        if isinstance(in_transit := it.get(IN_TRANSIT), Period) and in_transit.overlaps(period)
+        if queue in (None, it.get("priority queue"))
     }
 
 

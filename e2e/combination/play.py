@@ -127,14 +127,18 @@ class Run:
         causes = [*causes_of(name), *more_causes]
         if Cause.BROKER_FAILURE in causes and self._workload.has_lost_a_client():
             causes.append(Cause.FAILURE_AFTER_CLOSE)
-        if Cause.BROKER_FAILURE in causes and self._workload.has_early_priority_drops():
-            causes.append(Cause.FAILURE_AFTER_DROP)
-        self._incidents += [(cause, Period(time.monotonic(), math.inf)) for cause in causes]
+        period = Period(time.monotonic(), math.inf)
+        self._incidents += [Incident(cause, period) for cause in causes]
+        if Cause.BROKER_FAILURE in causes:
+            queues = self._workload.priority_queues_with_early_drops()
+            self._incidents += [Incident(Cause.FAILURE_AFTER_DROP, period, queue) for queue in queues]
         self.events[name] += 1
 
     def _end_event(self) -> None:
         now = time.monotonic()
-        self._incidents = [(cause, Period(start, min(end, now))) for cause, (start, end) in self._incidents]
+        self._incidents = [
+            Incident(cause, Period(start, min(end, now)), queue) for cause, (start, end), queue in self._incidents
+        ]
 
     def _may_be_late(self, seen: Streams) -> bool:
         difference = self._compare(seen, Counter())

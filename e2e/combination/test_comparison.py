@@ -3,7 +3,7 @@
 import unittest
 from collections import Counter
 
-from comparison import IN_TRANSIT, Cause, Observation, Period, Streams, compare
+from comparison import IN_TRANSIT, Cause, Incident, Observation, Period, Streams, compare
 
 PLAIN_LINK, DEDUPLICATING_LINK = "link without deduplication to a", "link with deduplication to a"
 BEFORE, EVENT, AFTER = Period(0, 1), Period(2, 3), Period(4, 5)
@@ -15,7 +15,8 @@ def messages(names: str, period: Period = EVENT, /, **details: object) -> list[O
 
 
 def differs_at(stream: str, expected: list[Observation], actual: list[Observation], *causes: Cause) -> int | None:
-    difference = compare({stream: expected}, {stream: actual}, [(cause, EVENT) for cause in causes], Counter())
+    incidents = [Incident(cause, EVENT) for cause in causes]
+    difference = compare({stream: expected}, {stream: actual}, incidents, Counter())
     return difference.position if difference else None
 
 
@@ -100,10 +101,20 @@ class ComparisonTest(unittest.TestCase):
                 actual = messages("a", redelivered=True, count=count, **ranked)
                 self.assertEqual(differs_at("consumer k1", messages("a", **ranked), actual, cause), position)
 
+    def test_an_early_drop_excuses_only_its_own_queue(self) -> None:
+        incidents = [Incident(Cause.FAILURE_AFTER_DROP, EVENT, "q0")]
+        for queue, is_allowed in [("q0", True), ("q1", False)]:
+            with self.subTest(queue):
+                ranked: dict[str, object] = {"priority queue": queue}
+                expected, actual = messages("a", **ranked), messages("a", redelivered=True, **ranked)
+                difference = compare({"consumer k1": expected}, {"consumer k1": actual}, incidents, Counter())
+                self.assertEqual(difference is None, is_allowed)
+
     def test_only_needed_allowances_are_counted(self) -> None:
         used: Counter[str] = Counter()
         for actual, total in [("ab", 0), ("abb", 1)]:
-            compare({PLAIN_LINK: messages("ab")}, {PLAIN_LINK: messages(actual)}, [(Cause.LINK_FAILURE, EVENT)], used)
+            incidents = [Incident(Cause.LINK_FAILURE, EVENT)]
+            compare({PLAIN_LINK: messages("ab")}, {PLAIN_LINK: messages(actual)}, incidents, used)
             self.assertEqual(used.total(), total)
 
     def test_a_wrong_entry_is_reported_before_one_that_may_be_late(self) -> None:

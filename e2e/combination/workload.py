@@ -164,8 +164,8 @@ class Workload:
     def has_lost_a_client(self) -> bool:
         return self._connections > sum(client.is_open for client in self.clients)
 
-    def has_early_priority_drops(self) -> bool:
-        return any(it.may_have_dropped_unused and it.has("x-max-priority") for it in self.queues)
+    def priority_queues_with_early_drops(self) -> list[str]:
+        return [it.name for it in self.queues if it.may_have_dropped_unused and it.has("x-max-priority")]
 
     def has_ranked_clients(self) -> bool:
         """Whether consumer priorities decide between two connections in any queue."""
