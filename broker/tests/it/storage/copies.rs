@@ -46,6 +46,25 @@ fn a_full_resync_receives_each_body_once() {
     }
 }
 
+/// So few copies fit in one response that each queue gets its messages one at a time.
+#[test]
+fn references_add_little_to_a_backup_of_a_wide_fanout() {
+    const QUEUES: u64 = 200;
+    const MESSAGES: u64 = 50;
+    let (cluster, root) = (Cluster::start_with(patient), tempfile::tempdir().unwrap());
+    let mut client = cluster.client().publishing_to("q0");
+    for name in (0..QUEUES).map(|number| format!("q{number}")) {
+        client.declare(&name).unwrap();
+        client.call(queue::Bind { queue: short(&name), exchange: short("amq.fanout"), ..Default::default() }).unwrap();
+    }
+    (0..MESSAGES).for_each(|_| client.publish_to("amq.fanout", "", vec![7; 50_000]));
+    client.await_confirms().unwrap();
+    let file = root.path().join("backup");
+    cluster.understudy(&["backup", "create", file.to_str().unwrap()]).unwrap();
+    let per_copy = (file.metadata().unwrap().len() - MESSAGES * 50_000) / (QUEUES * MESSAGES);
+    assert!(per_copy < 30, "{per_copy} bytes");
+}
+
 #[test]
 fn a_restore_that_cannot_fit_is_refused_with_both_sizes() {
     let ((cluster, bytes), root) = (fanned_out(), tempfile::tempdir().unwrap());
