@@ -42,6 +42,7 @@ pub(crate) fn warn(call: &Call, path: &str) {
         (&Method::DELETE, "queues/{vhost}/{name}") => (&["if-empty", "if_empty", "if-unused", "if_unused"], true),
         (&Method::DELETE, "exchanges/{vhost}/{name}") => (&["if-unused", "if_unused"], true),
         (_, "understudy/definitions/preview") => (&["default_vhost"], true),
+        (_, "understudy/damage/give-up") => (&["force", "set"], true),
         (&Method::DELETE, _) => (&[], false),
         _ if path.starts_with("understudy/transactions/") => (&[], false),
         _ => (
