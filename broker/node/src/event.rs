@@ -99,6 +99,8 @@ pub trait OutputMeter: Send + Sync {
     fn throttles_links(&self, are_throttled: bool) -> bool;
     /// See [`Core::mark_forwarder`](understudy_core::Core::mark_forwarder).
     fn is_forwarder(&self) -> bool;
+    /// See [`Core::await_large_deliveries`](understudy_core::Core::await_large_deliveries).
+    fn reports_large_deliveries(&self) -> bool;
 }
 
 impl std::fmt::Debug for dyn OutputMeter {

@@ -27,7 +27,7 @@ use understudy_amqp10::Protocol;
 use understudy_core::{Account, AdminCommand, Command, ConnectionId, SessionCommand};
 use understudy_management::Registration;
 use understudy_net::timer::Timer;
-use understudy_protocol::{ChannelId, End, Event, ReplyCode, ServerConfig, ServerConnection, channel};
+use understudy_protocol::{ChannelId, DeliveryTag, End, Event, ReplyCode, ServerConfig, ServerConnection, channel};
 use understudy_record::ShortStr;
 
 use self::declaring::Declaring;
@@ -71,6 +71,8 @@ pub(super) struct Connection {
     inbox: mpsc::UnboundedReceiver<Outgoing>,
     /// The large message that is being sent. Later output waits in `held`.
     streaming: Option<Streaming>,
+    /// Its delivery tag, unless it is a return.
+    streaming_tag: Option<DeliveryTag>,
     held: VecDeque<Outgoing>,
     /// Set behind a translator, which sends large messages itself.
     bodies: Option<BodySender>,
@@ -131,6 +133,7 @@ impl Connection {
             outbox,
             inbox,
             streaming: None,
+            streaming_tag: None,
             held: VecDeque::new(),
             bodies: None,
             registered: false,

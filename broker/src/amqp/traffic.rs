@@ -100,6 +100,11 @@ impl Traffic {
         self.session.is_some()
     }
 
+    /// Whether the core numbers the connection's commands, as it does in any kind of session.
+    pub(super) fn is_numbered(&self) -> bool {
+        self.is_session() || self.ignores_session
+    }
+
     pub(super) fn note_read(&mut self, channel: ChannelId, command: &Command) {
         self.session.iter_mut().for_each(|session| session.note_read(command));
         match command {

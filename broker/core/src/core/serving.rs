@@ -20,6 +20,13 @@ use crate::request::admin::AdminRequest;
 const NOT_PRIMARY: &str = "this replica is not the primary";
 
 impl Core {
+    /// Keeps a no-ack message with parts in its queue until the connection reports with
+    /// [`SessionCommand::Taken`](crate::SessionCommand::Taken) that it has sent them, because a part may be unreadable.
+    /// In a session, the client makes that report instead.
+    pub fn await_large_deliveries(&mut self, id: ConnectionId) {
+        self.on_primary(|primary| primary.await_large_deliveries(id));
+    }
+
     /// # Errors
     /// If the virtual host does not exist, the user has no access to it, or a connection limit is reached. The core then does
     /// not know the connection, and the caller closes it.
@@ -210,7 +217,7 @@ impl Core {
     }
 
     /// Answers a [`Load`](crate::Load) with its messages, in any order. Those that have left the queue are ignored. Missing
-    /// ones are requested again, at once and then every second, and whoever needs them waits.
+    /// ones are requested again, at once and then every second, and their readers wait.
     pub fn handle_loaded(&mut self, queue: QueueId, messages: Vec<(Index, Message)>, out: &mut Outputs) {
         self.on_primary(|primary| primary.handle_loaded(queue, messages, out));
     }

@@ -280,6 +280,9 @@ impl PrimaryRole {
                     if outbox.meter().is_some_and(|meter| meter.is_forwarder()) {
                         core.mark_forwarder(id);
                     }
+                    if outbox.meter().is_some_and(|meter| meter.reports_large_deliveries()) {
+                        core.await_large_deliveries(id);
+                    }
                     clients.insert(id, vhost, outbox);
                 }
                 _ = answer.send(opened); // if the connection has gone, its end arrives as another event

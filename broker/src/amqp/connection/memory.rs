@@ -126,6 +126,10 @@ impl OutputMeter for Meter {
     fn is_forwarder(&self) -> bool {
         self.is_forwarder
     }
+
+    fn reports_large_deliveries(&self) -> bool {
+        true
+    }
 }
 
 impl Memory {

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use understudy_core::EffectKind;
+use understudy_core::{Command, EffectKind, SessionCommand};
 use understudy_node::{ClientEvent, Outgoing, effect_cost, wire};
-use understudy_protocol::{ChannelId, MethodId, ReplyCode};
+use understudy_protocol::{ChannelId, DeliveryTag, MethodId, ReplyCode};
 use understudy_record::Body;
 
 use super::{Connection, Declaring};
@@ -38,7 +38,13 @@ impl Connection {
         let now = self.now();
         let Some(streaming) = &self.streaming else { return };
         match piece {
-            Ok(body) => self.protocol.send_body(streaming.channel, &body),
+            Ok(body) => {
+                let (channel, sent) = (streaming.channel, self.streaming_tag.filter(|_| streaming.is_over()));
+                self.protocol.send_body(channel, &body);
+                if let Some(tag) = sent.filter(|_| !self.traffic.is_numbered()) {
+                    self.report_sent(channel, tag).await;
+                }
+            }
             Err(error) => {
                 let reason = error.to_string();
                 tracing::error!(peer = %self.peer, "{reason}");
@@ -60,6 +66,15 @@ impl Connection {
         self.drain_events().await;
     }
 
+    /// Lets a large no-ack message leave its queue. The report passes held commands, and precedes any that the client
+    /// sends once it has the message.
+    async fn report_sent(&mut self, channel: ChannelId, up_to: DeliveryTag) {
+        let commands = vec![(channel, Command::Session(SessionCommand::Taken { up_to }))];
+        self.outbox.upload.add_queued(commands.len());
+        self.memory.note_submitted(commands.len(), false);
+        _ = self.amqp.clients.send(ClientEvent::Commands { id: self.id, commands }).await;
+    }
+
     fn take(&mut self, now: Duration, message: Outgoing) {
         match message {
             Outgoing::Effects(effects) => {
@@ -76,10 +91,17 @@ impl Connection {
                     self.memory.note_sent(effect.channel, &effect.kind);
                     self.bodies.iter().for_each(|bodies| bodies.divert(&mut effect, &self.outbox));
                     let channel = ChannelId(effect.channel.0);
+                    let tag: Option<DeliveryTag> = match effect.kind {
+                        EffectKind::BasicDeliver { delivery_tag, .. } | EffectKind::BasicGetOk { delivery_tag, .. } => {
+                            Some(delivery_tag)
+                        }
+                        _ => None,
+                    };
                     match wire::send(&mut self.protocol, now, channel, effect.kind) {
                         Ok(None) => {}
                         Ok(Some((parts, last))) => {
                             self.streaming = Some(Streaming::new(channel, parts, last, self.amqp.reader.clone()));
+                            self.streaming_tag = tag;
                             break;
                         }
                         Err(error) => {

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Instant;
 
 use bytes::Bytes;
-use understudy_protocol::basic;
+use understudy_protocol::{Method, basic};
 
 use super::{assert_whole, large, next_whole, patient};
 use crate::harness::raw::{BODY, HEADER, Raw, frame, handshake, header, method};
-use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, await_true, short};
+use crate::harness::{Broker, Client, Cluster, PATIENCE, Settings, Single, await_true, short};
 use crate::storage::disk_use;
 
 /// Less than a part, so that each has a segment for itself, and checkpoints come often.
@@ -184,4 +184,34 @@ fn a_damaged_part_is_delivered_from_a_backups_copy() {
     assert_whole(&client.next_delivery(Instant::now() + PATIENCE).expect("it is delivered").body, &body);
     cluster.brokers[damaged].await_log("all damaged files are repaired");
     assert_eq!(cluster.primary(), damaged);
+}
+
+#[test]
+fn a_no_ack_message_stays_in_its_queue_until_all_its_parts_are_sent() {
+    let consume: Method = basic::Consume { queue: short("large"), no_ack: true, ..Default::default() }.into();
+    let get: Method = basic::Get { queue: short("large"), no_ack: true }.into();
+    for request in [consume, get] {
+        let (broker, body) = (Single::start(), large(8, 1));
+        let mut client = broker.client().publishing_to("large");
+        client.publish_confirmed("large", body.clone()).unwrap();
+        let part: &[u8] = &body[5 << 20..(5 << 20) + 32];
+        damage(&broker.settings.data, part);
+
+        let mut raw = Raw::connect(broker.amqp());
+        raw.send(&[handshake("/"), method(1, request.clone())].concat());
+        raw.await_octets(&body[..32]);
+        drop(raw);
+        await_true("the message is back in its queue", || client.declare("large").unwrap().message_count == 1);
+
+        // The second change undoes the first.
+        damage(&broker.settings.data, part);
+        if matches!(request, Method::BasicGet(_)) {
+            assert_whole(&client.get("large", true).unwrap().body, &body);
+        } else {
+            client.consume_without_ack("large").unwrap();
+            assert_whole(&client.next_delivery(Instant::now() + PATIENCE).unwrap().body, &body);
+        }
+        client.close();
+        assert_eq!(broker.client().declare("large").unwrap().message_count, 0);
+    }
 }

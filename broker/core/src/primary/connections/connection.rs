@@ -42,6 +42,8 @@ pub(crate) struct Connection {
     pub(crate) is_closed_by_client: bool,
     /// It publishes what another connection consumes in the same virtual host.
     is_forwarder: bool,
+    /// See [`crate::Core::await_large_deliveries`].
+    reports_large_deliveries: bool,
     pub(crate) spread: SpreadRequests,
     pub(super) access: Access,
     /// Boxed, because a map allocates room for eleven values and most connections have one channel.
@@ -137,6 +139,7 @@ impl Connection {
             is_detached: false,
             is_closed_by_client: false,
             is_forwarder: false,
+            reports_large_deliveries: false,
             spread: SpreadRequests::default(),
             channels: BTreeMap::new(),
             waiting_bytes: 0,
@@ -146,6 +149,14 @@ impl Connection {
 
     pub(crate) fn mark_forwarder(&mut self) {
         self.is_forwarder = true;
+    }
+
+    pub(crate) fn await_large_deliveries(&mut self) {
+        self.reports_large_deliveries = true;
+    }
+
+    pub(crate) fn reports_large_deliveries(&self) -> bool {
+        self.reports_large_deliveries
     }
 
     /// Whether its publishes may be the results of deliveries, and so lead to acknowledgements.

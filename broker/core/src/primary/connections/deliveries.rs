@@ -59,7 +59,7 @@ pub(crate) struct Deliveries {
     /// Deliveries pause at this number; see [`super::unacked_limits`].
     limit: usize,
     unacked: Slots<Unacked>,
-    /// A session's no-ack deliveries, until its client reports that they have arrived.
+    /// No-ack deliveries that wait for a report: all of a session, and otherwise the large ones. Ordered by tag.
     unreported: VecDeque<(u64, Unacked)>,
     last_claimed: u64,
     /// Deliveries from this tag on were made at this time or later. One entry per second of the timeout at most.
@@ -110,6 +110,12 @@ impl Deliveries {
         self.last_tag += 1;
         self.unreported.push_back((self.last_tag, Unacked { queue, index, consumer: None }));
         DeliveryTag(self.last_tag)
+    }
+
+    /// Keeps a no-ack delivery that already has its tag.
+    pub(crate) fn keep_unreported(&mut self, tag: DeliveryTag, queue: QueueId, index: Index) {
+        let place: usize = self.unreported.partition_point(|(earlier, _)| *earlier < tag.0);
+        self.unreported.insert(place, (tag.0, Unacked { queue, index, consumer: None }));
     }
 
     /// Whether no-ack deliveries must wait.

@@ -1,7 +1,7 @@
 //! All connections, and the gates that hold their replies and confirms back until the log is committed far enough.
 
 use hashbrown::HashMap;
-use understudy_record::{Index, QueueId};
+use understudy_record::{Index, Message, QueueId};
 
 use crate::command::ConnectionId;
 use crate::context::Context;
@@ -120,6 +120,12 @@ impl Connections {
         let failed = std::mem::replace(channel, closing);
         self.unconfirmed -= failed.confirms.as_ref().map_or(0, Confirms::waiting);
         failed
+    }
+
+    /// Whether a connection without a session reports when it has sent this message.
+    #[inline]
+    pub(crate) fn will_report(&self, id: ConnectionId, message: &Message) -> bool {
+        message.parts.is_some() && self.get(id).is_some_and(Connection::reports_large_deliveries)
     }
 
     // ---- exclusive queues

@@ -1,4 +1,4 @@
-//! The messages that two loads have failed to bring. Whoever needs one waits, and the queue asks again at intervals.
+//! The messages that two loads have failed to bring. Their readers wait, and the queue asks again at intervals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

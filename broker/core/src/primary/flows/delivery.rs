@@ -8,6 +8,7 @@ use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
 use crate::bounds::{
     MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN, MAX_UNACKED_PER_CHANNEL,
 };
+use crate::command::ConnectionId;
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error;
 use crate::inspection::Handout;
@@ -247,8 +248,9 @@ impl Primary {
             || origin.connection.rules().gets_delivery_counts;
         let delivery_count = if is_reported { delivery_count } else { 0 };
         self.state.hand_out(id, index);
+        let is_kept: bool = *no_ack && (*in_session || self.connections.will_report(origin.connection, &message));
         let channel = self.connections.channel(*origin);
-        let delivery_tag = match (no_ack, in_session) {
+        let delivery_tag = match (no_ack, is_kept) {
             (true, true) => channel.deliveries.add_unreported(id, index),
             (true, false) => {
                 self.settlements.add(id, index, Fate::Dequeued);
@@ -267,6 +269,10 @@ impl Primary {
         let consumer_tag = tag.clone();
         origin.emit(EffectKind::BasicDeliver { consumer_tag, delivery_tag, redelivered, delivery_count, message }, out);
         Ok(())
+    }
+
+    pub(crate) fn await_large_deliveries(&mut self, id: ConnectionId) {
+        self.connections.get_mut(id).into_iter().for_each(|connection| connection.await_large_deliveries());
     }
 
     fn renew_marks(&mut self, out: &mut Outputs) {

@@ -4,7 +4,6 @@ use understudy_record::{Index, Message, QueueId};
 
 use crate::effect::{EffectKind, Outputs, PartLoad};
 use crate::primary::Primary;
-use crate::primary::connections::deliveries::Settlement;
 use crate::primary::connections::reply::Answer;
 use crate::primary::features::loads::LoadedGet;
 use crate::primary::features::streams::gathering::GATHERED;
@@ -77,10 +76,8 @@ impl Primary {
         let channel = self.connections.find_channel(origin);
         let Some((reply, get)) = channel.and_then(|channel| channel.loading_reply(id, index)) else { return };
         reply.gate = reply.gate.max(gate);
-        reply.answer = message.map_or(Answer::Known(EffectKind::BasicGetEmpty), |message| get.ok(message));
-        if get.no_ack {
-            self.note_settled(id, index, Settlement::Dequeue);
-        }
+        reply.answer = message.clone().map_or(Answer::Known(EffectKind::BasicGetEmpty), |message| get.ok(message));
+        self.settle_get(origin, get, message.as_deref());
         self.release_replies(origin, out);
     }
 }

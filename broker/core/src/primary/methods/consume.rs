@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use understudy_protocol::extension::Credit;
 use understudy_protocol::{ConsumerTicket, DeliveryId, FieldTable};
-use understudy_record::{Index, QueueId, ShortStr, VhostId};
+use understudy_record::{Index, Message, QueueId, ShortStr, VhostId};
 use understudy_selector::Filter;
 
 use crate::arguments;
@@ -241,16 +241,27 @@ impl Primary {
         // A get that waits for a switchover, or a no-ack get that waits for its mark, is treated like one of a stored message,
         // which stays in its queue until the reply is sent.
         let waits_for_mark = |gate| no_ack && index <= self.cx.committed && gate > self.cx.committed;
-        let answer = message.filter(|_| gate.is_some_and(|gate| !waits_for_mark(gate))).map(|message| get.ok(message));
-        if let Some(queue) = self.state.queue(id).filter(|_| answer.is_none()) {
-            self.loads.add_get(origin, queue, index, gate, &self.cx);
-        } else if no_ack {
-            self.note_settled(id, index, Settlement::Dequeue);
+        let message = message.filter(|_| gate.is_some_and(|gate| !waits_for_mark(gate)));
+        match self.state.queue(id).filter(|_| message.is_none()) {
+            Some(queue) => self.loads.add_get(origin, queue, index, gate, &self.cx),
+            None => self.settle_get(origin, get, message.as_deref()),
         }
+        let answer = message.map(|message| get.ok(message));
         let reply = Reply::after(gate.unwrap_or(earliest), answer.unwrap_or(Answer::Loading(get)));
         self.push_reply(origin, Reply { tag: Some(delivery_tag), ..reply }, out);
         self.load(id, out);
         Ok(())
+    }
+
+    /// A no-ack get's message leaves its queue with the reply, or once the connection has sent its parts.
+    pub(in crate::primary) fn settle_get(&mut self, origin: Origin, get: Get, message: Option<&Message>) {
+        if !get.no_ack {
+            return;
+        }
+        match message.is_some_and(|message| self.connections.will_report(origin.connection, message)) {
+            true => self.connections.channel(origin).deliveries.keep_unreported(get.delivery_tag, get.queue, get.index),
+            false => self.note_settled(get.queue, get.index, Settlement::Dequeue),
+        }
     }
 
     /// Expires up to `limit` messages at the head of the queue, and returns their number.

@@ -32,7 +32,7 @@ impl Primary {
         self.settle_now(origin, DeliveryTag(0), true, Settlement::returned_by(origin))
     }
 
-    /// A session's client has received the channel's no-ack deliveries up to the tag. The channel may have failed since.
+    /// The channel's no-ack deliveries up to the tag have been passed on. The channel may have failed since.
     pub(in crate::primary) fn dequeue_taken(&mut self, origin: Origin, up_to: DeliveryTag) {
         let Some(was_full) = self.connections.find_channel(origin).map(|channel| channel.is_full()) else { return };
         while let Some(taken) = self.connections.channel(origin).deliveries.pop_reported(up_to) {

@@ -9,8 +9,9 @@ use crate::compat::session::session_request;
 use crate::effect::{Outputs, SessionEffect};
 use crate::error::{self, Failure, method_id, not_allowed};
 use crate::primary::Primary;
+use crate::primary::connections::connection::Connection;
 use crate::primary::connections::origin::{Caller, Origin};
-use crate::request::session::SessionRequest;
+use crate::request::session::{ChannelRequest, SessionRequest};
 
 /// Far more than a session can reach, and far from overflowing.
 pub(super) const MAX_NUMBER: u64 = 1 << 62;
@@ -98,6 +99,12 @@ impl Primary {
         let Caller { origin, .. } = caller;
         match (sequence, request) {
             (_, SessionRequest::Attach(attach)) => self.attach(origin.connection, &attach, out),
+            (None, SessionRequest::Channel(ChannelRequest::Taken { up_to }))
+                if self.connections.get(origin.connection).is_some_and(Connection::reports_large_deliveries) =>
+            {
+                self.dequeue_taken(origin, up_to);
+                Ok(())
+            }
             (None, _) => Err(not_allowed(NOT_ATTACHED)),
             (_, SessionRequest::Abort) => {
                 // A gateway that shuts down has reported every no-ack delivery that it passed on, and discards the others.
