@@ -10,7 +10,7 @@ use understudy_journal::Checkpointer;
 use understudy_node::{CheckpointCommand, CheckpointId, CheckpointWorker, Event, Throttles};
 
 use crate::config::Config;
-use crate::resources::{self, Watermarks};
+use crate::resources::{self, AlarmBoard};
 
 /// Queued commands that keep the thread busy. Each holds a few thousand messages at most, so they use little memory.
 const INBOX: usize = 8;
@@ -30,13 +30,18 @@ pub(crate) struct CheckpointHandle {
 }
 
 impl CheckpointHandle {
-    pub(crate) fn start(maker: Checkpointer, config: Arc<Config>, events: Sender<Event>) -> std::io::Result<Self> {
+    pub(crate) fn start(
+        maker: Checkpointer,
+        config: Arc<Config>,
+        alarms: Arc<AlarmBoard>,
+        events: Sender<Event>,
+    ) -> std::io::Result<Self> {
         let (orders, inbox) = mpsc::channel();
         let (waiting, given_up) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicU64::new(0)));
         let pace = Pace { rate: config.checkpoint_rate, unpaced: 0, since: Instant::now(), given_up: given_up.clone() };
         let thread =
             CheckpointThread { worker: CheckpointWorker::new(maker), inbox, events, waiting: waiting.clone(), pace };
-        std::thread::Builder::new().name("checkpoint".into()).spawn(move || thread.run(&config))?;
+        std::thread::Builder::new().name("checkpoint".into()).spawn(move || thread.run(&config, &alarms))?;
         Ok(Self { orders, waiting, given_up })
     }
 
@@ -66,7 +71,7 @@ struct CheckpointThread {
 }
 
 impl CheckpointThread {
-    fn run(self, config: &Config) {
+    fn run(self, config: &Config, alarms: &AlarmBoard) {
         let Self { mut worker, inbox, events, waiting, mut pace } = self;
         while let Ok((id, order)) = inbox.recv() {
             waiting.fetch_sub(1, Ordering::Relaxed);
@@ -75,7 +80,7 @@ impl CheckpointThread {
                 && let Ok(volume) = resources::volume(&config.data_dir)
             {
                 worker.set_volume_bytes(volume.total);
-                worker.set_free_watermark(Watermarks::of(config).disk_free(volume.total));
+                worker.set_free_watermark(alarms.disk_watermark(volume.total));
             }
             let mut throttles =
                 Throttles { keep: |bytes| pace.keep(id, bytes), rest: || std::thread::sleep(REMOVE_PAUSE) };

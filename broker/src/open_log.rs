@@ -10,7 +10,6 @@ use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared, fork};
 use understudy_record::{Epoch, Frame, Index, LogId, StoreId};
 
 use crate::config::Config;
-use crate::resources::{reserve, volume};
 
 /// Writing this many zeros delays one sync by about a millisecond.
 const PREALLOCATION_BYTES: u64 = 256 << 10;
@@ -23,7 +22,6 @@ pub(crate) async fn open(config: &Arc<Config>, shared: &Arc<Shared>) -> anyhow::
 fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal, Recovered)> {
     let directory = &config.data_dir;
     let storage = Arc::new(DirStorage::open(directory)?);
-    volume(directory).iter().for_each(|volume| reserve::release_if_needed(directory, volume.free));
     let mut rebuild = Rebuild::new(config.seed, config.accept_differences);
     let fresh = StoreId(rand::random());
     // Keep one segment before the checkpoint, so that a backup that was briefly away needs no snapshot.

@@ -353,7 +353,7 @@ impl Broker {
         let runtime = Handle::current();
         let (reader, checkpointer, stopped) = (journal.reader(), journal.checkpointer(), journal.stopped());
         let journal = JournalHandle::start(journal, events.clone(), self.alarms.clone())?;
-        let checkpoints = CheckpointHandle::start(checkpointer, config.clone(), events.clone())?;
+        let checkpoints = CheckpointHandle::start(checkpointer, config.clone(), self.alarms.clone(), events.clone())?;
         scrub_thread::start(reader.clone(), config.scrub_interval, ScrubMetrics::register(self.metrics.registry())?)?;
         let route = match self.source() {
             Some(source) => Route::Standby(source),

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::{FileLock, Storage, StorageFile};
+use crate::{FileLock, Reserve, Storage, StorageFile};
 
 /// The file that a process locks while it uses the directory. It contains the process ID, for diagnostics.
 pub(crate) const LOCK_NAME: &str = "lock";
@@ -28,6 +28,7 @@ pub struct DirStorage {
     path: PathBuf,
     /// A handle for syncing the directory.
     dir: File,
+    reserve: Arc<Reserve>,
     _lock: FileLock,
 }
 
@@ -57,7 +58,9 @@ impl DirStorage {
         let dir = File::open(path).map_err(unusable("opening it"))?;
         let options = &mut OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        let mut lock = options.open(path.join(LOCK_NAME)).map_err(unusable("opening its lock file"))?;
+        let reserve = Arc::new(Reserve::of(path));
+        let mut lock =
+            reserve.supply(|| options.open(path.join(LOCK_NAME))).map_err(unusable("opening its lock file"))?;
         let guard = match FileLock::try_acquire(&lock) {
             Ok(guard) => guard,
             Err(TryLockError::WouldBlock) => {
@@ -79,11 +82,12 @@ impl DirStorage {
         {
             return Err(unusable("writing its lock file")(source));
         }
-        Ok(Self { path: path.to_owned(), dir, _lock: guard })
+        Ok(Self { path: path.to_owned(), dir, reserve, _lock: guard })
     }
 
     fn file(&self, name: &str, options: &OpenOptions) -> io::Result<Arc<dyn StorageFile>> {
-        Ok(Arc::new(DirFile { file: options.open(self.path.join(name))? }))
+        let file: File = self.reserve.supply(|| options.open(self.path.join(name)))?;
+        Ok(Arc::new(DirFile { file, reserve: self.reserve.clone() }))
     }
 }
 
@@ -120,7 +124,7 @@ impl Storage for DirStorage {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        std::fs::rename(self.path.join(from), self.path.join(to))
+        self.reserve.supply(|| std::fs::rename(self.path.join(from), self.path.join(to)))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -133,7 +137,7 @@ impl Storage for DirStorage {
 
     fn free_space(&self) -> io::Result<u64> {
         let space = rustix::fs::fstatvfs(&self.dir)?;
-        Ok(space.f_bavail.saturating_mul(space.f_frsize))
+        Ok(space.f_bavail.saturating_mul(space.f_frsize).saturating_add(self.reserve.bytes()))
     }
 
     fn place(&self) -> String {
@@ -144,6 +148,7 @@ impl Storage for DirStorage {
 struct DirFile {
     /// Not in append mode, in which Linux ignores the offset of a write.
     file: File,
+    reserve: Arc<Reserve>,
 }
 
 impl StorageFile for DirFile {
@@ -154,14 +159,14 @@ impl StorageFile for DirFile {
     fn write_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
         IoSlice::advance_slices(&mut slices, 0); // skip empty slices: writing nothing would look like `WriteZero`
         while !slices.is_empty() {
-            match rustix::io::pwritev(&self.file, slices, offset) {
+            match self.reserve.supply(|| Ok(rustix::io::pwritev(&self.file, slices, offset)?)) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     IoSlice::advance_slices(&mut slices, count);
                     offset += count as u64;
                 }
-                Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::files::FileName;
 use crate::store::STORE_NAME;
-use crate::{DirStorage, Storage};
+use crate::{DirStorage, Reserve, Storage};
 
 pub(crate) const QUARANTINE_NAME: &str = "damaged";
 const KEEP_NAME: &str = "keep";
@@ -60,7 +60,7 @@ impl Quarantine {
         if self.path.join(STORE_NAME).exists() {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, "it already holds an earlier damaged log"));
         }
-        fs::create_dir_all(&self.path)?;
+        Reserve::of(&self.data_dir).supply(|| fs::create_dir_all(&self.path))?;
         let mut names = storage.list()?;
         names.retain(|name| matches!(FileName::of(name), FileName::Segment(_) | FileName::Checkpoint));
         names.sort();

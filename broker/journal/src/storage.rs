@@ -1,5 +1,5 @@
 //! The journal's interface to a disk: one flat directory of files. [`DirStorage`](crate::DirStorage) is a real
-//! directory, and [`SimStorage`](crate::sim::SimStorage) simulates faults. Neither retries or hides a failed operation.
+//! directory, and [`SimStorage`](crate::sim::SimStorage) simulates faults. Neither hides a failed operation.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;

@@ -1,7 +1,8 @@
 //! Decides when alarms are raised and cleared, as a pure function of the previous alarms and a sample. An alarm clears
 //! only at some distance from its watermark, so that publishers are not blocked and unblocked with every message.
 
-use understudy_node::disk_alarm;
+use understudy_core::MemoryUse;
+use understudy_node::{MemoryReport, disk_alarm};
 use understudy_record::{Alarms, Shortage};
 
 use super::Sample;
@@ -28,6 +29,14 @@ pub(crate) struct Watermarks {
     pub(crate) memory_percent: u8,
     /// Bytes to keep free. 0 disables the alarm; `None` derives the value from the volume's size.
     pub(crate) disk_free: Option<u64>,
+    /// See [`checkpoint_bytes`].
+    pub(crate) checkpoint_bytes: u64,
+}
+
+/// An upper estimate of the next checkpoint's size, from the memory that the state takes.
+pub(super) fn checkpoint_bytes(report: &MemoryReport) -> u64 {
+    let entries = |it: &MemoryUse| it.messages + it.keys + it.branches;
+    report.vhosts.values().map(|it| entries(it) / 2 + (it.state() - entries(it)) / 4).sum()
 }
 
 /// A tenth of the volume, within the bounds above, but never more than half of the volume.
@@ -41,6 +50,7 @@ impl Watermarks {
             memory_limit: config.memory_limit,
             memory_percent: config.memory_watermark,
             disk_free: config.disk_free_watermark,
+            checkpoint_bytes: 0,
         }
     }
 
@@ -55,9 +65,12 @@ impl Watermarks {
         watermark + (watermark / 8).min(self.memory_limit.saturating_sub(watermark) / 2)
     }
 
-    /// The disk watermark for a volume of `total` bytes.
+    /// The disk watermark for a volume of `total` bytes. Only a checkpoint frees space, so one must fit even at half of it.
     pub(crate) fn disk_free(&self, total: u64) -> u64 {
-        self.disk_free.unwrap_or_else(|| default_free_watermark(total))
+        match self.disk_free.unwrap_or_else(|| default_free_watermark(total)) {
+            0 => 0,
+            bytes => bytes.max(2 * self.checkpoint_bytes),
+        }
     }
 }
 
@@ -114,7 +127,7 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     fn marks() -> Watermarks {
-        Watermarks { memory_limit: 1000, memory_percent: 80, disk_free: Some(100) }
+        Watermarks { memory_limit: 1000, memory_percent: 80, disk_free: Some(100), checkpoint_bytes: 0 }
     }
 
     fn using(resident: u64) -> Sample {
@@ -138,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_memory_alarm_waits_for_a_small_excess_to_pass_but_not_for_a_large_one() {
-        let marks = Watermarks { memory_limit: 1000, memory_percent: 80, disk_free: None };
+        let marks = Watermarks { disk_free: None, ..marks() };
         let (mut alarms, mut grace) = (Alarms::default(), Grace::default());
         let raised = [810, 890, 790, 810, 810, 810, 810, 760, 740, 901, 760].map(|resident| {
             alarms.memory =

@@ -8,7 +8,7 @@ use tokio::sync::mpsc::Sender;
 use understudy_node::{Event, disk_alarm};
 use understudy_record::Alarms;
 
-use super::{Watermarks, alarm, reserve, volume};
+use super::{Watermarks, alarm, volume};
 use crate::config::Config;
 
 /// The volume is measured this often while its watermark's worth is written.
@@ -25,6 +25,7 @@ pub(crate) struct AlarmBoard {
     events: Sender<Event>,
     /// At the last measurement.
     free_bytes: AtomicU64,
+    checkpoint_bytes: AtomicU64,
     /// Held while measuring and sending, so that the core thread gets the changes in order.
     alarms: Mutex<Alarms>,
 }
@@ -38,6 +39,7 @@ impl AlarmBoard {
             watermarks: Watermarks::of(config),
             events,
             free_bytes: u64::MAX.into(),
+            checkpoint_bytes: AtomicU64::default(),
             alarms: Mutex::default(),
         }
     }
@@ -47,21 +49,29 @@ impl AlarmBoard {
         let mut watermark: u64 = 0;
         self.update(|before| {
             let Ok(volume) = volume(&self.data_dir) else { return before };
-            watermark = self.watermarks.disk_free(volume.total);
+            watermark = self.disk_watermark(volume.total);
             self.note_free(volume.free);
             Alarms { disk: disk_alarm(before.disk, volume.free, watermark), ..before }
         });
         if watermark == 0 { RARE_CHECK_BYTES } else { watermark / CHECKS_PER_WATERMARK }
     }
 
-    /// What writes can use. The reserve does not count until it is released.
+    /// For a volume of `total` bytes.
+    pub(crate) fn disk_watermark(&self, total: u64) -> u64 {
+        Watermarks { checkpoint_bytes: self.checkpoint_bytes.load(Ordering::Relaxed), ..self.watermarks }
+            .disk_free(total)
+    }
+
+    pub(super) fn note_checkpoint_bytes(&self, bytes: u64) {
+        self.checkpoint_bytes.store(bytes, Ordering::Relaxed);
+    }
+
     pub(crate) fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn note_free(&self, bytes: u64) {
-        reserve::release_if_needed(&self.data_dir, bytes);
-        self.free_bytes.store(bytes.saturating_sub(reserve::size(&self.data_dir)), Ordering::Relaxed);
+        self.free_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Returns `false` once the core thread has ended.

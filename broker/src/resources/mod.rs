@@ -6,20 +6,22 @@
 mod alarm;
 mod board;
 mod cache;
-pub(crate) mod reserve;
+mod reserve;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use understudy_journal::Reserve;
 use understudy_net::memory::{Direction, MemoryAccount, Share};
 use understudy_node::{MemoryPlan, Shared, Usage};
 use understudy_record::Alarms;
 use understudy_sockets::SocketAccount;
 
-pub(crate) use alarm::Watermarks;
 pub(crate) use board::AlarmBoard;
 
+use self::alarm::Watermarks;
+use self::reserve::ReserveKeeper;
 use crate::config::{Config, MemoryFlags};
 
 /// The time between samples.
@@ -45,7 +47,7 @@ pub(crate) struct Sample {
 /// The file system of the data directory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Volume {
-    /// The space available to an unprivileged process, including the [`reserve`].
+    /// The space available to an unprivileged process, including the [`Reserve`].
     pub(crate) free: u64,
     pub(crate) total: u64,
 }
@@ -59,6 +61,7 @@ pub(crate) struct Sampler {
     shared: Arc<Shared>,
     clients: Arc<MemoryAccount>,
     board: Arc<AlarmBoard>,
+    reserve: ReserveKeeper,
     /// As of the last sample.
     alarms: Alarms,
     grace: alarm::Grace,
@@ -81,6 +84,7 @@ impl Sampler {
             shared,
             clients,
             board,
+            reserve: ReserveKeeper::new(&config.data_dir),
             alarms: Alarms::default(),
             grace: alarm::Grace::default(),
             blind: false,
@@ -183,7 +187,10 @@ impl Sampler {
             Ok(volume) => {
                 self.blind = false;
                 self.board.note_free(volume.free);
-                reserve::replenish(&self.data_dir, volume.free, self.watermarks.disk_free(volume.total));
+                let checkpoint_bytes: u64 = alarm::checkpoint_bytes(&self.shared.memory.report());
+                self.watermarks.checkpoint_bytes = checkpoint_bytes;
+                self.board.note_checkpoint_bytes(checkpoint_bytes);
+                self.reserve.replenish(volume.free, self.watermarks.disk_free(volume.total), checkpoint_bytes);
                 Some(volume)
             }
             Err(error) => {
@@ -199,7 +206,10 @@ impl Sampler {
 pub(crate) fn volume(directory: &Path) -> std::io::Result<Volume> {
     let space = rustix::fs::statvfs(directory)?;
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
-    Ok(Volume { free: bytes(space.f_bavail).saturating_add(reserve::size(directory)), total: bytes(space.f_blocks) })
+    Ok(Volume {
+        free: bytes(space.f_bavail).saturating_add(Reserve::of(directory).bytes()),
+        total: bytes(space.f_blocks),
+    })
 }
 
 #[cfg(test)]

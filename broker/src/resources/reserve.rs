@@ -1,35 +1,45 @@
-//! A file that holds disk space for the day when the volume is full. Deleting it lets the replica start, log
-//! acknowledgements and deletions, and write the checkpoint that frees their space.
+//! Sizes the journal's [`Reserve`].
 
-use std::fs::{self, File};
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, fallocate};
+use understudy_journal::Reserve;
 
-/// The journal and restores ignore names that begin with a dot.
-const FILE: &str = ".reserve";
-
-/// Its size while the volume is far from full.
-const SMALL_BYTES: u64 = 256 << 10;
+/// Room for the zeros ahead of the log, and as much again for records.
+const SMALL_BYTES: u64 = 512 << 10;
 const MAX_BYTES: u64 = 64 << 20;
 
-/// Deletes the file if less is free beside it than it holds. Here and below, `free` includes the file.
-pub(crate) fn release_if_needed(directory: &Path, free: u64) {
-    if free / 2 < size(directory) && fs::remove_file(directory.join(FILE)).is_ok() {
-        tracing::warn!("the volume is full, so its reserve was released; consume or delete messages, or expand it");
+pub(super) struct ReserveKeeper {
+    reserve: Reserve,
+    /// The size after the last sample.
+    bytes: u64,
+}
+
+impl ReserveKeeper {
+    pub(super) fn new(data_dir: &Path) -> Self {
+        Self { reserve: Reserve::of(data_dir), bytes: 0 }
+    }
+
+    /// Enlarges the file if that leaves half of the space beside it, and shrinks it only on a roomy volume. `free` includes the file.
+    pub(super) fn replenish(&mut self, free: u64, watermark: u64, checkpoint_bytes: u64) {
+        let (held, wanted): (u64, u64) = (self.reserve.bytes(), wanted_bytes(free, watermark, checkpoint_bytes));
+        if held < self.bytes {
+            tracing::warn!(
+                "the volume is full, and its reserve is down to {held} bytes; consume or delete messages, or expand it"
+            );
+        }
+        let may_grow: bool = held < wanted && wanted - held <= free.saturating_sub(held) / 2;
+        if may_grow || held / 2 > wanted && !is_near_full(free, watermark) {
+            self.reserve.resize(wanted);
+        }
+        self.bytes = self.reserve.bytes();
     }
 }
 
-/// Creates or enlarges the file, unless space is short.
-pub(super) fn replenish(directory: &Path, free: u64, watermark: u64) {
-    let bytes: u64 = (watermark / 8).min(if free / 4 < watermark { MAX_BYTES } else { SMALL_BYTES });
-    if free > watermark && size(directory) < bytes {
-        let file = File::options().create(true).append(true).open(directory.join(FILE));
-        // A file system without this call has no reserve.
-        _ = file.map(|file| fallocate(file, FallocateFlags::empty(), 0, bytes));
-    }
+fn wanted_bytes(free: u64, watermark: u64, checkpoint_bytes: u64) -> u64 {
+    let for_log: u64 = (watermark / 8).min(if is_near_full(free, watermark) { MAX_BYTES } else { SMALL_BYTES });
+    (for_log + checkpoint_bytes).min(watermark)
 }
 
-pub(super) fn size(directory: &Path) -> u64 {
-    fs::metadata(directory.join(FILE)).map_or(0, |file| file.len())
+fn is_near_full(free: u64, watermark: u64) -> bool {
+    free / 4 < watermark
 }

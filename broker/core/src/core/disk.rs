@@ -8,6 +8,7 @@ use understudy_record::{Index, ShortStr};
 use crate::command::{Command, ConnectionId};
 use crate::context::DiskLevel;
 use crate::core::Core;
+use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::state::holders::Holding;
 
@@ -35,6 +36,12 @@ impl Core {
     #[inline]
     pub fn waits_for_disk(&self, id: ConnectionId, channel: ChannelId, command: &Command) -> bool {
         self.primary().is_some_and(|primary| primary.waits_for_disk(id, channel, command))
+    }
+
+    /// Closes channels with 406, largest first, until the parts of unfinished messages and of open transactions take at most
+    /// `room` bytes. It visits every channel.
+    pub fn limit_unfinished_messages(&mut self, room: u64, out: &mut Outputs) {
+        self.on_primary(|primary| primary.limit_unfinished_messages(room, out));
     }
 
     /// Grows whenever a primary that had no disk room gets some.

@@ -10,6 +10,8 @@
 use understudy_core::DiskLevel;
 use understudy_record::{Alarms, Shortage};
 
+use crate::disk_alarm;
+
 const FREE_SPACE_SHARE: u64 = 4;
 
 /// So that a tiny watermark does not reduce the log to one record per commit.
@@ -57,6 +59,17 @@ impl Allowance {
         }
     }
 
+    /// During an alarm: the most that unfinished messages may take, so that the alarm ends once all others are consumed. They
+    /// cannot be consumed themselves, and the alarm keeps them from being finished. `None` if deleting the whole log would not
+    /// end it either.
+    pub(super) fn room_for_unfinished(&self, free: u64, stored: u64) -> Option<u64> {
+        let Shortage { bytes, watermark } = self.shortage?;
+        let capacity: u64 = bytes.min(free).saturating_add(stored);
+        disk_alarm(self.shortage, capacity, watermark)
+            .is_none()
+            .then(|| capacity.saturating_sub(watermark.saturating_add(watermark / 2)))
+    }
+
     pub(super) fn note_written(&mut self, bytes: usize) {
         self.written += bytes as u64;
     }
@@ -78,6 +91,16 @@ mod tests {
 
     fn disk(free: u64) -> Alarms {
         Alarms { memory: None, disk: Some(Shortage { bytes: free, watermark: 800 }) }
+    }
+
+    #[test]
+    fn unfinished_messages_must_leave_room_for_the_alarm_to_end() {
+        let mut allowance = Allowance::default();
+        assert_eq!(allowance.room_for_unfinished(700, 5000), None);
+        allowance.review(&[disk(700)]);
+        let rooms = [(9000, 5000), (600, 5000), (700, 300), (700, 200)];
+        let rooms = rooms.map(|(free, stored)| allowance.room_for_unfinished(free, stored));
+        assert_eq!(rooms, [Some(4500), Some(4400), Some(0), None]);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Decides whether publishers may publish, and how many message bodies stay in memory.
 
+use understudy_core::DiskLevel;
+
 use super::PrimaryRole;
 use crate::Flow;
 use crate::context::Context;
@@ -38,6 +40,18 @@ impl PrimaryRole {
         if !self.has_unwritten_records() {
             let (room, level) = self.allowance.room(self.replication.unsettled_bytes() as u64);
             cx.core.set_disk_room(room, self.allowance.spare(cx.io.free_bytes()), level);
+        }
+    }
+
+    /// Refuses the large messages that keep up the disk alarm which holds them back.
+    pub(super) fn limit_unfinished_messages(&mut self, cx: &mut Context) {
+        if cx.core.disk_level() == DiskLevel::Normal {
+            return;
+        }
+        let stored: u64 = cx.io.stored_bytes();
+        let room: Option<u64> = self.allowance.room_for_unfinished(cx.io.free_bytes(), stored);
+        if let Some(room) = room.filter(|room| stored.saturating_sub(cx.core.message_bytes()) > *room) {
+            cx.core.limit_unfinished_messages(room, &mut self.out);
         }
     }
 

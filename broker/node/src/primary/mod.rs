@@ -427,6 +427,7 @@ impl PrimaryRole {
     pub(crate) fn tick(&mut self, cx: &mut Context) {
         cx.adopt_memory_plan();
         self.allowance.set_watermark(cx.shared.usage.borrow().disk_free_watermark);
+        self.limit_unfinished_messages(cx);
         self.loads.retry_due(cx.now, &cx.core, &mut self.out);
         let is_stalled = cx.is_journal_stalled();
         self.replication.handle_lease_contact(self.lease_writer.keeper.answers(cx.now));

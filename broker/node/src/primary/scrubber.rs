@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use understudy_core::{Outputs, SCRUB_MESSAGES, ScrubPass};
+use understudy_core::{DiskLevel, Outputs, SCRUB_MESSAGES, ScrubPass};
 use understudy_record::Index;
 
 use crate::context::Context;
@@ -20,7 +20,8 @@ impl Scrubber {
     /// Scrubs at most one slice, however short the interval.
     pub(super) fn tick(&mut self, committed: Index, out: &mut Outputs, cx: &mut Context) {
         let interval = cx.config.scrub_interval;
-        if interval.is_zero() || committed < self.last {
+        // Its records would use up the space that acknowledgements need.
+        if interval.is_zero() || committed < self.last || cx.core.disk_level() == DiskLevel::Critical {
             return;
         }
         if self.pass.is_none() && cx.now >= self.next_pass {

@@ -1,7 +1,7 @@
 //! A disk that a test can fill: a tmpfs in a mount namespace that ends with the test.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// A mount namespace with a small disk at one directory; it lives as long as its first process.
@@ -47,6 +47,11 @@ impl SmallDisk {
     pub(crate) fn enter(&self) -> Vec<String> {
         let target = format!("--target={}", self.holder.id());
         ["nsenter", &target, "--user", "--mount", "--preserve-credentials"].map(String::from).into()
+    }
+
+    /// The path by which this process reaches a file on the disk.
+    pub(crate) fn outside(&self, path: &Path) -> PathBuf {
+        format!("/proc/{}/root{}", self.holder.id(), path.display()).into()
     }
 
     pub(crate) fn resize(&self, at: &Path, megabytes: u32) {

@@ -18,18 +18,15 @@ const MESSAGES: usize = (40 << 20) / BODY_BYTES;
 /// The checkpoint interval is larger than the disk.
 #[test]
 fn a_disk_alarm_ends_once_its_messages_are_consumed() {
-    let _places = Places::take(1);
-    let root = tempfile::tempdir().unwrap();
-    write_certificates(&root.path().join("tls"));
-    let mut settings = Settings::single(root.path());
-    std::fs::create_dir(&settings.data).unwrap();
-    let Some(disk) = SmallDisk::mount(&settings.data, DISK_MEGABYTES) else { return };
-    settings.through = disk.enter();
-    settings.extra.push(format!("--disk-free-watermark={WATERMARK}"));
-    settings.extra.push(format!("--segment-bytes={SEGMENT_BYTES}"));
-    settings.extra.push(format!("--checkpoint-bytes={}", u64::from(DISK_MEGABYTES) << 21));
-    let broker = settings.start();
-    broker.await_ready();
+    let options = [
+        format!("--disk-free-watermark={WATERMARK}"),
+        format!("--segment-bytes={SEGMENT_BYTES}"),
+        format!("--checkpoint-bytes={}", u64::from(DISK_MEGABYTES) << 21),
+    ];
+    on_small_disk_with(|settings| settings.extra.extend(options), |broker, _| consume_during_an_alarm(broker));
+}
+
+fn consume_during_an_alarm(broker: &Broker) {
     let mut publisher = Client::guest(broker.amqp()).publishing_to("work");
     // The alarm can start at any point and block the socket, so the publisher needs its own thread.
     let publisher = std::thread::spawn(move || {
@@ -114,6 +111,10 @@ fn a_disk_alarm_releases_the_log_that_is_kept_for_an_absent_backup() {
 
 /// Runs `test` with a single broker at its defaults, whose watermark is half of its disk.
 fn on_small_disk(test: impl FnOnce(&mut Broker, &SmallDisk)) {
+    on_small_disk_with(|_| {}, test);
+}
+
+fn on_small_disk_with(change: impl FnOnce(&mut Settings), test: impl FnOnce(&mut Broker, &SmallDisk)) {
     let _places = Places::take(1);
     let root = tempfile::tempdir().unwrap();
     write_certificates(&root.path().join("tls"));
@@ -121,6 +122,7 @@ fn on_small_disk(test: impl FnOnce(&mut Broker, &SmallDisk)) {
     std::fs::create_dir(&settings.data).unwrap();
     let Some(disk) = SmallDisk::mount(&settings.data, DISK_MEGABYTES) else { return };
     settings.through = disk.enter();
+    change(&mut settings);
     let mut broker = settings.start();
     broker.await_ready();
     test(&mut broker, &disk);
@@ -163,7 +165,7 @@ fn an_alarm_compacts_segments_that_are_mostly_live_and_the_last_one_too() {
             client.publish_confirmed(if number % 20 < 9 { "work" } else { "kept" }, vec![7; BODY_BYTES]).unwrap();
         }
         client.purge("work").unwrap();
-        // Copies must leave 12 MiB and the reserve file of 4 MiB, so there is room for 14.7 MiB. They need 13.8 MiB.
+        // Copies must leave 12 MiB, so there is room for 18.7 MiB. They need 13.8 MiB.
         disk.put_file(&broker.settings.data.join("other"), 8);
         broker.await_log("the disk alarm has cleared");
         assert_eq!(std::iter::from_fn(|| client.get("kept", true)).count(), 55);
@@ -183,6 +185,77 @@ fn a_broker_starts_on_a_full_volume_and_a_purge_makes_room() {
         assert!(client.get("work", true).is_some());
         assert_eq!(client.purge("work").unwrap(), 79);
         await_true("the space is free", || broker.metric("disk_free_bytes") > Some(20 << 20));
+    });
+}
+
+#[test]
+fn the_reserve_has_room_for_a_large_checkpoint() {
+    let roomy = |settings: &mut Settings| settings.extra.push("--disk-free-watermark=8000000".into());
+    on_small_disk_with(roomy, |broker, disk| {
+        let mut client = Client::guest(broker.amqp()).publishing_to("work");
+        (0..4000).for_each(|number| client.declare_no_wait(&format!("{number:0>200}")));
+        (0..40).for_each(|_| client.publish_confirmed("work", vec![7; BODY_BYTES]).unwrap());
+        let reserve = disk.outside(&broker.settings.data.join(".reserve"));
+        await_true("the reserve has grown", || reserve.metadata().is_ok_and(|file| file.len() > 5 << 19));
+        broker.kill();
+        disk.fill(&broker.settings.data.join("other"));
+        broker.restart();
+        broker.await_ready();
+        assert_eq!(Client::guest(broker.amqp()).purge("work").unwrap(), 40);
+        await_true("the space is free", || broker.metric("disk_free_bytes") > Some(10 << 20));
+    });
+}
+
+#[test]
+fn a_program_that_keeps_filling_the_volume_does_not_get_the_reserve() {
+    on_small_disk(|broker, disk| {
+        let mut client = Client::guest(broker.amqp()).publishing_to("work");
+        (0..2000).for_each(|_| client.publish("work", "small"));
+        client.await_confirms().unwrap();
+        disk.fill(&broker.settings.data.join("first"));
+        broker.await_metric("disk_alarm", 1);
+        for round in 0..4 {
+            disk.fill(&broker.settings.data.join(format!("other{round}")));
+            broker.restart();
+            broker.await_ready();
+            let mut client = Client::guest(broker.amqp());
+            assert!((0..500).all(|_| client.get("work", true).is_some()));
+            client.close();
+        }
+        assert_eq!(Client::guest(broker.amqp()).declare("work").unwrap().message_count, 0);
+    });
+}
+
+#[test]
+fn a_message_that_is_too_large_for_the_volume_is_refused_and_its_alarm_ends() {
+    on_small_disk(|broker, _| {
+        let mut client = Client::guest(broker.amqp()).publishing_to("work");
+        let error = client.publish_confirmed("work", vec![7; 60 << 20]).unwrap_err();
+        assert!(error.code() == 406 && error.text().contains("the volumes have room for"), "{error:?}");
+        Client::guest(broker.amqp()).publishing_to("work").publish_confirmed("work", "more").unwrap();
+    });
+}
+
+/// The checkpoint of these messages is larger than the configured watermark.
+#[test]
+fn the_alarm_leaves_room_for_a_checkpoint() {
+    let tight = |settings: &mut Settings| settings.extra.push("--disk-free-watermark=1000000".into());
+    on_small_disk_with(tight, |broker, disk| {
+        let mut client = Client::guest(broker.amqp()).publishing_to("work");
+        let names = Vec::from_iter((0..200).map(|number| format!("q{number}")));
+        for name in &names {
+            client.declare(name).unwrap();
+            client
+                .call(queue::Bind { queue: short(name), exchange: short("amq.fanout"), ..Default::default() })
+                .unwrap();
+        }
+        (0..2500).for_each(|_| client.publish_to("amq.fanout", "", "small"));
+        client.await_confirms().unwrap();
+        disk.put_file(&broker.settings.data.join("other"), 49);
+        broker.await_metric("disk_alarm", 1);
+        assert!(broker.metric("disk_free_bytes") > Some(4 << 20));
+        names.iter().for_each(|name| assert_eq!(client.purge(name).unwrap(), 2500));
+        client.publish_confirmed("work", "more").unwrap();
     });
 }
 

@@ -109,6 +109,16 @@ impl Uploads {
         self.0.get(&origin).map_or(0, |upload| part_bytes(&upload.parts))
     }
 
+    /// Each channel that has parts which no queue holds yet, with their size. Those of an open transaction count too.
+    pub(crate) fn unfinished(&self, connections: &Connections) -> impl Iterator<Item = (u64, Origin)> {
+        let channels = connections.iter().filter(|(_, it)| !it.failed).flat_map(|(connection, it)| {
+            it.channels().iter().map(move |(&channel, it)| (Origin { connection, channel }, it))
+        });
+        let sizes =
+            channels.map(|(origin, it)| (self.bytes(origin) + it.transaction().map_or(0, |it| it.part_bytes), origin));
+        sizes.filter(|(bytes, _)| *bytes > 0)
+    }
+
     pub(crate) fn parts(&self) -> impl Iterator<Item = &PartRef> {
         self.0.values().flat_map(|upload| &upload.parts)
     }

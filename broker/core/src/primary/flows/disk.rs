@@ -1,13 +1,15 @@
 //! Holds back the commands that would add messages to the log while the replicas' disks have no room for them.
 
-use understudy_protocol::ChannelId;
+use understudy_protocol::{ChannelId, basic};
 use understudy_record::QueueId;
 
 use crate::command::{Command, ConnectionId};
 use crate::context::DiskLevel;
+use crate::effect::Outputs;
 use crate::error;
 use crate::primary::Primary;
 use crate::primary::connections::connection::Transaction;
+use crate::primary::connections::origin::Origin;
 use crate::primary::features::dead_letters::PendingLetters;
 
 impl Primary {
@@ -58,6 +60,22 @@ impl Primary {
             self.warnings.warn(&object, &warning, &self.cx);
         }
         unwritten + needed > spare || self.cx.disk_level == DiskLevel::Critical
+    }
+
+    pub(crate) fn limit_unfinished_messages(&mut self, room: u64, out: &mut Outputs) {
+        let mut sizes: Vec<(u64, Origin)> = self.uploads.unfinished(&self.connections).collect();
+        sizes.sort_unstable();
+        let mut total: u64 = sizes.iter().map(|(bytes, _)| bytes).sum();
+        while total > room
+            && let Some((bytes, origin)) = sizes.pop()
+        {
+            let cause: String = format!(
+                "unfinished large messages need at least {total} bytes of disk space, and the volumes have room for {room}; \
+                 send smaller messages or fewer at a time, or expand the volumes"
+            );
+            self.fail(origin, error::precondition_failed(cause).of(basic::Publish::ID), out);
+            total -= bytes;
+        }
     }
 
     fn spare_bytes(&self) -> u64 {
