@@ -8,6 +8,7 @@ use understudy_core::{AdminCommand, AdminRequest, Core};
 use understudy_node::{
     AdminOutcomes, AdminReply, ClientRoute, ControlEvent, ControlRequest, Event, Flow, Inspection, Shared,
 };
+use understudy_record::{Index, ShortStr};
 
 #[derive(Clone)]
 pub(crate) struct CoreHandle {
@@ -64,6 +65,17 @@ impl CoreHandle {
         let (inspection, answer) = Inspection::new(read);
         self.send(Event::Control(ControlEvent::Inspect(inspection))).await.ok()?;
         answer.await.ok()
+    }
+
+    /// The sum of all slices of [`Core::distinct_bytes`].
+    pub(crate) async fn distinct_bytes(&self, vhost: &ShortStr) -> Option<u64> {
+        let (mut total, mut next): (u64, Option<Index>) = (0, Some(Index(0)));
+        while let Some(from) = next {
+            let vhost: ShortStr = vhost.clone();
+            let (bytes, rest) = self.inspect(move |core| core.distinct_bytes(&vhost, from)).await?;
+            (total, next) = (total + bytes, rest);
+        }
+        Some(total)
     }
 
     /// Succeeds only if no later primary had changed anything when it was called (rule 5).

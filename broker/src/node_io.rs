@@ -66,6 +66,10 @@ impl NodeIo for ProcessIo {
         self.log_reads.reader.stored_bytes() + Quarantine::of(&self.config.data_dir).bytes()
     }
 
+    fn repeated_bytes(&self) -> u64 {
+        self.upstream.repeated_bytes()
+    }
+
     fn release_old_log(&mut self) {
         self.journal.release_old_log(Quarantine::of(&self.config.data_dir));
     }

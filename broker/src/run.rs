@@ -441,8 +441,15 @@ impl Broker {
             serve_standbys(&replica, repairs.clone(), tls, listener);
         }
         let log = management.event_log();
-        let recovery =
-            DisasterRecoveryService { config: config.clone(), core, links, dialer: dialer.clone(), received, log };
+        let recovery = DisasterRecoveryService {
+            config: config.clone(),
+            core,
+            links,
+            dialer: dialer.clone(),
+            replica: replica.clone(),
+            received,
+            log,
+        };
         let event_loop = (config.io_threads == 0).then(|| self.event_loop.clone());
         let packets = PacketService::new(replica.clone(), config.namespace(), event_loop);
         let incoming = self.tls.incoming_with(ports.cluster, packets);

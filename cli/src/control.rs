@@ -14,6 +14,8 @@ use understudy_proto::control_client::ControlClient;
 const CERTIFICATE_NAME: &str = "localhost";
 /// A loopback connection succeeds or fails immediately, unless the broker is frozen.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
+/// The largest HTTP/2 frame. With the default of 16 KiB, a backup takes many more system calls.
+const FRAME_BYTES: u32 = 256 << 10;
 
 #[derive(Clone)]
 pub(crate) struct Tls(ClientTlsConfig);
@@ -75,5 +77,5 @@ fn endpoint(address: SocketAddr, tls: &Tls) -> Result<Endpoint, ControlError> {
     let endpoint = Endpoint::from_shared(format!("https://{address}"))
         .and_then(|endpoint| endpoint.tls_config(tls.0.clone()))
         .map_err(|source| ControlError::Certificates { address, source })?;
-    Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true))
+    Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).max_frame_size(FRAME_BYTES))
 }

@@ -19,6 +19,7 @@ use crate::peers::{DevCluster, DevPlan};
 /// Relative to the lower of the disk's sequential rates.
 const COPY_GOAL: f64 = 0.5;
 const SCRUB_GOAL: f64 = 0.95;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MESSAGE_BYTES: usize = 4096;
 /// Keeps the backlog on the disk.
 const MEMORY_BUDGET: &str = "--memory-budget=67108864";
@@ -135,7 +136,8 @@ async fn copy(plan: &ColdPlan, dir: &Path, progress: &mut impl FnMut(String)) ->
 
     disk::uncache(dir).map_err(io_failed)?;
     let began: Instant = empty(&cluster, &backup).await?;
-    let ready: Option<Instant> = ready::health(&cluster.http_of(&backup).unwrap_or_default(), time_for(messages)).await;
+    let address: String = cluster.http_of(&backup).unwrap_or_default();
+    let ready: Option<Instant> = ready::health_every(POLL_INTERVAL, &address, time_for(messages)).await;
     ready.ok_or_else(|| ours_failed(format!("{backup} has not caught up")))?;
     let resync_rate: f64 = rate(began);
     progress(format!("a full resync runs at {resync_rate:.0} MiB/s"));

@@ -42,12 +42,17 @@ pub(super) async fn amqp(target: &Target, queue: &QueuePlan, limit: Duration) ->
 
 /// When `host:port` answered `/readyz` with 200; `None` if it did not within the limit.
 pub(crate) async fn health(address: &str, limit: Duration) -> Option<Instant> {
+    health_every(PAUSE, address, limit).await
+}
+
+/// Each question takes CPU time from the broker, so a long measurement asks less often.
+pub(crate) async fn health_every(pause: Duration, address: &str, limit: Duration) -> Option<Instant> {
     let deadline = Instant::now() + limit;
     while Instant::now() < deadline {
         if let Ok(Ok(true)) = tokio::time::timeout(HEALTH_ATTEMPT, is_healthy(address)).await {
             return Some(Instant::now());
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
     None
 }

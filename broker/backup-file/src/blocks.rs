@@ -53,9 +53,25 @@ impl Writer {
 
     /// Takes frames in the order in which a journal would. Returns blocks of about 1 MiB at most.
     pub fn frames(&mut self, frames: &[Frame]) -> Vec<Bytes> {
-        let mut bytes = BytesMut::with_capacity(frames.iter().map(Frame::len).sum());
-        frames.iter().flat_map(Frame::pieces).for_each(|piece| bytes.extend_from_slice(piece));
-        bytes.chunks(MAX_PAYLOAD_BYTES).map(|payload| self.block(FRAMES, payload)).collect()
+        let mut pieces = frames.iter().flat_map(Frame::pieces);
+        let (mut left, mut piece): (usize, &[u8]) = (frames.iter().map(Frame::len).sum(), &[]);
+        let mut blocks: Vec<Bytes> = Vec::new();
+        while left > 0 {
+            let length: usize = left.min(MAX_PAYLOAD_BYTES);
+            let mut block: BytesMut = begin_block(FRAMES, length);
+            let end: usize = block.len() + length;
+            while block.len() < end {
+                if piece.is_empty() {
+                    piece = pieces.next().expect("a frame's length is that of its pieces");
+                }
+                let (taken, rest) = piece.split_at(piece.len().min(end - block.len()));
+                block.extend_from_slice(taken);
+                piece = rest;
+            }
+            blocks.push(self.end_block(block));
+            left -= length;
+        }
+        blocks
     }
 
     pub fn finish(mut self, trailer: &Trailer) -> Bytes {
@@ -63,14 +79,23 @@ impl Writer {
     }
 
     pub(crate) fn block(&mut self, kind: u8, payload: &[u8]) -> Bytes {
-        let mut block = BytesMut::with_capacity(payload.len() + 9);
-        block.put_u8(kind);
-        block.put_u32_le(u32::try_from(payload.len()).expect("a payload is at most 1 MiB"));
+        let mut block: BytesMut = begin_block(kind, payload.len());
         block.extend_from_slice(payload);
+        self.end_block(block)
+    }
+
+    fn end_block(&mut self, mut block: BytesMut) -> Bytes {
         self.checksum = crc32c::crc32c_append(self.checksum, &block);
         block.put_u32_le(self.checksum);
         block.freeze()
     }
+}
+
+fn begin_block(kind: u8, length: usize) -> BytesMut {
+    let mut block = BytesMut::with_capacity(length + 9);
+    block.put_u8(kind);
+    block.put_u32_le(u32::try_from(length).expect("a payload is at most 1 MiB"));
+    block
 }
 
 pub(crate) enum Block {

@@ -48,10 +48,11 @@ impl Intake {
         }
     }
 
-    /// Whether a snapshot may fit once the old log is gone. Queues can share messages, so only the largest is sure to need its
-    /// size. Otherwise the caller disconnects.
+    /// Whether a snapshot may fit once the old log is gone. Otherwise the caller disconnects.
     pub(crate) fn admits(&mut self, base: &Base, cx: &Context) -> bool {
-        let needed: u64 = base.queues.iter().map(|queue| queue.bytes).max().unwrap_or(0);
+        let sizes = || base.queues.iter().map(|queue| queue.bytes);
+        let distinct: u64 = sizes().fold(0, u64::saturating_add).saturating_sub(cx.io.repeated_bytes());
+        let needed: u64 = sizes().fold(distinct, u64::max);
         let available: u64 = cx.io.free_bytes().saturating_add(cx.io.stored_bytes());
         if needed > available {
             self.paused_until = cx.now + RESYNC_PAUSE;

@@ -49,6 +49,11 @@ pub trait NodeIo: Send {
         0
     }
 
+    /// For the last snapshot that has arrived: at most this many of its queues' bytes are copies of other queues' messages.
+    fn repeated_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Queues [`JournalWorker::release_old_log`](crate::JournalWorker::release_old_log), in order with the journal's commands.
     fn release_old_log(&mut self) {}
 

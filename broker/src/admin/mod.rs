@@ -17,7 +17,7 @@ use tonic::Status;
 use understudy_core::{AdminCommand, AdminRequest, Core, Definitions, PolicyChangeCost};
 use understudy_node::{AdminOutcomes, ControlEvent, RoleStatus, Shared};
 use understudy_proto as wire;
-use understudy_record::LogId;
+use understudy_record::{LogId, ShortStr};
 
 use self::audit::Audit;
 pub(crate) use self::convert::{check_change_count, command as command_from_wire};
@@ -170,6 +170,10 @@ impl LocalNode {
             // Send an empty request to get a refusal that names the primary.
             None => self.await_earlier_changes().await.and_then(|()| Err(RequestError::PrimaryChanged.into())),
         }
+    }
+
+    pub(crate) async fn distinct_bytes(&self, vhost: &ShortStr) -> Result<u64, Status> {
+        Ok(self.core.distinct_bytes(vhost).await.ok_or(RequestError::PrimaryChanged)?)
     }
 
     /// Converts, validates and completes the changes.

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::handle::CoreHandle;
 use crate::links::Links;
 use crate::metrics::ReplicationBytes;
-use crate::peers::{Dialer, Download, FileEnd, convert};
+use crate::peers::{Dialer, Download, FileEnd, ReplicaService, Route, convert};
 
 /// The number of backup file blocks buffered for the caller. Each has at most about 1 MiB.
 const WAITING_PARTS: usize = 4;
@@ -25,6 +25,7 @@ pub(crate) struct DisasterRecoveryService {
     pub(crate) core: CoreHandle,
     pub(crate) links: Arc<Links>,
     pub(crate) dialer: Dialer,
+    pub(crate) replica: ReplicaService,
     pub(crate) received: ReplicationBytes,
     pub(crate) log: Arc<EventLog>,
 }
@@ -43,8 +44,8 @@ impl DisasterRecoveryService {
         let epoch = shared.status.borrow().epoch;
         log_request(request, "a backup file");
         let (parts, stream) = mpsc::channel(WAITING_PARTS);
-        let download =
-            Download::new(&self.config, self.dialer.clone(), self.received.clone(), self.log.clone(), parts, end);
+        let route = Route::Observer(self.dialer.clone(), self.replica.clone());
+        let download = Download::new(&self.config, route, self.received.clone(), self.log.clone(), parts, end);
         tokio::spawn(download.run(Target { epoch, name, address }, wire::caller_of(request)));
         Ok(ReceiverStream::new(stream))
     }

@@ -11,7 +11,7 @@ use understudy_node::Usage;
 use understudy_proto as wire;
 use understudy_proto::transfer_offers_client::TransferOffersClient;
 use understudy_proto::transfer_offers_server::TransferOffers;
-use understudy_record::{Index, ShortStr};
+use understudy_record::ShortStr;
 
 use super::Group;
 
@@ -73,7 +73,7 @@ impl Group {
             (self.node.inspect(Core::holdings).await?, offer.available_bytes);
         let mut needed: u64 = holdings.iter().find(|it| it.name == *vhost).map_or(0, |it| it.bytes);
         if needed > available && offer.shares_bodies {
-            needed = self.distinct_bytes(vhost).await?;
+            needed = self.node.distinct_bytes(vhost).await?;
         }
         Ok((needed > available).then(|| {
             format!(
@@ -81,15 +81,5 @@ impl Group {
                  watermark; expand that set's volumes, or consume messages first"
             )
         }))
-    }
-
-    async fn distinct_bytes(&self, vhost: &ShortStr) -> Result<u64, Status> {
-        let (mut total, mut next): (u64, Option<Index>) = (0, Some(Index(0)));
-        while let Some(from) = next {
-            let vhost: ShortStr = vhost.clone();
-            let (bytes, rest) = self.node.inspect(move |core| core.distinct_bytes(&vhost, from)).await?;
-            (total, next) = (total + bytes, rest);
-        }
-        Ok(total)
     }
 }

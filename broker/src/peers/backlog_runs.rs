@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+use understudy_core::Core;
 use understudy_node::{BacklogReply, BacklogRequest};
 use understudy_proto as wire;
 use understudy_record::{Index, QueueId};
@@ -41,6 +42,16 @@ impl wire::backlog_runs_server::BacklogRuns for ReplicaService {
             }
         });
         Ok(Response::new(ReceiverStream::new(runs)))
+    }
+
+    async fn measure(&self, _: Request<wire::MeasureBacklogsRequest>) -> Result<Response<wire::BacklogSizes>, Status> {
+        let unavailable = || Status::unavailable("not the primary");
+        let mut repeated_bytes: u64 = 0;
+        for vhost in self.core.inspect(Core::holdings).await.ok_or_else(unavailable)?.iter().filter(|it| it.bytes > 0) {
+            let distinct: u64 = self.core.distinct_bytes(&vhost.name).await.ok_or_else(unavailable)?;
+            repeated_bytes += vhost.bytes.saturating_sub(distinct);
+        }
+        Ok(Response::new(wire::BacklogSizes { repeated_bytes }))
     }
 }
 

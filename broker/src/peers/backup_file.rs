@@ -18,7 +18,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Alarms, Epoch, Identity, Index, Position, ProcessId, ReplicaName, StoreId};
 use understudy_replication::{Acknowledge, Backup, BackupConfig, BackupOutput, History, PrimaryMessage, RecoveredLog};
 
-use super::{Dialer, FileEnd, Route, Upstream, convert};
+use super::{FileEnd, Route, Upstream, convert};
 use crate::config::Config;
 use crate::metrics::ReplicationBytes;
 
@@ -55,7 +55,7 @@ pub(crate) struct Download {
 impl Download {
     pub(crate) fn new(
         config: &Arc<Config>,
-        dialer: Dialer,
+        route: Route,
         received: ReplicationBytes,
         log: Arc<EventLog>,
         parts: Parts,
@@ -83,8 +83,7 @@ impl Download {
         backup.make_observer();
         let (sender, events) = mpsc::channel(WAITING_EVENTS);
         let (cluster, runtime) = (config.cluster.clone(), tokio::runtime::Handle::current());
-        let upstream =
-            Upstream::new(config.clone(), me, Route::Observer(dialer), sender, Arc::default(), received, runtime);
+        let upstream = Upstream::new(config.clone(), me, route, sender, Arc::default(), received, runtime);
         let (heartbeat, started) = (backup_timeout / 5, Instant::now());
         Self {
             cluster,

@@ -119,7 +119,7 @@ impl Donors {
 
     async fn connect(&self, route: &Route, donor: &wire::Identity, sync_id: u64) -> Result<Channel, String> {
         let address = match route {
-            Route::Backup(dialer, _) | Route::Observer(dialer) => {
+            Route::Backup(dialer, _) | Route::Observer(dialer, _) => {
                 let name = ReplicaName::new(&donor.name);
                 let configured = self.config.address_of(&name).ok_or("its address is unknown")?;
                 dialer.connect(&name, &configured).await?.address

@@ -4,6 +4,7 @@ mod fetches;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt, TryFutureExt};
@@ -19,7 +20,7 @@ use understudy_proto as wire;
 use understudy_proto::observation_client::ObservationClient;
 use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::{Epoch, ReplicaName};
-use understudy_replication::{PrimaryMessage, SyncId};
+use understudy_replication::{Base, PrimaryMessage, SyncId};
 
 use super::convert;
 use super::dial::Transport;
@@ -27,11 +28,12 @@ use super::donors::Donors;
 use super::older_backups::with_release;
 use super::packets::StreamError;
 use super::tls::DialedStream;
-use super::{Dialer, MAX_MESSAGE_BYTES, Source, Tls};
+use super::{Dialer, MAX_MESSAGE_BYTES, ReplicaService, Source, Tls};
 use crate::config::{Config, SnapshotSource};
 use crate::event_loop::EventLoop;
 use crate::journal_thread::Queued;
 use crate::metrics::ReplicationBytes;
+use crate::resources::volume;
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
 
 /// The timeout for a lookup, a connection and its handshake together. The kernel accepts connections for a frozen
@@ -42,8 +44,8 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) enum Route {
     /// The stream runs on the given loop, unless the primary serves only gRPC.
     Backup(Dialer, EventLoop),
-    /// An observer of this cluster.
-    Observer(Dialer),
+    /// An observer inside the primary. It takes the backlogs straight from the service, without a connection.
+    Observer(Dialer, ReplicaService),
     /// An observer of another cluster.
     Standby(Source),
 }
@@ -59,7 +61,7 @@ impl Route {
                 return Ok((Transport::Grpc(channel), address));
             }
             Self::Backup(dialer, _) => timeout(DIAL_TIMEOUT, dialer.connect_stream(name, address)).await,
-            Self::Observer(dialer) => {
+            Self::Observer(dialer, _) => {
                 let dial = dialer.connect(name, address).map_ok(|it| (Transport::Grpc(it.channel), it.address));
                 timeout(DIAL_TIMEOUT, dial).await
             }
@@ -69,7 +71,7 @@ impl Route {
 
     pub(super) fn tls(&self) -> &Tls {
         match self {
-            Self::Backup(dialer, _) | Self::Observer(dialer) => dialer.tls(),
+            Self::Backup(dialer, _) | Self::Observer(dialer, _) => dialer.tls(),
             Self::Standby(source) => source.tls(),
         }
     }
@@ -99,6 +101,7 @@ struct UpstreamShared {
     received: ReplicationBytes,
     /// Kept across connections, so that a donor whose timeout ended one snapshot is not asked in the next.
     donors: Option<Arc<Donors>>,
+    repeated_bytes: AtomicU64,
     runtime: Handle,
 }
 
@@ -113,7 +116,9 @@ impl Upstream {
         runtime: Handle,
     ) -> Self {
         let donors = (config.snapshot_source == SnapshotSource::Backup).then(|| Arc::new(Donors::new(config.clone())));
-        let shared = Arc::new(UpstreamShared { config, me, route, events, queued, received, donors, runtime });
+        let repeated_bytes = AtomicU64::new(u64::MAX);
+        let shared =
+            Arc::new(UpstreamShared { config, me, route, events, queued, received, donors, repeated_bytes, runtime });
         Self { shared, next_link: 1, task: None }
     }
 
@@ -128,6 +133,11 @@ impl Upstream {
             shared.send_event(link, closed).await;
         }));
         link
+    }
+
+    /// See [`NodeIo::repeated_bytes`](understudy_node::NodeIo::repeated_bytes).
+    pub(crate) fn repeated_bytes(&self) -> u64 {
+        self.shared.repeated_bytes.load(Ordering::Acquire)
     }
 
     pub(crate) fn close(&mut self) {
@@ -215,7 +225,7 @@ impl Link {
                 let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
                 client.follow(with_release(outgoing)).await
             }
-            Route::Observer(_) | Route::Standby(_) => {
+            Route::Observer(..) | Route::Standby(_) => {
                 let mut client = ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
                 match route.filter() {
                     Some(_) => client.observe_queues(outgoing).await,
@@ -263,9 +273,29 @@ impl Link {
         }
     }
 
+    /// The primary has to visit every message, so it is asked only if the snapshot may not fit. The stream is silent meanwhile.
+    async fn repeated_bytes(&self, base: &Base) -> Option<u64> {
+        let UpstreamShared { config, route, runtime, .. } = &*self.upstream;
+        let total: u64 = base.queues.iter().map(|queue| queue.bytes).fold(0, u64::saturating_add);
+        if matches!(route, Route::Observer(..)) || total == 0 {
+            return None;
+        }
+        let (data_dir, backlogs) = (config.data_dir.clone(), self.backlogs.clone());
+        let (volume, patience) = (runtime.spawn_blocking(move || volume(&data_dir)), config.backup_timeout / 2);
+        let ask = async move {
+            volume.await.ok()?.ok().filter(|volume| volume.free < total)?;
+            backlogs.repeated_bytes().await
+        };
+        runtime.spawn(async move { timeout(patience, ask).await.ok()? }).await.ok()?
+    }
+
     async fn pass(&self, message: Result<PrimaryMessage, convert::ConvertError>) -> Result<(), String> {
         let message = message.map_err(|error| format!("{} sent an invalid message: {error}", self.primary))?;
         self.upstream.received.count(&message);
+        if let PrimaryMessage::Base(base) = &message {
+            let repeated: Option<u64> = self.repeated_bytes(base).await;
+            self.upstream.repeated_bytes.store(repeated.unwrap_or(u64::MAX), Ordering::Release);
+        }
         self.upstream.send_event(self.number, UpstreamEvent::Message(message)).await;
         Ok(())
     }

@@ -5,18 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{Stream, TryStreamExt};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tonic::Streaming;
+use tonic::Request;
 use understudy_node::UpstreamEvent;
 use understudy_proto as wire;
 use understudy_proto::backlog_runs_client::BacklogRunsClient;
+use understudy_proto::backlog_runs_server::BacklogRuns;
 use understudy_proto::backlogs_client::BacklogsClient;
 use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::{BacklogCursor, Index, QueueId};
 use understudy_replication::Backlog;
 
-use super::{BacklogSources, DIAL_TIMEOUT, Fetch, UpstreamShared, no_answer};
+use super::{BacklogSources, DIAL_TIMEOUT, Fetch, Route, UpstreamShared, no_answer};
 use crate::peers::{MAX_MESSAGE_BYTES, backlog_runs, convert};
 
 /// Backlog fetches pause while this many bytes wait for the disk, so that a catch-up does not fill memory. The limit is
@@ -29,6 +31,14 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A signal that the core thread has handled a chunk, and the next cursor if there is more.
 type Passed = (oneshot::Receiver<()>, Option<BacklogCursor>);
+
+impl BacklogSources {
+    /// `None` if the call fails, as it does on a primary of an earlier release.
+    pub(super) async fn repeated_bytes(&self) -> Option<u64> {
+        let mut client = BacklogRunsClient::new(self.primary.clone());
+        Some(client.measure(wire::MeasureBacklogsRequest {}).await.ok()?.into_inner().repeated_bytes)
+    }
+}
 
 impl UpstreamShared {
     /// Fetches one queue's backlog. An error closes the connection, and the catch-up resumes on the next one.
@@ -66,6 +76,9 @@ impl UpstreamShared {
         queue: QueueId,
         mut from: BacklogCursor,
     ) -> Result<(), String> {
+        if sources.donors.is_none() && matches!(self.route, Route::Observer(..)) {
+            return self.fetch_whole_batch(fetch, sources, vec![(queue, from)]).await;
+        }
         while sources.donors.is_some() {
             let chunk = match self.request_chunks(fetch, sources, &[(queue, from)]).await {
                 Ok(chunks) => chunks.into_iter().next().ok_or("the response contains no queue")?,
@@ -107,6 +120,11 @@ impl UpstreamShared {
         sources: &BacklogSources,
         mut queues: Vec<(QueueId, BacklogCursor)>,
     ) -> Result<(), String> {
+        if let (Route::Observer(_, service), None) = (&self.route, &sources.donors) {
+            let runs = BacklogRuns::fetch(service, Request::new(self.batch_request(fetch, &queues))).await;
+            let runs = runs.map_err(|status| status.message().to_owned())?;
+            return self.pass_runs(fetch, runs.into_inner(), queues.into_iter().collect()).await;
+        }
         if sources.donors.is_none() {
             let mut client =
                 BacklogRunsClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
@@ -128,8 +146,8 @@ impl UpstreamShared {
                 queues.extend(next.map(|next| (queue, next)));
                 last = Some(is_taken);
             }
-            if last.ok_or("the primary's response contains no queue")?.await.is_err() {
-                break; // the connection was abandoned
+            if is_abandoned(last).await? {
+                break;
             }
         }
         Ok(())
@@ -138,12 +156,12 @@ impl UpstreamShared {
     async fn pass_runs(
         &self,
         fetch: Fetch,
-        mut runs: Streaming<wire::BacklogRun>,
+        mut runs: impl Stream<Item = Result<wire::BacklogRun, tonic::Status>> + Unpin,
         mut cursors: BTreeMap<QueueId, BacklogCursor>,
     ) -> Result<(), String> {
         while !cursors.is_empty() {
             self.queued.below(QUEUED_BYTES).await;
-            let run = runs.message().await.map_err(|status| status.message().to_owned())?;
+            let run = runs.try_next().await.map_err(|status| status.message().to_owned())?;
             let run: wire::BacklogRun = run.ok_or("the primary closed the stream before the last chunk")?;
             self.received.backlog.inc_by(run.pieces.iter().map(Bytes::len).sum::<usize>() as u64);
             let mut last: Option<oneshot::Receiver<()>> = None;
@@ -154,8 +172,8 @@ impl UpstreamShared {
                 cursors.extend(next.map(|next| (queue, next)));
                 last = Some(is_taken);
             }
-            if last.ok_or("the primary's response contains no queue")?.await.is_err() {
-                break; // the connection was abandoned
+            if is_abandoned(last).await? {
+                break;
             }
         }
         Ok(())
@@ -221,4 +239,9 @@ impl UpstreamShared {
         self.send_event(fetch.link, UpstreamEvent::Backlog(backlog, taken)).await;
         Ok((is_taken, (!done).then_some(next)))
     }
+}
+
+/// Waits until the core thread has handled the last chunk of a response, or has abandoned the connection.
+async fn is_abandoned(last: Option<oneshot::Receiver<()>>) -> Result<bool, String> {
+    Ok(last.ok_or("the primary's response contains no queue")?.await.is_err())
 }

@@ -85,14 +85,20 @@ fn a_restore_that_cannot_fit_is_refused_with_both_sizes() {
     assert!(restore().status.success());
 }
 
+/// Each queue alone would fit.
 #[test]
 fn a_full_resync_that_cannot_fit_does_not_begin() {
-    let (mut cluster, _) = fanned_out();
+    let (mut cluster, bytes) = fanned_out();
+    let mut client = cluster.client().publishing_to("own");
+    (0..100).for_each(|_| client.publish("own", vec![7; 50_000]));
+    client.await_confirms().unwrap();
     let [tiny, _] = cluster.backups();
     let broker = &mut cluster.brokers[tiny];
-    let Some(disk) = SmallDisk::mount(&broker.settings.data, 6) else { return };
+    let Some(disk) = SmallDisk::mount(&broker.settings.data, 11) else { return };
     broker.settings.through = disk.enter();
     broker.restart();
-    broker.await_log("a full resync needs at least 8096028 bytes, and this volume has room for 6");
+    // Each message also has three bytes of properties.
+    let needed = bytes + 100 * 50_000 + 200 * 3;
+    broker.await_log(&format!("a full resync needs at least {needed} bytes, and this volume has room for 11"));
     assert_eq!(broker.metric("replication_received_bytes_total{kind=\"backlog\"}").unwrap_or(0), 0);
 }
