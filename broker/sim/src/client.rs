@@ -344,10 +344,10 @@ impl World {
     /// `parts`: those of the effect's message.
     fn hear_effect(&mut self, client: usize, effect: Effect, parts: &[Body]) -> Result<(), String> {
         // A set of a group closes its clients if its Lease has been deleted (rule 12).
-        if self.counts.leases_deleted > 0
+        let may_have_lost_data: bool = self.counts.leases_deleted > 0
             && matches!(self.plan.scenario, Scenario::Group | Scenario::Links)
-            && matches!(&effect.kind, EffectKind::CloseConnection { error } if error.text.contains("this set may have lost data"))
-        {
+            && matches!(&effect.kind, EffectKind::CloseConnection { error } if error.text.contains("this set may have lost data"));
+        if may_have_lost_data || self.is_refusal_for_space(&effect.kind) {
             let id = self.clients[client].connection.as_ref().map(|connection| connection.id);
             id.into_iter().for_each(|id| self.client_lost(client, id));
             return Ok(());

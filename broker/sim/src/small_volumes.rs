@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::StdRng;
+use understudy_core::EffectKind;
 use understudy_journal::Storage;
 use understudy_journal::sim::Faults;
 use understudy_node::{Event, JournalCommand, disk_alarm};
@@ -66,6 +67,12 @@ impl ExtraWorkload for SmallVolumes {
 impl World {
     pub(crate) fn has_small_volumes(&self) -> bool {
         self.plan.extra == Some(Extra::SmallVolumes)
+    }
+
+    /// A volume may have no room for the large messages that are under way.
+    pub(crate) fn is_refusal_for_space(&self, effect: &EffectKind) -> bool {
+        self.has_small_volumes()
+            && matches!(effect, EffectKind::CloseChannel { error } if error.text.contains("unfinished large messages need"))
     }
 
     pub(crate) fn show_free_bytes(&mut self, place: Place) {
