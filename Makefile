@@ -128,12 +128,12 @@ clean: ## Delete the build output
 .PHONY: check check-all test-and-lint clients-and-sim fmt fmt-check lint lint-rust lint-scripts deny advisories
 .PHONY: manifests-check monitoring-check
 
-GATE_TESTS = demo amqp10 combination overload-quick bench-instructions 'behaviours BEHAVIOURS="--only ours"' \
+GATE_TESTS = demo amqp10 combination overload-quick 'behaviours BEHAVIOURS="--only ours"' \
 	lint-scripts deny manifests-check interface-check 'dist-check UNDERSTUDY_OPTIMISE_ALL=' 'test RELEASE=1'
 
-# Steps with tight time limits run alone. The others leave much CPU time unused, which goes to the simulator and the linters.
+# Steps that a busy machine disturbs run alone. The others leave much CPU time unused, which goes to the simulator and the linters.
 check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check docs builds management-fuzz e2e-quick
+	@tools/run-steps fmt-check docs builds management-fuzz bench-instructions e2e-quick
 	@tools/lint-apart prepare
 	@$(call meanwhile,tools/run-steps $(GATE_TESTS),sh -c '$(QUICK_SIM) && tools/lint-apart run')
 
