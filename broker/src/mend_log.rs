@@ -6,17 +6,20 @@ use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
 use tokio::sync::{RwLock, oneshot};
-use understudy_journal::{DamagedStore, DirStorage, Journal, OpenError, Peers};
+use understudy_journal::{Bypasses, DamagedStore, DirStorage, Journal, Means, Mended, OpenError, Peers};
 use understudy_lease::LeaseStore;
 use understudy_node::{Recovered, Shared};
 
 use crate::config::Config;
-use crate::open_log;
+use crate::open_log::{self, Membership};
 use crate::peers::{RepairService, Tls, server_builder};
 
 /// How long a member of the in-sync set waits for peers that do not answer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// Within this many Lease durations, an intact member becomes the primary and removes this replica from the set.
+const LEASES_UNTIL_REMOVAL: u32 = 3;
 
 pub(crate) struct Mender<'a> {
     pub(crate) config: &'a Arc<Config>,
@@ -28,6 +31,14 @@ pub(crate) struct Mender<'a> {
 /// `None` while the journal has the directory.
 type Slot = Arc<RwLock<Option<DamagedStore>>>;
 
+/// What follows an attempt that found no good copy.
+#[derive(Debug, PartialEq, Eq)]
+enum Next {
+    Wait,
+    LastResort,
+    Resync,
+}
+
 impl Mender<'_> {
     /// Returns the last error if the log still does not open.
     pub(crate) async fn open(
@@ -36,17 +47,30 @@ impl Mender<'_> {
         tls: &Tls,
         listener: &TcpListener,
     ) -> anyhow::Result<(Journal, Recovered)> {
-        let (slot, began): (Slot, Instant) = (Slot::default(), Instant::now());
+        let (slot, mut bypasses, began): (Slot, Bypasses, Instant) =
+            (Slot::default(), Bypasses::default(), Instant::now());
         let _serving: oneshot::Sender<()> = self.serve(slot.clone(), tls, listener)?;
-        while let Some(OpenError::Damaged { segment, .. }) = damage.downcast_ref() {
-            *slot.write().await = DamagedStore::open(Arc::new(DirStorage::open(&self.config.data_dir)?));
-            let mended: usize = self.mend(&slot, segment, began).await;
-            *slot.write().await = None;
-            if mended == 0 {
-                break;
+        while let Some(file) = damage.downcast_ref().and_then(OpenError::damaged_file) {
+            tracing::warn!(file, "the log does not open; looking for good copies on the other replicas");
+            *slot.write().await = Some(DamagedStore::new(Arc::new(DirStorage::open(&self.config.data_dir)?)));
+            let mended: anyhow::Result<Mended> = self.mend(&slot, file, began, &mut bypasses).await;
+            let (store, mended): (Option<DamagedStore>, Mended) = (slot.write().await.take(), mended?);
+            match mended.end.zip(store) {
+                _ if mended.is_progress() => report(file, mended),
+                Some((end, store)) if self.config.give_up_log_from == Some(end.record()) => {
+                    tokio::task::spawn_blocking(move || store.truncate(end)).await??;
+                    tracing::error!(from = %end.record(), "deleted the rest of the log because --give-up-log-from is set");
+                }
+                Some((end, _)) => {
+                    return Err(damage.context(format!(
+                        "no reachable replica has a good copy of record {0}. To start without it and all later records, \
+                         confirmed messages included, set --give-up-log-from={0}",
+                        end.record()
+                    )));
+                }
+                None => break,
             }
-            tracing::warn!(segment, items = mended, "repaired the damaged log at startup; check this disk");
-            match open_log::open(self.config, self.shared).await {
+            match open_log::open(self.config, self.shared, bypasses.clone()).await {
                 Ok(opened) => return Ok(opened),
                 Err(error) => damage = error,
             }
@@ -54,15 +78,24 @@ impl Mender<'_> {
         Err(damage)
     }
 
-    async fn mend(&self, slot: &Slot, segment: &str, began: Instant) -> usize {
+    async fn mend(&self, slot: &Slot, file: &str, began: Instant, bypasses: &mut Bypasses) -> anyhow::Result<Mended> {
+        let mut means: Means = Means::Verified;
         loop {
-            let (slot, segment, peers) = (slot.clone(), segment.to_owned(), self.peers.clone());
-            let attempt = move || slot.blocking_read().as_ref().map_or(Some(0), |store| store.mend(&segment, &*peers));
-            match tokio::task::spawn_blocking(attempt).await {
-                Ok(None) if began.elapsed() < PATIENCE && !open_log::is_dispensable(self.config, self.lease).await => {
-                    tokio::time::sleep(PAUSE).await;
-                }
-                mended => return mended.ok().flatten().unwrap_or(0),
+            let (slot, file, peers, mut known) = (slot.clone(), file.to_owned(), self.peers.clone(), bypasses.clone());
+            let attempt = move || {
+                let mended = slot.blocking_read().as_ref().map(|store| store.mend(&file, &*peers, means, &mut known));
+                (mended.unwrap_or_default(), known)
+            };
+            let (mended, known): (Mended, Bypasses) = tokio::task::spawn_blocking(attempt).await?;
+            *bypasses = known;
+            if mended.is_progress() || means == Means::LastResort {
+                return Ok(mended);
+            }
+            let membership: Membership = open_log::membership(self.config, self.lease).await;
+            match decide(mended, membership, began.elapsed(), self.config.lease_duration) {
+                Next::Wait => tokio::time::sleep(PAUSE).await,
+                Next::LastResort => means = Means::LastResort,
+                Next::Resync => return Ok(Mended::default()),
             }
         }
     }
@@ -75,5 +108,62 @@ impl Mender<'_> {
         let (stop, stopped) = oneshot::channel();
         tokio::spawn(router.serve_with_incoming_shutdown(tls.incoming(listener), async { _ = stopped.await }));
         Ok(stop)
+    }
+}
+
+fn decide(mended: Mended, membership: Membership, waited: Duration, lease_duration: Duration) -> Next {
+    match membership {
+        // A resync could not complete without the message either.
+        Membership::Outside if mended.is_damaged_on_peer => Next::LastResort,
+        Membership::Outside => Next::Resync,
+        _ if waited >= PEER_TIMEOUT => Next::LastResort,
+        _ if mended.lacks_answer => Next::Wait,
+        Membership::Possible if !mended.is_damaged_on_peer && waited < lease_duration * LEASES_UNTIL_REMOVAL => {
+            Next::Wait
+        }
+        Membership::Possible | Membership::Alone => Next::LastResort,
+    }
+}
+
+fn report(file: &str, Mended { restored, corrected, bypassed, .. }: Mended) {
+    if restored + corrected > 0 {
+        tracing::warn!(
+            file,
+            restored,
+            corrected_bits = corrected,
+            "repaired the damaged log at startup; check this disk"
+        );
+    }
+    if bypassed > 0 {
+        tracing::warn!(
+            file,
+            places = bypassed,
+            "starting despite damage without a good copy; `understudy damage list` names any queued messages in it"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_or_a_resync_is_preferred_for_as_long_as_one_can_be_expected() {
+        use Membership::*;
+        use Next::*;
+        for (membership, lacks_answer, is_damaged_on_peer, expected) in [
+            (Outside, true, false, [Resync, Resync, Resync]),
+            (Outside, true, true, [LastResort, LastResort, LastResort]),
+            (Possible, false, false, [Wait, LastResort, LastResort]),
+            (Possible, false, true, [LastResort, LastResort, LastResort]),
+            (Possible, true, true, [Wait, Wait, LastResort]),
+            (Alone, true, false, [Wait, Wait, LastResort]),
+            (Alone, false, false, [LastResort, LastResort, LastResort]),
+        ] {
+            let mut mended = Mended::default();
+            (mended.lacks_answer, mended.is_damaged_on_peer) = (lacks_answer, is_damaged_on_peer);
+            let after = |seconds| decide(mended, membership, Duration::from_secs(seconds), Duration::from_secs(10));
+            assert_eq!([29, 30, 60].map(after), expected, "{membership:?} {mended:?}");
+        }
     }
 }

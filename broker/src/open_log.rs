@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use understudy_journal::{DirStorage, Journal, OpenError, Options, Progress, Quarantine, StandbyFilter, StandbyState};
+use understudy_journal::{
+    Bypasses, DirStorage, Journal, OpenError, Options, Progress, Quarantine, StandbyFilter, StandbyState,
+};
 use understudy_lease::LeaseStore;
 use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared, fork};
 use understudy_record::{Epoch, Frame, Index, LogId, StoreId};
@@ -14,12 +16,16 @@ use crate::config::Config;
 /// Writing this many zeros delays one sync by about a millisecond.
 const PREALLOCATION_BYTES: u64 = 256 << 10;
 
-pub(crate) async fn open(config: &Arc<Config>, shared: &Arc<Shared>) -> anyhow::Result<(Journal, Recovered)> {
+pub(crate) async fn open(
+    config: &Arc<Config>,
+    shared: &Arc<Shared>,
+    bypasses: Bypasses,
+) -> anyhow::Result<(Journal, Recovered)> {
     let (config, shared) = (config.clone(), shared.clone());
-    tokio::task::spawn_blocking(move || open_journal(&config, &shared.recovery)).await?
+    tokio::task::spawn_blocking(move || open_journal(&config, &shared.recovery, bypasses)).await?
 }
 
-fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal, Recovered)> {
+fn open_journal(config: &Config, progress: &Progress, bypasses: Bypasses) -> anyhow::Result<(Journal, Recovered)> {
     let directory = &config.data_dir;
     let storage = Arc::new(DirStorage::open(directory)?);
     let mut rebuild = Rebuild::new(config.seed, config.accept_differences);
@@ -27,7 +33,7 @@ fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal
     // Keep one segment before the checkpoint, so that a backup that was briefly away needs no snapshot.
     let retain_bytes = config.segment_bytes;
     let options = Options { segment_bytes: config.segment_bytes, retain_bytes, ..Options::default() };
-    let opened = Journal::open_watched(storage, options, fresh, progress, &mut |frame| rebuild.take(frame));
+    let opened = Journal::open_mended(storage, options, fresh, progress, bypasses, &mut |frame| rebuild.take(frame));
     let (mut journal, recovery) =
         opened.with_context(|| format!("the log in {} cannot be opened", directory.display()))?;
     journal.set_preallocation(PREALLOCATION_BYTES);
@@ -85,23 +91,34 @@ pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
     error.downcast_ref::<OpenError>().is_some_and(OpenError::is_damage)
 }
 
-/// Whether the Lease has an in-sync set without this replica. Otherwise its log may hold the only copy of a confirmed
-/// message (rule 3).
-pub(crate) async fn is_dispensable(config: &Config, lease: &dyn LeaseStore) -> bool {
-    // A standby's log may be the last copy of a lost cluster.
+/// This replica's place in the in-sync set. A member's log may hold the only copy of a confirmed message (rule 3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Membership {
+    Outside,
+    /// It is one of several members, or the set is unknown.
+    Possible,
+    /// It is the only member, or a standby, whose log may be the last copy of a lost cluster.
+    Alone,
+}
+
+pub(crate) async fn membership(config: &Config, lease: &dyn LeaseStore) -> Membership {
     if config.standby.is_standby() {
-        return false;
+        return Membership::Alone;
     }
     let read = lease
         .read()
         .await
         .inspect_err(|error| tracing::warn!("cannot tell whether other replicas are in sync: {error}"));
-    read.is_ok_and(|it| it.lease().is_some_and(|lease| lease.in_sync().iter().all(|member| member.name != config.name)))
+    match read.as_ref().ok().and_then(|it| it.lease()).map(|lease| lease.in_sync()) {
+        Some(set) if set.iter().all(|member| member.name != config.name) => Membership::Outside,
+        Some(set) if set.iter().all(|member| member.name == config.name) => Membership::Alone,
+        _ => Membership::Possible,
+    }
 }
 
-/// Moves the damaged log into quarantine if it [is dispensable](is_dispensable), and otherwise returns `damage`.
+/// Moves the damaged log into quarantine if this replica is outside the in-sync set, and otherwise returns `damage`.
 pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: anyhow::Error) -> anyhow::Result<()> {
-    if !is_dispensable(config, lease).await {
+    if membership(config, lease).await != Membership::Outside {
         return Err(damage);
     }
     let quarantine = Quarantine::of(&config.data_dir);

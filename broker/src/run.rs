@@ -1,5 +1,7 @@
 //! Startup and shutdown of the broker process. [`serve`] lists the steps in dependency order.
 
+mod ports;
+
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -9,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
-use understudy_journal::{Journal, LogReader, Mark, OpenError, Peers};
+use understudy_journal::{Bypasses, Journal, LogReader, Mark, OpenError, Peers};
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
 use understudy_management::{Connections, Replica};
 use understudy_net::memory::MemoryAccount;
@@ -18,6 +20,7 @@ use understudy_net::tls::{AmqpsMetrics, ClientCertificate};
 use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
 use understudy_record::{Identity, ProcessId, StoreId};
 
+use self::ports::{ClientListeners, GrpcListeners, listen};
 use crate::admin::LocalNode;
 use crate::amqp::{self, Amqp, ClientListener, ClientRuntimes, Encryption};
 use crate::auth::Authenticator;
@@ -54,10 +57,6 @@ const EVENT_INBOX: usize = 4096;
 
 /// Capacity for batches of clients' commands. A batch is at most one socket read, so this bounds their memory.
 const CLIENT_INBOX: usize = 256;
-
-/// Connections that may wait to be accepted. After a failover thousands arrive at once, and each one that does not fit
-/// is delayed by a second. The kernel lowers the value to `net.core.somaxconn`.
-const LISTEN_BACKLOG: u32 = 8192;
 
 /// A Lease request that takes longer has an unknown outcome (rule 3).
 const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -270,7 +269,7 @@ impl Broker {
             Some(source) => Arc::new(SourcePeer::new(source)),
             None => Arc::new(ClusterPeers::new(config.clone(), self.settings.subscribe(), self.dialer.clone())),
         };
-        let opened = match open_log::open(config, shared).await {
+        let opened = match open_log::open(config, shared, Bypasses::default()).await {
             Err(damage) if open_log::is_damage(&damage) => {
                 let (lease, _) = self.lease_store().await?;
                 Mender { config, shared, lease: &*lease, peers: peers.clone() }.open(damage, &self.tls, grpc).await
@@ -284,7 +283,7 @@ impl Broker {
             Err(damage) if open_log::is_damage(&damage) => {
                 let (lease, _) = self.lease_store().await?;
                 open_log::quarantine(config, &*lease, damage).await?;
-                open_log::open(config, shared).await?
+                open_log::open(config, shared, Bypasses::default()).await?
             }
             opened => opened?,
         };
@@ -527,47 +526,6 @@ impl Broker {
         tokio::time::sleep(CLOSE_GRACE).await;
         self.shared.failure().map_or(Ok(()), |reason| Err(anyhow!(reason)))
     }
-}
-
-struct GrpcListeners {
-    cluster: TcpListener,
-    standby: Option<TcpListener>,
-    group: Option<TcpListener>,
-}
-
-impl GrpcListeners {
-    fn bind(config: &Config) -> anyhow::Result<Self> {
-        Ok(Self {
-            cluster: listen(config, config.grpc_listen, "grpc-listen")?,
-            standby: config.standby.listen.map(|address| listen(config, address, "standby-listen")).transpose()?,
-            group: config.group.as_ref().map(|group| listen(config, group.listen, "group-listen")).transpose()?,
-        })
-    }
-}
-
-struct ClientListeners {
-    plain: Option<TcpListener>,
-    tls: Option<TcpListener>,
-    management: Option<TcpListener>,
-    management_tls: Option<TcpListener>,
-}
-
-impl ClientListeners {
-    fn bind(config: &Config) -> anyhow::Result<Self> {
-        let Config { clients, management, .. } = config;
-        let bind = |address: Option<_>, option| address.map(|address| listen(config, address, option)).transpose();
-        Ok(Self {
-            plain: bind(clients.amqp_listen, "amqp-listen")?,
-            tls: bind(clients.tls.as_ref().map(|tls| tls.listen), "amqps-listen")?,
-            management: bind(management.listen, "management-listen")?,
-            management_tls: bind(management.tls_listen, "management-tls-listen")?,
-        })
-    }
-}
-
-fn listen(config: &Config, address: std::net::SocketAddr, option: &str) -> anyhow::Result<TcpListener> {
-    understudy_net::listen::bind(address, config.dual_stack, LISTEN_BACKLOG)
-        .with_context(|| format!("cannot listen on {address}; choose another address with --{option}"))
 }
 
 /// Reads the certificates in the directory that `option` names, and reloads them when they change.

@@ -94,6 +94,7 @@ impl Journal {
 
     fn remove_previous(&mut self) -> Result<(), JournalError> {
         let Some(old) = self.previous.take() else { return Ok(()) };
+        lock(&self.shared).bypasses = Default::default(); // a later log can have segments of the same names
         let ids = old.segments.iter().map(|segment| segment.id).chain(old.older.ids());
         ids.clone().for_each(|id| index_file::remove(&*self.storage, id));
         let names = ids.map(SegmentId::name).chain(old.checkpoint.map(|_| CHECKPOINT_NAME.to_owned()));

@@ -36,7 +36,7 @@ pub(crate) const CHECKPOINT_NAME: &str = "checkpoint";
 pub(crate) const CHECKPOINT_DRAFT_NAME: &str = "checkpoint.new";
 
 const MAGIC: &[u8; 8] = b"undrchkp";
-const HEADER_BYTES: u64 = 64;
+pub(crate) const HEADER_BYTES: u64 = 64;
 const FOOTER_BYTES: u64 = 24;
 const ENTRY_BYTES: usize = 29;
 const SHORT: &str = "its segment list is truncated";
@@ -167,8 +167,11 @@ fn take_entries(bytes: &mut &[u8], generation: u32, log_start: u32) -> Result<Ve
 
 /// Opens the checkpoint and verifies its header, footer and manifest.
 pub(crate) fn find(storage: &dyn Storage, store: StoreId) -> Result<Found, FindError> {
+    read(storage.open(CHECKPOINT_NAME)?, store)
+}
+
+pub(crate) fn read(file: Arc<dyn StorageFile>, store: StoreId) -> Result<Found, FindError> {
     let bad = |offset, reason: &str| FindError::Bad { offset, reason: reason.to_owned() };
-    let file = storage.open(CHECKPOINT_NAME)?;
     let len = file.len()?;
     if len < HEADER_BYTES + FOOTER_BYTES {
         return Err(bad(0, "the file is too short for a checkpoint"));
@@ -224,6 +227,12 @@ impl Found {
     /// Reads and verifies the location table, if there is one.
     pub(crate) fn table(&self) -> Result<Option<Arc<LocationTable>>, FindError> {
         LocationTable::open(self.file.clone(), self.manifest.generation, self.frames_end()..self.end)
+    }
+
+    /// Whether `file`, a version of this checkpoint, has a valid page of the location table at `at`.
+    pub(crate) fn has_page(&self, file: Arc<dyn StorageFile>, at: u64) -> bool {
+        let table = LocationTable::open(file, self.manifest.generation, at..self.end);
+        table.err().is_none_or(|error| matches!(error, FindError::Bad { offset, .. } if offset > at))
     }
 
     fn frames_end(&self) -> u64 {

@@ -119,7 +119,15 @@ pub enum OpenError {
 impl OpenError {
     /// The store's own files are corrupt or incomplete, so a copy from another replica would repair it.
     pub fn is_damage(&self) -> bool {
-        matches!(self, Self::Damaged { .. } | Self::MetaDamaged { .. })
+        self.damaged_file().is_some()
+    }
+
+    /// The name of the file, if this [is damage](Self::is_damage).
+    pub fn damaged_file(&self) -> Option<&str> {
+        match self {
+            Self::Damaged { segment: name, .. } | Self::MetaDamaged { name, .. } => Some(name),
+            _ => None,
+        }
     }
 
     /// Whether a newer build is needed to open the store, which is otherwise intact.

@@ -9,15 +9,16 @@ use understudy_record::{Epoch, Frame, FrameKind, Index, LogId, Position, Process
 
 use crate::Storage;
 use crate::base::PreviousLog;
+use crate::bypass::Bypasses;
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME};
 use crate::damage::{Damage, StoredFile};
 use crate::draft::{Checkpointer, Finished, Obsolete};
 use crate::error::{Failure, JournalError, OpenError};
 use crate::locations::Location;
 use crate::peers::Peers;
-use crate::reader::{LogReader, Segment, Shared, lock};
+use crate::reader::{LogReader, ReadError, Segment, Shared, lock};
 use crate::recovery::{self, Progress, Recovery, Visit, create_segment};
-use crate::segment::{Cursor, Item, SegmentId, encode_mark};
+use crate::segment::{SegmentId, encode_mark};
 use crate::state::{Base, LogState};
 use crate::store::{Flaw, StandbyFilter, StandbyState, Stopped, StoreMeta};
 use crate::store_map::StoreMap;
@@ -96,8 +97,25 @@ impl Journal {
         progress: &Progress,
         visit: Visit<'_>,
     ) -> Result<(Self, Recovery), OpenError> {
+        Self::open_mended(storage, options, fresh, progress, Bypasses::default(), visit)
+    }
+
+    /// Like [`Self::open_watched`], but continues after these damaged places. Their segments count as damaged.
+    pub fn open_mended(
+        storage: Arc<dyn Storage>,
+        options: Options,
+        fresh: StoreId,
+        progress: &Progress,
+        bypasses: Bypasses,
+        visit: Visit<'_>,
+    ) -> Result<(Self, Recovery), OpenError> {
         let options = Options { segment_bytes: options.segment_bytes.max(MIN_SEGMENT_BYTES), ..options };
-        let opened = recovery::open(&*storage, fresh, progress, visit)?;
+        let opened = recovery::open(&*storage, fresh, progress, &bypasses, visit)?;
+        let mut damage: Damage = Damage::default();
+        for (id, offset) in bypasses.places() {
+            let error = ReadError::Damaged { segment: id.name(), offset, reason: "no good copy at startup".into() };
+            damage.note(StoredFile::Segment(id), &error);
+        }
         let state = opened.state;
         let recovery = Recovery {
             store: opened.meta.id,
@@ -129,7 +147,8 @@ impl Journal {
             last: state.head.last,
             epochs: state.epochs.clone(),
             log_id: opened.meta.log_id,
-            damage: Damage::default(),
+            damage,
+            bypasses,
             peers: None,
             previous: None,
         };
@@ -339,22 +358,6 @@ impl Journal {
         Ok(self.log.durable)
     }
 
-    /// Removes all records after `index`, such as a tail that the new primary does not have. Durable on return.
-    pub fn truncate_after(&mut self, index: Index) -> Result<(), JournalError> {
-        self.usable()?;
-        if self.base_in_progress() {
-            return Err(JournalError::BaseInProgress);
-        }
-        if index >= self.last().index {
-            return Ok(());
-        }
-        if index < self.floor() {
-            return Err(JournalError::BelowFloor { index, floor: self.floor() });
-        }
-        let cut = self.cut_after(index);
-        self.or_fail(cut)
-    }
-
     /// Persists `epoch` if it is higher than the known epoch (rule 2). Durable on return.
     pub fn persist_epoch(&mut self, epoch: Epoch) -> Result<(), JournalError> {
         self.usable()?;
@@ -509,70 +512,12 @@ impl Journal {
     }
 
     /// Appends a sync mark, which states that everything before it is durable. Call it only after a sync.
-    fn mark(&mut self) -> Result<(), Failure> {
+    pub(crate) fn mark(&mut self) -> Result<(), Failure> {
         let log = &mut self.log;
         let mark = encode_mark(self.meta.id, log.tail.id(), log.tail.len());
         log.tail.write(&mut [IoSlice::new(&mark)]).map_err(log.failed(&*self.storage, "write"))?;
         lock(&self.shared).segments.last_mut().expect("the tail is one of the segments").len = log.tail.len();
         Ok(())
-    }
-
-    /// Truncates the log. Segments are removed newest first, so that a crash cannot leave a gap.
-    fn cut_after(&mut self, index: Index) -> Result<(), Failure> {
-        let storage = &*self.storage;
-        let (kept, offset) = self.end_of(index)?;
-        self.log.state.cut_after(index);
-        self.log.durable = self.log.durable.min(self.log.state.head.last);
-        let removed: Vec<SegmentId> = {
-            let mut shared = lock(&self.shared);
-            shared.version += 1;
-            shared.follow(&self.log.state);
-            let removed = shared.segments.iter().map(|segment| segment.id).filter(|id| *id > kept).collect();
-            shared.segments.retain(|segment| segment.id <= kept);
-            shared.segments.last_mut().expect("the kept segment is one of them").cut(offset);
-            shared.forget_removed();
-            removed
-        };
-        for id in removed.iter().rev() {
-            storage.remove(&id.name()).map_err(Failure::of(storage, "remove", &id.name()))?;
-            storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory"))?;
-        }
-        if !removed.is_empty() {
-            let file = storage.open(&kept.name()).map_err(Failure::of(storage, "open", &kept.name()))?;
-            self.log.tail = Tail::new(kept, file, offset);
-        }
-        self.log.tail.truncate(offset).map_err(Failure::of(storage, "cut", &kept.name()))?;
-        self.log.require_sync();
-        self.log.make_durable(storage)?;
-        self.log.durable = self.log.state.head.last;
-        self.mark()
-    }
-
-    /// Finds the segment and offset at which the record after `index` begins.
-    fn end_of(&self, index: Index) -> Result<(SegmentId, u64), Failure> {
-        let next = index.next();
-        let (id, scan_start, len) = {
-            let shared = lock(&self.shared);
-            let segment = shared.segment_of(next).expect("checked against the log's first and last record");
-            (segment.id, segment.scan_start(next), segment.len)
-        };
-        let name = id.name();
-        let failed = |error| Failure::of(&*self.storage, "read", &name)(error);
-        let file = self.storage.open(&name).map_err(failed)?;
-        let mut cursor = Cursor::new(file, self.meta.id, id, scan_start, len);
-        loop {
-            let offset = cursor.offset();
-            match cursor.next() {
-                Ok(Some(Item::Frame(frame))) if frame.kind == FrameKind::Record && frame.position.index == next => {
-                    return Ok((id, offset));
-                }
-                Ok(Some(_)) => {}
-                Ok(None) => {
-                    return Err(failed(std::io::Error::other(format!("record {next} is missing from the segment"))));
-                }
-                Err(error) => return Err(failed(error.into())),
-            }
-        }
     }
 }
 

@@ -42,7 +42,7 @@
 //! 2. The next checkpoint compacts the segment, however much of it is live. Its reads use the peers too.
 //! 3. [`Journal::install`] closes a damaged last segment for the checkpoint after it, and rewrites a damaged `store` file.
 //!
-//! [`DamagedStore`] repairs the records that recovery needs.
+//! [`DamagedStore`] treats the damage that stops recovery.
 //!
 //! # Other uses
 //!
@@ -50,7 +50,9 @@
 //! [`LogReader`] reads from other threads, and [`inspect`] examines a directory without changing it.
 
 mod base;
+mod bypass;
 mod checkpoint;
+mod combine;
 mod compaction;
 mod damage;
 mod dir;
@@ -81,7 +83,10 @@ mod storage;
 mod store;
 mod store_map;
 mod tail;
+mod truncate;
+mod unverified;
 
+pub use bypass::Bypasses;
 pub use damage::DamageReport;
 pub use dir::{DirError, DirStorage, wait_until_unused};
 pub use draft::{CheckpointError, Checkpointer, Draft, Finished, Obsolete, Pace};
@@ -89,7 +94,7 @@ pub use error::{Failure, JournalError, OpenError};
 pub use journal::{Journal, Options};
 pub use lock::FileLock;
 pub use mark::Mark;
-pub use mend::DamagedStore;
+pub use mend::{DamagedStore, LogEnd, Means, Mended};
 pub use peers::{CopyRequest, Peers};
 pub use quarantine::Quarantine;
 pub use reader::{LogReader, ReadError, Scrub};

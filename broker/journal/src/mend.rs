@@ -1,168 +1,159 @@
-//! Repairs a store that recovery has refused, by writing a damaged record or sync mark again in its place.
-//!
-//! Recovery needs every record, so a checkpoint cannot replace these. A record has the same bytes on every replica. A peer's
-//! copy is taken only if the stored checksum, or everything else, still equals that of the copy. For a larger hole, the
-//! peer must have the next intact record, and therefore the same ones before it.
+//! Makes a store that recovery has refused fit to open. `docs/storage-format.md` lists the remedies under "Damage".
 
-use std::collections::BTreeMap;
-use std::io::IoSlice;
-use std::ops::Range;
+mod bits;
+mod supply;
+mod walk;
+
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use understudy_record::{Frame, FrameKind, Index, Position};
+use bytes::Bytes;
+use understudy_record::{Index, StoreId};
 
+use self::walk::Walk;
+use crate::bypass::Bypasses;
 use crate::checkpoint::CHECKPOINT_NAME;
-use crate::peers::{CopyRequest, Peers};
+use crate::peers::{CopyRequest, Peers, bytes_of};
 use crate::salvage::Salvage;
-use crate::segment::{
-    Cursor, Item, MARK_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentId, SegmentKind, encode_mark,
-};
-use crate::storage::read_full;
-use crate::store::StoreMeta;
-use crate::{Storage, StorageFile};
-
-const CHECKSUM_BYTES: usize = 4;
-const MAX_HOLE_BYTES: u64 = 16 << 20;
+use crate::segment::{MARK_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentId, SegmentKind, encode_mark};
+use crate::store::{STORE_NAME, StoreMeta};
+use crate::{Failure, Storage, StorageFile};
 
 /// A store that [`Journal::open`](crate::Journal::open) has found damaged.
 pub struct DamagedStore {
     storage: Arc<dyn Storage>,
-    meta: StoreMeta,
+    /// `None` if the `store` file is damaged.
+    meta: Option<StoreMeta>,
 }
 
-/// Asks peers for records.
-struct Supply<'a> {
-    peers: &'a dyn Peers,
-    meta: &'a StoreMeta,
-    have_answered: bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Means {
+    /// Takes copies from peers, and passes damage that the checkpoint covers.
+    Verified,
+    /// Also corrects single bits, and trusts the metadata of a damaged message. A full resync is safer, if one is possible.
+    LastResort,
 }
 
-impl Supply<'_> {
-    fn records(&mut self, peer: usize, from: Index) -> BTreeMap<Index, Frame> {
-        let ask = |log| self.peers.ask(peer, &CopyRequest::Records { log, from });
-        let answer: Option<Vec<Frame>> = self.meta.log_id.map_or(Some(Vec::new()), ask);
-        self.have_answered &= answer.is_some();
-        answer
-            .into_iter()
-            .flatten()
-            .filter(|it| it.kind == FrameKind::Record)
-            .map(|it| (it.position.index, it))
-            .collect()
-    }
+/// What an attempt has achieved, and what is known of the damage that stopped it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Mended {
+    /// Places that were written again.
+    pub restored: usize,
+    /// Flipped bits.
+    pub corrected: usize,
+    /// Places that stay damaged, but no longer stop recovery.
+    pub bypassed: usize,
+    /// A peer that may have a copy did not answer.
+    pub lacks_answer: bool,
+    pub is_damaged_on_peer: bool,
+    /// Set if the log before the damage would be valid by itself.
+    pub end: Option<LogEnd>,
+}
 
-    /// Asks each peer only when its copy is needed. The primary that wrote a record may have more in it than its backups.
-    fn forms_of(&mut self, index: Index) -> impl Iterator<Item = Vec<u8>> {
-        let records = (0..self.peers.count()).filter_map(move |peer| self.records(peer, index).remove(&index));
-        let forms = records.flat_map(|frame| [Ok(frame.clone()), frame.for_followers()]).flatten();
-        forms.map(|frame| frame.pieces().flatten().copied().collect())
+impl Mended {
+    /// Whether recovery would now get further.
+    pub fn is_progress(&self) -> bool {
+        self.restored + self.corrected + self.bypassed > 0
     }
+}
 
-    /// The records between `last` and `next`. `None` if one is missing, or they have more than `limit` bytes.
-    fn between(&mut self, last: Index, next: Position, limit: u64) -> Option<Vec<u8>> {
-        let all = 0..self.peers.count();
-        let peers: Vec<usize> =
-            all.filter(|peer| self.records(*peer, next.index).values().any(|it| it.position == next)).collect();
-        let (mut bytes, mut fetched): (Vec<u8>, BTreeMap<Index, Frame>) = Default::default();
-        for index in (last.next().0..next.index.0).map(Index) {
-            if !fetched.contains_key(&index) {
-                fetched = peers.iter().map(|peer| self.records(*peer, index)).find(|it| it.contains_key(&index))?;
-            }
-            bytes.extend(fetched.remove(&index)?.for_followers().ok()?.pieces().flatten());
-            limit.checked_sub(bytes.len() as u64)?;
-        }
-        Some(bytes)
+/// Where the readable part of a log ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogEnd {
+    store: StoreId,
+    id: SegmentId,
+    offset: u64,
+    record: Index,
+}
+
+impl LogEnd {
+    /// The first record that cannot be read.
+    pub fn record(&self) -> Index {
+        self.record
     }
 }
 
 impl DamagedStore {
-    /// `None` if the damage is in the `store` file.
-    pub fn open(storage: Arc<dyn Storage>) -> Option<Self> {
-        Some(Self { meta: StoreMeta::read(&*storage).ok()?, storage })
+    pub fn new(storage: Arc<dyn Storage>) -> Self {
+        Self { meta: StoreMeta::read(&*storage).ok(), storage }
     }
 
-    /// Repairs the segment with this name, up to the first item for which that is impossible. Returns the number of items that
-    /// it has made durable, or `None` if it has achieved nothing and a peer did not answer.
-    pub fn mend(&self, segment: &str, peers: &dyn Peers) -> Option<usize> {
-        let mut supply: Supply<'_> = Supply { peers, meta: &self.meta, have_answered: true };
-        let mended: usize = self.mend_items(segment, &mut supply);
-        (mended > 0 || supply.have_answered).then_some(mended)
-    }
-
-    fn mend_items(&self, segment: &str, supply: &mut Supply<'_>) -> usize {
-        let Some((header, file, len)) = self.log_segment(segment) else { return 0 };
-        let at = |offset: u64| Cursor::new(file.clone(), header.store, header.id, offset, len);
-        let (mut cursor, mut last, mut mended): (Cursor, Index, usize) =
-            (at(SEGMENT_HEADER_BYTES), header.before.index, 0);
-        loop {
-            let offset: u64 = cursor.offset();
-            match cursor.next() {
-                Ok(None) => return mended,
-                Ok(Some(Item::Mark)) => {}
-                Ok(Some(Item::Frame(frame))) => last = last.max(frame.position.index),
-                Err(_) => {
-                    let mark: [u8; MARK_BYTES] = encode_mark(header.store, header.id, offset);
-                    let single: Option<Vec<u8>> = std::iter::once(mark.to_vec())
-                        .chain(supply.forms_of(last.next()))
-                        .find(|it| was_stored(&*file, offset, it));
-                    let hole = || self.fill_hole(file.clone(), header.id, offset..len, last, supply);
-                    let Some(bytes) = single.or_else(hole) else { return mended };
-                    let written = file.write_at(&mut [IoSlice::new(&bytes)], offset).and_then(|()| file.sync_data());
-                    if written.is_err() || at(offset).next().is_err() {
-                        return mended;
-                    }
-                    (cursor, mended) = (at(offset), mended + 1);
-                }
+    /// Treats the [damaged file](crate::OpenError::damaged_file), up to the first place for which that is impossible.
+    pub fn mend(&self, name: &str, peers: &dyn Peers, means: Means, bypasses: &mut Bypasses) -> Mended {
+        let walk = || Walk::new(&*self.storage, self.meta.as_ref()?, self.header_of(name)?);
+        match walk() {
+            Some(walk) => walk.run(peers, means, bypasses),
+            None => {
+                Mended { corrected: (means == Means::LastResort && self.correct(name)).into(), ..Mended::default() }
             }
         }
     }
 
-    /// Answers a peer that cannot open its store either. `None` for any other request.
-    pub fn copies(&self, request: &CopyRequest) -> Option<Vec<Frame>> {
-        let CopyRequest::Records { log, from } = *request else { return None };
-        let names: Vec<String> = self.storage.list().ok()?;
-        let segments = names.iter().filter_map(|name| self.log_segment(name));
-        let earlier = segments.filter(|(header, ..)| self.meta.log_id == Some(log) && header.before.index < from);
-        let found = earlier.max_by_key(|(header, ..)| header.id).map(|(header, file, len)| {
-            Salvage::new(file, header.store, header.id, SEGMENT_HEADER_BYTES..len).find(&[from]).0
+    /// Deletes the log from `end` on, confirmed or not. The store is then like a volume that was rolled back (rule 9).
+    ///
+    /// # Errors
+    /// If a file cannot be changed. The damage is then still there.
+    pub fn truncate(&self, end: LogEnd) -> Result<(), Failure> {
+        let (storage, name): (&dyn Storage, String) = (&*self.storage, end.id.name());
+        let names: Vec<String> = storage.list().map_err(Failure::of(storage, "list", "the files"))?;
+        let mut later: Vec<SegmentId> =
+            names.iter().filter_map(|it| self.segment_of(it)).filter(|id| *id > end.id).collect();
+        later.sort_unstable();
+        // Newest first, so that a crash leaves no gap.
+        for name in later.into_iter().rev().map(SegmentId::name) {
+            storage.remove(&name).and_then(|()| storage.sync_dir()).map_err(Failure::of(storage, "remove", &name))?;
+        }
+        // Without a mark, earlier damage would count as a torn tail.
+        let mark: [u8; MARK_BYTES] = encode_mark(end.store, end.id, end.offset);
+        let cut = storage.open(&name).and_then(|file| {
+            write_durably(&*file, &mark, end.offset)?;
+            file.truncate(end.offset + MARK_BYTES as u64).and_then(|()| file.sync_data())
         });
-        Some(found.unwrap_or_default().into_values().collect())
+        cut.map_err(Failure::of(storage, "cut", &name))
     }
 
-    /// The bytes for the hole with which `rest` begins. Its sync marks all follow its records, since their places are unknown.
-    fn fill_hole(
-        &self,
-        file: Arc<dyn StorageFile>,
-        id: SegmentId,
-        rest: Range<u64>,
-        last: Index,
-        supply: &mut Supply<'_>,
-    ) -> Option<Vec<u8>> {
-        // Until the first checkpoint, the hole may have held pieces of a snapshot.
-        if id.generation > 0 && self.storage.open(CHECKPOINT_NAME).is_err() {
+    /// Answers a peer's request for a record. `None` for any other request.
+    pub fn copies(&self, request: &CopyRequest) -> Option<Bytes> {
+        let (CopyRequest::Records { log, from: index } | CopyRequest::Unverified { log, index }) = *request else {
             return None;
-        }
-        let pick = |index: Index, offset: u64, frame: &Frame| (index > last).then_some((offset, frame.position));
-        let (_, (end, next)) =
-            Salvage::new(file, self.meta.id, id, rest.clone()).collect(last.next(), pick).0.pop_first()?;
-        let len: u64 = Some(end - rest.start).filter(|len| *len <= MAX_HOLE_BYTES)?;
-        let mut bytes: Vec<u8> = supply.between(last, next, len)?;
-        while (bytes.len() as u64) < len {
-            bytes.extend(encode_mark(self.meta.id, id, rest.start + bytes.len() as u64));
-        }
-        (bytes.len() as u64 == len).then_some(bytes)
+        };
+        let (names, meta): (Vec<String>, &StoreMeta) = (self.storage.list().ok()?, self.meta.as_ref()?);
+        let headers = names.iter().filter_map(|name| self.header_of(name));
+        let earlier = headers.filter(|header| meta.log_id == Some(log) && header.before.index < index);
+        let Some(id) = earlier.map(|header| header.id).max() else { return Some(Bytes::new()) };
+        let file: Arc<dyn StorageFile> = self.storage.open(&id.name()).ok()?;
+        let salvage: Salvage = Salvage::new(file.clone(), meta.id, id, SEGMENT_HEADER_BYTES..file.len().ok()?);
+        Some(match request {
+            CopyRequest::Unverified { .. } => salvage.unverified(index).unwrap_or_default(),
+            _ => bytes_of(&Vec::from_iter(salvage.find(&[index]).0.into_values())),
+        })
     }
 
-    fn log_segment(&self, name: &str) -> Option<(SegmentHeader, Arc<dyn StorageFile>, u64)> {
-        let is_current = |id: &SegmentId| id.kind == SegmentKind::Log && id.generation == self.meta.generation;
-        let id: SegmentId = SegmentId::from_name(name).filter(is_current)?;
-        let file: Arc<dyn StorageFile> = self.storage.open(name).ok()?;
-        Some((SegmentHeader::read(&*file, self.meta.id, id).ok()?.ok()?, file.clone(), file.len().ok()?))
+    /// Corrects a bit in what no peer has: the `store` file, the checkpoint or a segment's header.
+    fn correct(&self, name: &str) -> bool {
+        let Ok(file) = self.storage.open(name) else { return false };
+        match (name, &self.meta) {
+            (STORE_NAME, _) => bits::correct_store(&file),
+            (CHECKPOINT_NAME, Some(meta)) => bits::correct_checkpoint(&file, meta.id),
+            (_, Some(meta)) => self.segment_of(name).is_some_and(|id| bits::correct_header(&file, meta.id, id)),
+            (_, None) => false,
+        }
+    }
+
+    /// `None` unless this is a log segment of the current generation.
+    fn segment_of(&self, name: &str) -> Option<SegmentId> {
+        let generation: u32 = self.meta.as_ref()?.generation;
+        SegmentId::from_name(name).filter(|id| id.kind == SegmentKind::Log && id.generation == generation)
+    }
+
+    fn header_of(&self, name: &str) -> Option<SegmentHeader> {
+        let id: SegmentId = self.segment_of(name)?;
+        SegmentHeader::read(&*self.storage.open(name).ok()?, self.meta.as_ref()?.id, id).ok()?.ok()
     }
 }
 
-/// Whether the bytes at `offset` are a damaged form of `item`.
-fn was_stored(file: &dyn StorageFile, offset: u64, item: &[u8]) -> bool {
-    let mut stored: Vec<u8> = vec![0; item.len()];
-    read_full(file, &mut stored, offset).is_ok_and(|len| len == item.len())
-        && (stored[..CHECKSUM_BYTES] == item[..CHECKSUM_BYTES]) != (stored[CHECKSUM_BYTES..] == item[CHECKSUM_BYTES..])
+fn write_durably(file: &dyn StorageFile, bytes: &[u8], offset: u64) -> io::Result<()> {
+    file.write_at(&mut [IoSlice::new(bytes)], offset).and_then(|()| file.sync_data())
 }

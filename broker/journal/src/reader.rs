@@ -16,6 +16,7 @@ use understudy_record::{Frame, FrameKind, Index, Position, StoreId};
 use self::damaged::unless_damaged;
 pub use self::scrub::Scrub;
 pub(crate) use self::shared::{Shared, lock};
+use crate::bypass::Replayed;
 use crate::checkpoint::{self, FindError};
 use crate::damage::StoredFile;
 use crate::error::Failure;
@@ -229,7 +230,7 @@ impl LogReader {
     /// Passes the checkpoint's frames and all later frames to `visit`, as recovery does, up to the end that the log had
     /// when this call began. Must not run concurrently with [`Journal::install`](crate::Journal::install).
     pub fn replay(&mut self, visit: Visit<'_>) -> Result<(), ReadError> {
-        let (version, segments, checkpoint) = {
+        let (version, segments, checkpoint, bypasses) = {
             let shared = lock(&self.shared);
             let from = shared.checkpoint.map_or(0, |sync_point| {
                 let befores = shared.segments.iter().map(|segment| segment.first.previous());
@@ -237,7 +238,7 @@ impl LogReader {
             });
             let segments = shared.segments.get(from..).unwrap_or_default();
             let ends: Vec<_> = segments.iter().map(|segment| (segment.id, segment.len)).collect();
-            (shared.version, ends, shared.checkpoint)
+            (shared.version, ends, shared.checkpoint, shared.bypasses.clone())
         };
         if checkpoint.is_some() {
             checkpoint::replay(&*self.storage, self.store, visit)?;
@@ -245,8 +246,8 @@ impl LogReader {
         for (id, end) in segments {
             let file = self.open(id, version)?;
             let mut cursor = Cursor::new(file, self.store, id, SEGMENT_HEADER_BYTES, end);
-            while let Some(item) = cursor.next().map_err(|error| self.scan_error(error, version, id))? {
-                if let Item::Frame(frame) = item {
+            while let Some(item) = bypasses.next(&mut cursor).map_err(|error| self.scan_error(error, version, id))? {
+                if let Replayed::Frame(frame) = item {
                     let covered = |sync_point: Position| {
                         frame.kind == FrameKind::Base || frame.position.index <= sync_point.index
                     };

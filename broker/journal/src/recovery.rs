@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Frame, Index, Position, StoreId};
 
+use crate::bypass::Bypasses;
 use crate::error::{Failure, OpenError};
 use crate::files::{self, Checkpoint, FileName, Files, Missing};
 use crate::reader::Segment;
@@ -89,6 +90,7 @@ pub(crate) fn open(
     storage: &dyn Storage,
     fresh: StoreId,
     progress: &Progress,
+    bypasses: &Bypasses,
     visit: Visit<'_>,
 ) -> Result<Opened, OpenError> {
     let names = storage.list().map_err(Failure::of(storage, "list", "the files"))?;
@@ -106,7 +108,7 @@ pub(crate) fn open(
         visit(frame)
     };
     let found = checkpoint.current();
-    let mut scanned = scan::scan(storage, &meta, &files, found, progress, &mut counted)?;
+    let mut scanned = scan::scan(storage, &meta, &files, found, progress, bypasses, &mut counted)?;
     repair_tail(storage, &meta, &mut scanned)?;
     scanned.cut.take_if(|_| scanned.is_cut_unused);
     let Scanned { order, segments, tail, cut, mut older, .. } = scanned;

@@ -4,16 +4,19 @@
 //! must be searched for. A message's body can contain valid frames, so those after a search count only if they lead to a
 //! sync mark or the end of the range, without another search and with ascending indexes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use understudy_record::{FRAME_HEADER_BYTES, Frame, FrameKind, Index, StoreId, peek_header};
 
 use crate::StorageFile;
+use crate::peers::bytes_of;
 use crate::segment::{Cursor, Item, MARK_BYTES, MARK_KIND, ScanError, SegmentId, SegmentKind, encode_mark};
 use crate::storage::read_full;
+use crate::unverified::Unverified;
 
 /// Bounds the checksums that the searches of one range compute.
 const MAX_CANDIDATES: usize = 256;
@@ -25,23 +28,34 @@ pub(crate) struct Salvage {
     id: SegmentId,
     range: Range<u64>,
     candidates: usize,
+    /// The offsets of the last [`MAX_CANDIDATES`] damaged items.
+    damaged: VecDeque<u64>,
 }
 
 impl Salvage {
     /// Both ends of `range` must be boundaries of items.
     pub(crate) fn new(file: Arc<dyn StorageFile>, store: StoreId, id: SegmentId, range: Range<u64>) -> Self {
-        Self { file, store, id, range, candidates: 0 }
+        Self { file, store, id, range, candidates: 0, damaged: VecDeque::new() }
     }
 
     /// Returns the frames that it finds of the ascending indexes `wanted`, and the first error that it met.
-    pub(crate) fn find(self, wanted: &[Index]) -> (BTreeMap<Index, Frame>, Option<ScanError>) {
+    pub(crate) fn find(mut self, wanted: &[Index]) -> (BTreeMap<Index, Frame>, Option<ScanError>) {
         let up_to: Index = wanted.last().copied().unwrap_or_default();
         self.collect(up_to, |index, _, frame| wanted.binary_search(&index).is_ok().then(|| frame.detached()))
     }
 
-    /// The same for whatever `pick` makes of an index, an offset and a frame.
+    /// The frame of `index`, or else a damaged one that still names it.
+    pub(crate) fn unverified(mut self, index: Index) -> Option<Bytes> {
+        let pick = |other: Index, _, frame: &Frame| (other == index).then(|| bytes_of(std::slice::from_ref(frame)));
+        self.collect(index, pick).0.into_values().next().or_else(|| {
+            let mut frames = self.damaged.iter().filter_map(|offset| Unverified::read(&*self.file, *offset));
+            Some(frames.find(|it| it.outline().and_then(|frame| self.index_of(&frame)) == Some(index))?.bytes())
+        })
+    }
+
+    /// Like [`Self::find`], for whatever `pick` makes of an index, an offset and a frame.
     pub(crate) fn collect<T>(
-        mut self,
+        &mut self,
         up_to: Index,
         mut pick: impl FnMut(Index, u64, &Frame) -> Option<T>,
     ) -> (BTreeMap<Index, T>, Option<ScanError>) {
@@ -92,13 +106,19 @@ impl Salvage {
         }
     }
 
+    fn note_damaged(&mut self, offset: u64) {
+        self.damaged.truncate(MAX_CANDIDATES - 1);
+        self.damaged.push_front(offset);
+    }
+
     fn cursor_at(&self, offset: u64) -> Cursor {
         Cursor::new(self.file.clone(), self.store, self.id, offset, self.range.end)
     }
 
     /// The next valid item after the damaged one at `offset`, if the headers between lead to it.
-    fn after_item(&self, mut offset: u64) -> Option<u64> {
+    fn after_item(&mut self, mut offset: u64) -> Option<u64> {
         loop {
+            self.note_damaged(offset);
             let mut header: [u8; FRAME_HEADER_BYTES] = [0; FRAME_HEADER_BYTES];
             read_full(&*self.file, &mut header, offset).ok()?;
             offset += if header[4] == MARK_KIND { MARK_BYTES } else { peek_header(&header).ok()? } as u64;
@@ -119,6 +139,9 @@ impl Salvage {
                 self.candidates += usize::from(is_candidate);
                 if is_mark || is_candidate && self.cursor_at(offset).next().is_ok() {
                     return Ok(Some(offset));
+                }
+                if is_candidate {
+                    self.note_damaged(offset);
                 }
             }
             let Some(passed) = filled.checked_sub(FRAME_HEADER_BYTES) else { break };

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use understudy_record::{Frame, FrameKind, RecordError};
 
+use crate::bypass::{Bypasses, Replayed};
 use crate::checkpoint::{CHECKPOINT_NAME, Entry, Found};
 use crate::error::{Failure, OpenError};
 use crate::files::{Files, Missing};
@@ -14,7 +15,7 @@ use crate::order::{self, SequenceCheck, Taken, Unread};
 use crate::reader::Segment;
 use crate::recovery::{Progress, TornTail, Visit};
 use crate::segment::{
-    Cursor, FORMAT, HeaderError, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentHeader, SegmentId, has_mark_after,
+    Cursor, FORMAT, HeaderError, SEGMENT_HEADER_BYTES, ScanError, SegmentHeader, SegmentId, has_mark_after,
 };
 use crate::store::StoreMeta;
 use crate::store_map::{KeptSegment, StoreMap};
@@ -44,6 +45,7 @@ enum End {
 struct Scan<'a> {
     storage: &'a dyn Storage,
     meta: &'a StoreMeta,
+    bypasses: &'a Bypasses,
     order: SequenceCheck,
     segments: Vec<Segment>,
     older: StoreMap,
@@ -58,6 +60,7 @@ pub(crate) fn scan(
     files: &Files,
     found: Option<&Found>,
     progress: &Progress,
+    bypasses: &Bypasses,
     visit: Visit<'_>,
 ) -> Result<Scanned, OpenError> {
     let order = match found {
@@ -72,7 +75,7 @@ pub(crate) fn scan(
         ),
         None => StoreMap::default(),
     };
-    let mut scan = Scan { storage, meta, order, segments: Vec::new(), older, synced_to: 0 };
+    let mut scan = Scan { storage, meta, bypasses, order, segments: Vec::new(), older, synced_to: 0 };
     let unread = scan.skip_covered(&files.log)?;
     let ids = files.log.get(unread..).unwrap_or_default();
     progress.segments.store(ids.len() as u64, Ordering::Relaxed);
@@ -178,14 +181,15 @@ impl Scan<'_> {
         self.synced_to = 0;
         loop {
             let offset = cursor.offset();
-            match cursor.next() {
+            match self.bypasses.next(&mut cursor) {
                 Ok(None) => return Ok(End::Whole),
-                Ok(Some(Item::Mark)) => self.synced_to = offset,
+                Ok(Some(Replayed::Mark)) => self.synced_to = offset,
+                Ok(Some(Replayed::Covered(last))) => _ = self.order.jump(last),
                 // The checksum is valid, so a newer build wrote this frame. It is neither torn nor damaged.
-                Ok(Some(Item::Frame(frame))) if frame.since().is_none() => {
+                Ok(Some(Replayed::Frame(frame))) if frame.since().is_none() => {
                     return Err(OpenError::UnknownKind { place: self.storage.place(), segment: name, offset });
                 }
-                Ok(Some(Item::Frame(frame))) => {
+                Ok(Some(Replayed::Frame(frame))) => {
                     let next = self.order.last().index.next();
                     let taken = match self.order.take(&frame) {
                         Ok(taken) => taken,

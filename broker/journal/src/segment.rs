@@ -244,6 +244,19 @@ impl Cursor {
         usize::try_from(bytes).unwrap_or(usize::MAX).clamp(FIRST_READ_BYTES, READ_BYTES)
     }
 
+    pub(crate) fn id(&self) -> SegmentId {
+        self.id
+    }
+
+    pub(crate) fn file(&self) -> &dyn StorageFile {
+        &*self.file
+    }
+
+    /// Continues with the item at `offset`, also after an error.
+    pub(crate) fn seek(&mut self, offset: u64) {
+        (self.offset, self.ahead) = (offset, Rope::default());
+    }
+
     pub(crate) fn into_file(self) -> Arc<dyn StorageFile> {
         self.file
     }

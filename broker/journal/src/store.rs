@@ -161,6 +161,10 @@ impl StoreMeta {
     }
 }
 
+pub(crate) fn is_valid(file: &dyn StorageFile) -> bool {
+    read_some(file).is_ok_and(|bytes| decode(&bytes).is_ok())
+}
+
 fn read_some(file: &dyn StorageFile) -> std::io::Result<Vec<u8>> {
     let mut bytes = vec![0; MAX_BYTES];
     let filled = read_full(file, &mut bytes, 0)?;

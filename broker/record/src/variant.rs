@@ -315,6 +315,10 @@ pub enum ExtraVariant {
     ReleaseNeededLog,
     /// A move gives all copies of a message the deadline of the first.
     ShareAcrossDeadlines,
+    /// Copies that are damaged in different places are not combined.
+    RepairOnlyFromIntactCopy,
+    /// Recovery omits a damaged message that no peer has supplied.
+    SkipDamagedMessage,
 }
 
 impl ExtraVariant {
@@ -358,6 +362,8 @@ impl ExtraVariant {
         Self::ReferToEarlierSnapshot,
         Self::ReleaseNeededLog,
         Self::ShareAcrossDeadlines,
+        Self::RepairOnlyFromIntactCopy,
+        Self::SkipDamagedMessage,
     ];
 
     /// Enables this variant on this thread.

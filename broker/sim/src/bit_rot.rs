@@ -1,17 +1,18 @@
-//! Flips bits in the stored messages of all replicas, and runs their scrubs. One replica's copy of each message stays good, so
-//! the `ledger` allows no loss. At the end, a scrub of each store must find nothing.
+//! Flips bits in the stored messages of all replicas, and runs their scrubs. Each message keeps one good copy, or else is
+//! damaged in another place on each replica, so the `ledger` allows no loss. At the end, a scrub of each store must find
+//! nothing.
 //!
-//! What recovery reads is spared, because a full resync may be its only repair. Read errors make the stores replace those
-//! files too.
+//! What recovery reads is damaged only just before a start, where it cannot be taken for a torn tail.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::StdRng;
 use understudy_journal::sim::{Faults, SimStorage};
-use understudy_journal::{CopyRequest, Journal, LogReader, Options, Peers, Scrub, Storage};
-use understudy_record::{Frame, Index, StoreId};
+use understudy_journal::{CopyRequest, Journal, LogReader, OpenError, Options, Peers, Recovery, Scrub, Storage};
+use understudy_record::{FRAME_HEADER_BYTES, Frame, FrameKind, Index, StoreId};
 
 use crate::extra::ExtraWorkload;
 use crate::machine::Machine;
@@ -24,6 +25,33 @@ const SCRUB_CHANCE: f64 = 0.2;
 const READ_ERROR_CHANCE: f64 = 0.03;
 
 const SCRUB_BYTES: u64 = 6000;
+
+/// While a machine is down, damage goes to the end of the log, which its recovery will read.
+const RECENT_RECORDS: u64 = 150;
+
+/// The damage that one machine finds when it starts.
+#[derive(Default)]
+pub(crate) struct StartupRot {
+    /// Records, each with the bit to flip.
+    planned: Vec<(Frame, usize)>,
+    originals: Vec<Frame>,
+}
+
+impl StartupRot {
+    /// Returns whether this disk has ever been damaged in this way.
+    pub(crate) fn apply(&mut self, disk: &SimStorage) -> bool {
+        let planned = self.planned.drain(..).filter(|_| !disk.has_faults());
+        self.originals.extend(planned.filter_map(|(frame, bit)| flip(disk, &frame, bit, true).map(|()| frame)));
+        !self.originals.is_empty()
+    }
+
+    /// Recovery yields a damaged record without its body. If the rest is right, the checkers get the original.
+    pub(crate) fn original_of(&self, frame: &Frame) -> Frame {
+        let meta = |frame: &Frame| frame.pieces().next().map(|head| head.slice(FRAME_HEADER_BYTES..));
+        let is_same = |it: &&Frame| it.position == frame.position && it.len() == frame.len() && meta(it) == meta(frame);
+        self.originals.iter().find(is_same).unwrap_or(frame).clone()
+    }
+}
 
 /// The other replicas of one machine. `None` for one that it cannot reach.
 #[derive(Default)]
@@ -45,7 +73,7 @@ impl Peers for SimPeers {
         self.readers().len()
     }
 
-    fn ask(&self, peer: usize, request: &CopyRequest) -> Option<Vec<Frame>> {
+    fn ask(&self, peer: usize, request: &CopyRequest) -> Option<Bytes> {
         self.readers().get_mut(peer)?.as_mut()?.copies(request).ok()
     }
 }
@@ -64,11 +92,22 @@ impl BitRot {
     }
 
     fn rot(&mut self, world: &mut World) -> Option<()> {
-        let index: Index = Index(self.rng.random_range(0..=world.machines.iter().filter_map(settled).max()?.0));
-        let spared: usize = index.0 as usize % world.machines.len();
-        stored_frame(&world.machines[spared], index)?;
-        let victims = world.machines.iter().enumerate().filter(|(at, _)| *at != spared);
-        match victims.filter_map(|(_, machine)| self.flip(machine, index)).count() {
+        let last: u64 = world.machines.iter().filter_map(settled).max()?.0;
+        let is_any_down: bool = world.machines.iter().any(|machine| machine.process.is_none());
+        let first: u64 = if is_any_down { last.saturating_sub(RECENT_RECORDS) } else { 0 };
+        let index: Index = Index(self.rng.random_range(first..=last));
+        let spared: usize = index.0 as usize % (world.machines.len() + 1);
+        let Some(keeper) = world.machines.get(spared) else { return self.rot_all(world, index) };
+        let good: Frame = stored_frame(keeper, index)?;
+        let mut damaged: usize = 0;
+        for (_, machine) in world.machines.iter_mut().enumerate().filter(|(at, _)| *at != spared) {
+            if let Some(frame) = stored_frame(machine, index) {
+                damaged += flip(&machine.disk, &frame, self.rng.random_range(0..8 * frame.len()), false).iter().len();
+            } else if machine.process.is_none() && good.kind == FrameKind::Record {
+                machine.rot.planned.push((good.clone(), self.rng.random_range(0..8 * good.len())));
+            }
+        }
+        match damaged {
             0 => {}
             1 => world.counts.situations.note(Situation::CopyDamaged),
             _ => world.counts.situations.note(Situation::LastCopyLeft),
@@ -76,18 +115,16 @@ impl BitRot {
         Some(())
     }
 
-    fn flip(&mut self, machine: &Machine, index: Index) -> Option<()> {
-        let frame: Vec<u8> = stored_frame(machine, index)?.pieces().flatten().copied().collect();
-        let locate =
-            |name: String| Some((machine.disk.read(&name)?.windows(frame.len()).position(|it| it == frame)?, name));
-        let (offset, name): (usize, String) = machine.disk.list().ok()?.into_iter().find_map(locate)?;
-        let (bit, trial): (usize, SimStorage) =
-            (8 * offset + self.rng.random_range(0..8 * frame.len()), machine.disk.fork());
-        trial.flip(&name, bit);
-        let (_, recovery) =
-            Journal::open(Arc::new(trial.clone()), Options::default(), StoreId(0), &mut |_| Ok(())).ok()?;
-        // Recovery deletes the files of a full resync in progress, but reads them once that is complete.
-        (recovery.cut.is_none() && trial.read(&name).is_some()).then(|| machine.disk.flip(&name, bit))
+    /// Damages another part of the body on each replica.
+    fn rot_all(&mut self, world: &mut World, index: Index) -> Option<()> {
+        let frames: Vec<Frame> = world.machines.iter().map(|it| stored_frame(it, index)).collect::<Option<_>>()?;
+        let share: usize = Some(frames.iter().map(|it| it.body().len()).min()? / frames.len()).filter(|it| *it > 0)?;
+        for (at, (machine, frame)) in world.machines.iter().zip(&frames).enumerate() {
+            let end: usize = frame.len() - at * share;
+            flip(&machine.disk, frame, self.rng.random_range(8 * (end - share)..8 * end), false)?;
+        }
+        world.counts.situations.note(Situation::AllCopiesDamaged);
+        Some(())
     }
 
     fn scrub(&mut self, machine: &Machine, is_calm: bool) {
@@ -135,6 +172,24 @@ impl ExtraWorkload for BitRot {
     fn awaited(&self) -> Option<String> {
         (!self.is_checked).then(|| "a damaged file is not repaired".into())
     }
+}
+
+/// Flips a bit of the frame, if it is stored intact, and recovery reads it exactly if `stops_recovery`.
+fn flip(disk: &SimStorage, frame: &Frame, bit: usize, stops_recovery: bool) -> Option<()> {
+    let frame: Vec<u8> = frame.pieces().flatten().copied().collect();
+    let locate = |name: String| Some((disk.read(&name)?.windows(frame.len()).position(|it| it == frame)?, name));
+    let (offset, name): (usize, String) = disk.list().ok()?.into_iter().find_map(locate)?;
+    let trial: SimStorage = disk.fork();
+    trial.flip(&name, 8 * offset + bit);
+    let opened: Result<(Journal, Recovery), OpenError> =
+        Journal::open(Arc::new(trial.clone()), Options::default(), StoreId(0), &mut |_| Ok(()));
+    let is_wanted: bool = match opened {
+        // Recovery deletes the files of a full resync in progress, but reads them once that is complete.
+        Ok((_, recovery)) => !stops_recovery && recovery.cut.is_none() && trial.read(&name).is_some(),
+        Err(OpenError::Damaged { segment, offset: at, .. }) => stops_recovery && segment == name && at == offset as u64,
+        Err(_) => false,
+    };
+    is_wanted.then(|| disk.flip(&name, 8 * offset + bit))
 }
 
 fn connect(world: &World) {

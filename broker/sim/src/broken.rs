@@ -72,9 +72,12 @@ impl Bug {
             Self::Extra(ExtraVariant::PublishWithoutMemory | ExtraVariant::RunAfterAbandonedPublish) => {
                 Some((Scenario::Standard, Extra::Memory))
             }
-            Self::Extra(ExtraVariant::RepairFromOnePeer | ExtraVariant::DropUnrepairedSegment) => {
-                Some((Scenario::Standard, Extra::BitRot))
-            }
+            Self::Extra(
+                ExtraVariant::RepairFromOnePeer
+                | ExtraVariant::DropUnrepairedSegment
+                | ExtraVariant::RepairOnlyFromIntactCopy
+                | ExtraVariant::SkipDamagedMessage,
+            ) => Some((Scenario::Standard, Extra::BitRot)),
             Self::Extra(ExtraVariant::PublishWithoutDisk | ExtraVariant::ReleaseNeededLog) => {
                 Some((Scenario::Standard, Extra::SmallVolumes))
             }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use understudy_core::ConnectionId;
 use understudy_election::LeaseTracker;
 use understudy_journal::sim::SimStorage;
-use understudy_journal::{Journal, LogReader, Options};
+use understudy_journal::{Bypasses, DamagedStore, Journal, LogReader, Means, OpenError, Options, Progress};
 use understudy_node::{
     BacklogReply, CheckpointCommand, CheckpointId, CheckpointWorker, JournalCommand, JournalWorker, Node, NodeConfig,
     Outgoing, Rebuild, Shared,
@@ -17,7 +17,7 @@ use understudy_node::{
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Frame, Identity, Index, ProcessId, ReplicaName, Replicate, Shortage, StoreId};
 
-use crate::bit_rot::SimPeers;
+use crate::bit_rot::{SimPeers, StartupRot};
 use crate::elector::Sight;
 use crate::network::Place;
 use crate::node_io::SimIo;
@@ -37,6 +37,7 @@ pub(crate) struct Machine {
     pub(crate) name: ReplicaName,
     pub(crate) disk: SimStorage,
     pub(crate) peers: Arc<SimPeers>,
+    pub(crate) rot: StartupRot,
     /// Of the disk, once a process has looked.
     pub(crate) store: Option<StoreId>,
     pub(crate) process: Option<Process>,
@@ -111,6 +112,7 @@ impl Machine {
             name: ReplicaName::new(name),
             disk: SimStorage::new(),
             peers: Arc::default(),
+            rot: StartupRot::default(),
             store: None,
             process: None,
             has_power: true,
@@ -151,6 +153,42 @@ impl Machine {
         self.build != self.next_build
     }
 
+    /// Mends only injected damage, since any other is a failure. Every other process gets no answer from its peers.
+    fn open_log(&mut self, fresh: StoreId, seed: u64, key: u64) -> Result<(Journal, Rebuild, Vec<Frame>), OpenError> {
+        let options = Options {
+            segment_bytes: SEGMENT_BYTES,
+            retain_bytes: SEGMENT_BYTES,
+            retain_for_followers_bytes: SEGMENT_BYTES * 8,
+        };
+        let (disk, mut bypasses): (Arc<SimStorage>, Bypasses) = (self.disk.clone().into(), Bypasses::default());
+        let (may_be_damaged, has_faults): (bool, bool) = (self.rot.apply(&disk), disk.has_faults());
+        let peers: Arc<SimPeers> = if key.is_multiple_of(2) { self.peers.clone() } else { Arc::default() };
+        loop {
+            let (mut rebuild, mut frames): (Rebuild, Vec<Frame>) = (Rebuild::new(seed, false), Vec::new());
+            let mut visit = |frame: Frame| {
+                frames.push(self.rot.original_of(&frame));
+                rebuild.take(frame)
+            };
+            let progress: Progress = Progress::default();
+            let error: OpenError =
+                match Journal::open_mended(disk.clone(), options, fresh, &progress, bypasses.clone(), &mut visit) {
+                    Ok((journal, _)) => return Ok((journal, rebuild, frames)),
+                    Err(error) => error,
+                };
+            let mend =
+                |file: &str| DamagedStore::new(disk.clone()).mend(file, &*peers, Means::LastResort, &mut bypasses);
+            // The caller clears a pending I/O fault, and starts again.
+            if !error
+                .damaged_file()
+                .filter(|_| may_be_damaged && !has_faults)
+                .map(mend)
+                .is_some_and(|it| it.is_progress())
+            {
+                return Err(error);
+            }
+        }
+    }
+
     /// A process begins and reads its log. `None` if the build refuses the store's cluster version.
     ///
     /// # Errors
@@ -164,18 +202,7 @@ impl Machine {
         plan: &Plan,
     ) -> Result<Option<Found>, String> {
         self.build = self.next_build;
-        let options = Options {
-            segment_bytes: SEGMENT_BYTES,
-            retain_bytes: SEGMENT_BYTES,
-            retain_for_followers_bytes: SEGMENT_BYTES * 8,
-        };
-        let mut rebuild = Rebuild::new(seed, false);
-        let mut frames = Vec::new();
-        let opened = Journal::open(Arc::new(self.disk.clone()), options, fresh, &mut |frame| {
-            frames.push(frame.clone());
-            rebuild.take(frame)
-        });
-        let (mut journal, _) = opened.map_err(|error| error.to_string())?;
+        let (mut journal, rebuild, frames) = self.open_log(fresh, seed, key).map_err(|error| error.to_string())?;
         journal.set_preallocation(SEGMENT_BYTES / 3);
         journal.set_peers(self.peers.clone());
         let version = journal.cluster_version();

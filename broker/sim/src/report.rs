@@ -173,6 +173,8 @@ pub(crate) enum Situation {
     AllowanceRaised,
     PublishAbandoned,
     CopyDamaged,
+    AllCopiesDamaged,
+    StartedWithDamage,
     LastCopyLeft,
     RepairedFromPeer,
     DiskAlarm,
@@ -295,9 +297,11 @@ const MEMORY_SITUATIONS: [(Situation, Scenario, &str); 2] = [
     (Situation::PublishAbandoned, Scenario::Standard, "publishers disconnected while memory was full"),
 ];
 
-const ROT_SITUATIONS: [(Situation, Scenario, &str); 3] = [
+const ROT_SITUATIONS: [(Situation, Scenario, &str); 5] = [
     (Situation::CopyDamaged, Scenario::Standard, "messages damaged on one replica"),
     (Situation::LastCopyLeft, Scenario::Standard, "messages damaged on all replicas but one"),
+    (Situation::AllCopiesDamaged, Scenario::Standard, "messages damaged on all replicas"),
+    (Situation::StartedWithDamage, Scenario::Standard, "starts that passed damaged records"),
     (Situation::RepairedFromPeer, Scenario::Standard, "runs with a repair from a peer"),
 ];
 

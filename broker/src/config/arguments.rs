@@ -158,6 +158,10 @@ pub struct Arguments {
     /// have chosen which to trust.
     #[arg(long)]
     pub(super) accept_differences: bool,
+    /// If the start fails because no replica can read this record, delete it and the rest of the log. This loses
+    /// confirmed messages. Otherwise it has no effect.
+    #[arg(long, value_name = "RECORD", env = "UNDERSTUDY_GIVE_UP_LOG_FROM")]
+    pub(super) give_up_log_from: Option<u64>,
     /// Maximum total rate at which the primary sends catch-up data to backups, in bytes per second. Newly published
     /// messages do not count. Must be at least 1 MiB times --max-catch-ups, or 0 for no limit.
     #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = 0)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
+use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tonic::transport::Channel;
@@ -14,7 +14,7 @@ use understudy_node::Settings;
 use understudy_proto::repairs_client::RepairsClient;
 use understudy_proto::repairs_server::{Repairs, RepairsServer};
 use understudy_proto::{RepairReply, RepairRequest, WantedMessage};
-use understudy_record::{Epoch, Frame, Index, LogId, Position, ReplicaName, Rope};
+use understudy_record::{Epoch, Index, LogId, Position, ReplicaName};
 
 use super::{Dialer, MAX_MESSAGE_BYTES, Source};
 use crate::config::Config;
@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const MAX_READS: usize = 1;
 
 /// `None` if it cannot answer now.
-type Answer = dyn Fn(&CopyRequest) -> Option<Vec<Frame>> + Send + Sync;
+type Answer = dyn Fn(&CopyRequest) -> Option<Bytes> + Send + Sync;
 
 pub(crate) struct RepairService {
     name: ReplicaName,
@@ -53,9 +53,8 @@ impl Repairs for RepairService {
             from_wire(request.get_ref()).ok_or_else(|| Status::invalid_argument("a log ID has 16 bytes"))?;
         let (answer, permit) = (self.answer.clone(), self.reads.clone().acquire_owned().await);
         let read = tokio::task::spawn_blocking(move || {
-            let (_permit, mut frames) = (permit, BytesMut::new());
-            answer(&request)?.into_iter().for_each(|frame| frames.extend(frame.pieces().cloned()));
-            Some(Response::new(RepairReply { frames: frames.freeze() }))
+            let _permit = permit;
+            Some(Response::new(RepairReply { frames: answer(&request)? }))
         });
         read.await.ok().flatten().ok_or_else(|| Status::unavailable("the log cannot be read now; try again"))
     }
@@ -95,7 +94,7 @@ impl Peers for ClusterPeers {
         self.names().len()
     }
 
-    fn ask(&self, peer: usize, request: &CopyRequest) -> Option<Vec<Frame>> {
+    fn ask(&self, peer: usize, request: &CopyRequest) -> Option<Bytes> {
         let (name, began): (ReplicaName, Instant) = (self.names().into_iter().nth(peer)?, Instant::now());
         let open: Option<Channel> = match self.contacts().get(&name).cloned() {
             Some(Contact::FailedUntil(end)) if began < end => return None,
@@ -105,7 +104,7 @@ impl Peers for ClusterPeers {
         let (request, address): (RepairRequest, String) =
             (to_wire(request, name.as_str())?, self.config.address_of(&name)?);
         let (dialer, target): (Dialer, ReplicaName) = (self.dialer.clone(), name.clone());
-        let answer: Option<(Channel, Vec<Frame>)> = wait_for(&self.runtime, async move {
+        let answer: Option<(Channel, Bytes)> = wait_for(&self.runtime, async move {
             let call =
                 |channel: Channel| async { copy(channel.clone(), request.clone()).await.map(|it| (channel, it)) };
             if let Some(channel) = open
@@ -140,10 +139,10 @@ impl Peers for SourcePeer {
         1
     }
 
-    fn ask(&self, _: usize, request: &CopyRequest) -> Option<Vec<Frame>> {
+    fn ask(&self, _: usize, request: &CopyRequest) -> Option<Bytes> {
         let mut kept = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
         let (source, request, open) = (self.source.clone(), to_wire(request, "")?, kept.take());
-        let (channel, frames): (Channel, Vec<Frame>) = wait_for(&self.runtime, async move {
+        let (channel, frames): (Channel, Bytes) = wait_for(&self.runtime, async move {
             let channel: Channel = if let Some(open) = open { open } else { source.connect().await.ok()?.0 };
             copy(channel.clone(), request).await.ok().map(|frames| (channel, frames))
         })?;
@@ -159,28 +158,33 @@ fn wait_for<T: Send + 'static>(runtime: &Handle, task: impl Future<Output = Opti
     receiver.recv_timeout(TIMEOUT).inspect_err(|_| running.abort()).ok()?
 }
 
-/// Verifies the checksums of the frames.
-async fn copy(channel: Channel, request: RepairRequest) -> Result<Vec<Frame>, String> {
+async fn copy(channel: Channel, request: RepairRequest) -> Result<Bytes, String> {
     let reply = RepairsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).copy(request).await;
-    let mut bytes: Rope = Rope::default();
-    bytes.push(reply.map_err(|status| status.message().to_owned())?.into_inner().frames);
-    std::iter::from_fn(|| Frame::take(&mut bytes).map_err(|error| error.to_string()).transpose()).collect()
+    Ok(reply.map_err(|status| status.message().to_owned())?.into_inner().frames)
 }
 
 fn to_wire(request: &CopyRequest, replica: &str) -> Option<RepairRequest> {
     let (log, positions, first_record): (&LogId, &[Position], u64) = match request {
         CopyRequest::Messages { log, positions } => (log, positions, 0),
-        CopyRequest::Records { log, from } => (log, &[], from.0),
+        CopyRequest::Records { log, from } | CopyRequest::Unverified { log, index: from } => (log, &[], from.0),
         _ => return None,
     };
     let messages = positions.iter().map(|it| WantedMessage { epoch: it.epoch.0, index: it.index.0 }).collect();
-    Some(RepairRequest { log_id: log.0.to_be_bytes().to_vec().into(), messages, first_record, replica: replica.into() })
+    let unverified: bool = matches!(request, CopyRequest::Unverified { .. });
+    Some(RepairRequest {
+        log_id: log.0.to_be_bytes().to_vec().into(),
+        messages,
+        first_record,
+        replica: replica.into(),
+        unverified,
+    })
 }
 
 fn from_wire(request: &RepairRequest) -> Option<CopyRequest> {
     let log: LogId = LogId(u128::from_be_bytes(request.log_id[..].try_into().ok()?));
     let positions = request.messages.iter().map(|it| Position::new(Epoch(it.epoch), Index(it.index))).collect();
     Some(match request.messages.is_empty() {
+        true if request.unverified => CopyRequest::Unverified { log, index: Index(request.first_record) },
         true => CopyRequest::Records { log, from: Index(request.first_record) },
         false => CopyRequest::Messages { log, positions },
     })

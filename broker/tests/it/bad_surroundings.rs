@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::durability::{last_segment, written};
+use crate::durability::last_segment;
 use crate::harness::{Broker, Client, Cluster, Places, Settings, Single, await_true, loopback, write_certificates};
 
 /// A directory with certificates, and the settings of a broker that was never started there.
@@ -102,27 +102,46 @@ fn startup_fails_if_the_store_file_is_missing() {
     fails(&broker.settings, &data, &["contains a log but no `store` file", "restore that file"]);
 }
 
+/// Changes the log from the routing key of the message with the number 100 on.
+fn damage_log(data: &Path, change: impl FnOnce(&mut [u8])) {
+    let mut bytes = fs::read(last_segment(data)).unwrap();
+    let body = (0..).find(|at| bytes[*at..].starts_with(b"100100100")).unwrap();
+    let key = (0..body).rfind(|at| bytes[*at..].starts_with(b"work")).unwrap();
+    change(&mut bytes[key..]);
+    fs::write(last_segment(data), bytes).unwrap();
+}
+
 #[test]
-fn startup_fails_if_the_log_is_damaged_in_the_middle() {
-    let (broker, data) = used_place();
+fn the_only_replica_corrects_a_flipped_bit_in_the_metadata() {
+    let (mut broker, data) = used_place();
+    damage_log(&data, |bytes| bytes[0] ^= 1);
+    broker.restart();
+    broker.await_ready();
+    let mut client = broker.client();
+    (0..200).for_each(|number| {
+        assert_eq!(client.get("work", true).unwrap().body, bytes::Bytes::from(number.to_string().repeat(300)).into())
+    });
+}
+
+#[test]
+fn startup_fails_if_records_are_destroyed_and_another_one_is_given_up() {
+    let (mut broker, data) = used_place();
+    damage_log(&data, |bytes| bytes[..4096].fill(0xff));
+    broker.settings.extra.push("--give-up-log-from=1".into());
     let segment = last_segment(&data);
-    let mut bytes = fs::read(&segment).unwrap();
-    // In a record, because a sync mark would be repaired.
-    let middle = (written(&bytes).len() / 2..).find(|at| bytes[*at..].starts_with(b"work")).unwrap();
-    bytes[middle] ^= 1;
-    fs::write(&segment, &bytes).unwrap();
     let name = segment.file_name().unwrap().to_str().unwrap();
     fails(
         &broker.settings,
         &data,
-        &["the log is damaged", name, "at byte", "nothing was skipped", "empty the directory"],
+        &[
+            "the log is damaged",
+            name,
+            "at byte",
+            "nothing was skipped",
+            "empty the directory",
+            "set --give-up-log-from=",
+        ],
     );
-    // After the repair, all messages are still there.
-    bytes[middle] ^= 1;
-    fs::write(&segment, &bytes).unwrap();
-    let broker = broker.settings.start();
-    broker.await_ready();
-    assert_eq!(Client::guest(broker.amqp()).declare("work").unwrap().message_count, 200);
 }
 
 #[test]

@@ -195,7 +195,7 @@ fn stopped_with_a_quarantined_log() -> (Cluster, usize, [usize; 2]) {
     publish(&cluster, 0..100);
     let mut files = snapshot_running(&cluster, corrupt);
     let (_, segment) = files.iter_mut().find(|(name, _)| name.ends_with(".seg")).unwrap();
-    segment[20] ^= 1; // in the header, which recovery cannot repair
+    segment[20] ^= 1; // in the header, which no peer can supply
     restore(&mut cluster, corrupt, &files);
     fs::write(cluster.brokers[corrupt].settings.data.join("notes.txt"), "not the broker's").unwrap();
     cluster.await_set(&[primary, other]);

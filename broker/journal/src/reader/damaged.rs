@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{Frame, FrameKind, Index, LogId, Position};
 
 use super::{Located, LogReader, MAX_READ_ATTEMPTS, ReadError, lock};
+use crate::combine::combine;
 use crate::damage::DamageReport;
-use crate::peers::{CopyRequest, MAX_WANTED_MESSAGES, Peers};
+use crate::locations::{Location, LocationTable};
+use crate::peers::{CopyRequest, MAX_WANTED_MESSAGES, Peers, bytes_of, frames_in};
 use crate::salvage::Salvage;
+use crate::unverified::Unverified;
 
 /// The records in one answer.
 const COPIED_RECORD_BYTES: usize = 256 << 10;
@@ -48,14 +52,20 @@ impl LogReader {
     ///
     /// # Errors
     /// As [`Self::available_messages`].
-    pub fn copies(&mut self, request: &CopyRequest) -> Result<Vec<Frame>, ReadError> {
+    pub fn copies(&mut self, request: &CopyRequest) -> Result<Bytes, ReadError> {
         let (version, own, previous) = {
             let shared = lock(&self.shared);
             (shared.version, shared.log_id, shared.previous.clone())
         };
         let mut frames: Vec<Frame> = Vec::new();
         match (request, previous) {
-            (_, Some(previous)) => frames = Self::new(self.storage.clone(), self.store, previous).copies(request)?,
+            (_, Some(previous)) => {
+                let copies: Bytes = Self::new(self.storage.clone(), self.store, previous).copies(request)?;
+                return self.unchanged_since(version).map(|()| copies);
+            }
+            (CopyRequest::Unverified { log, index }, None) if own == Some(*log) => {
+                return Ok(self.unverified(*index).unwrap_or_default());
+            }
             (CopyRequest::Messages { log, positions }, None) if own == Some(*log) => {
                 let wanted = positions.iter().take(MAX_WANTED_MESSAGES).filter(|position| self.has(**position));
                 let mut indexes: Vec<Index> = wanted.map(|position| position.index).collect();
@@ -71,7 +81,7 @@ impl LogReader {
             }
             _ => {}
         }
-        self.unchanged_since(version).map(|()| frames)
+        self.unchanged_since(version).map(|()| bytes_of(&frames))
     }
 
     pub fn damage(&self) -> DamageReport {
@@ -95,7 +105,14 @@ impl LogReader {
     pub(super) fn recover_messages(&self, indexes: &[Index]) -> Result<(Available, bool), ReadError> {
         let version: u64 = lock(&self.shared).version;
         let mut available: Available = self.salvage_messages(indexes)?;
-        let have_answered: bool = self.fetch_messages(indexes, &mut available);
+        let mut have_answered: bool = self.fetch_messages(indexes, &mut available);
+        for &index in indexes {
+            if !available.contains_key(&index) {
+                let (frame, is_certain) = self.reconstruct(index, |frame| frame.message_index() == Some(index));
+                available.extend(frame.map(|frame| (index, Some(frame))));
+                have_answered &= is_certain;
+            }
+        }
         self.unchanged_since(version)?;
         let mut shared = lock(&self.shared);
         indexes.iter().for_each(|index| shared.damage.set_unreadable(*index, !available.contains_key(index)));
@@ -112,22 +129,28 @@ impl LogReader {
             };
             let answers = (0..peers.count()).filter_map(|peer| peers.ask(peer, &CopyRequest::Records { log, from }));
             let own = |answer: Vec<Frame>| answer.into_iter().zip(from.0..).take_while(is_own).map(|it| it.0).collect();
-            frames = answers.map(own).find(|frames: &Vec<Frame>| !frames.is_empty()).unwrap_or_default();
+            frames = answers
+                .filter_map(frames_in)
+                .map(own)
+                .find(|frames: &Vec<Frame>| !frames.is_empty())
+                .unwrap_or_default();
             lock(&self.shared).damage.note_fetched(frames.len());
+        }
+        if frames.is_empty() {
+            frames.extend(self.reconstruct(from, |it| it.kind == FrameKind::Record && it.position.index == from).0);
         }
         self.unchanged_since(version).map(|()| frames)
     }
 
     fn fetch_messages(&self, indexes: &[Index], available: &mut Available) -> bool {
         let Some((peers, log)) = self.peers() else { return true };
-        let count: usize = if ExtraVariant::RepairFromOnePeer.is_enabled() { 1 } else { peers.count() };
         let mut have_answered: bool = true;
-        for peer in 0..count {
+        for peer in to_ask(&*peers) {
             let missing = indexes.iter().filter(|index| !available.contains_key(index));
             let wanted: Vec<Position> = missing.filter_map(|index| lock(&self.shared).position_of(*index)).collect();
             for positions in wanted.chunks(MAX_WANTED_MESSAGES) {
-                let Some(frames) = peers.ask(peer, &CopyRequest::Messages { log, positions: positions.to_vec() })
-                else {
+                let request: CopyRequest = CopyRequest::Messages { log, positions: positions.to_vec() };
+                let Some(frames) = peers.ask(peer, &request).and_then(frames_in) else {
                     have_answered = false;
                     break;
                 };
@@ -138,6 +161,35 @@ impl LogReader {
             }
         }
         have_answered
+    }
+
+    /// Combines the damaged copy here with those of the peers, and also returns whether all of them have answered. Without
+    /// a copy here, the peers combine theirs.
+    fn reconstruct(&self, index: Index, is_wanted: impl Fn(&Frame) -> bool) -> (Option<Frame>, bool) {
+        let Some(((peers, log), own)) = self.peers().zip(self.unverified(index)) else { return (None, true) };
+        let answers = to_ask(&*peers).filter_map(|peer| peers.ask(peer, &CopyRequest::Unverified { log, index }));
+        let mut copies: Vec<Bytes> = std::iter::once(own).chain(answers).collect();
+        let have_answered: bool = copies.len() > peers.count();
+        copies.retain(|copy| !copy.is_empty());
+        let frame: Option<Frame> = combine(&copies, |frame| is_wanted(frame) && self.has(frame.position));
+        lock(&self.shared).damage.note_fetched(frame.iter().len());
+        (frame, have_answered)
+    }
+
+    /// The stored bytes of a message or record, if its frame can still be found.
+    fn unverified(&self, index: Index) -> Option<Bytes> {
+        let table: Option<Arc<LocationTable>> = lock(&self.shared).older.table.clone();
+        let (id, offset) = match table.filter(|table| index <= table.last()) {
+            Some(table) => table.find(&[index]).ok()?.pop().map(|(_, Location { id, offset, .. })| (id, offset))?,
+            None => match self.locate(index).ok()?? {
+                Located { id, offset, exact: true, .. } => (id, offset),
+                Located { id, offset, until, end, .. } => {
+                    let file = self.storage.open(&id.name()).ok()?;
+                    return Salvage::new(file, self.store, id, offset..until.unwrap_or(end)).unverified(index);
+                }
+            },
+        };
+        Some(Unverified::read(&*self.storage.open(&id.name()).ok()?, offset)?.bytes())
     }
 
     fn peers(&self) -> Option<(Arc<dyn Peers>, LogId)> {
@@ -196,6 +248,10 @@ impl LogReader {
         }
         Ok(available)
     }
+}
+
+fn to_ask(peers: &dyn Peers) -> std::ops::Range<usize> {
+    0..if ExtraVariant::RepairFromOnePeer.is_enabled() { 1 } else { peers.count() }
 }
 
 pub(super) fn unless_damaged<T>(read: Result<T, ReadError>) -> Result<Option<T>, ReadError> {

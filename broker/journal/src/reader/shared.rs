@@ -6,6 +6,7 @@ use understudy_record::version::ClusterVersion;
 use understudy_record::{Index, LogId, Position};
 
 use super::Segment;
+use crate::bypass::Bypasses;
 use crate::damage::{Damage, StoredFile};
 use crate::index_file::SparseIndex;
 use crate::peers::Peers;
@@ -36,6 +37,8 @@ pub(crate) struct Shared {
     pub(crate) epochs: Vec<Position>,
     pub(crate) log_id: Option<LogId>,
     pub(crate) damage: Damage,
+    /// Those with which the log was opened.
+    pub(crate) bypasses: Bypasses,
     pub(crate) peers: Option<Arc<dyn Peers>>,
     /// The log that stays in effect during a full resync. It may have the only good copy of a message.
     pub(crate) previous: Option<Arc<Mutex<Self>>>,

@@ -7,6 +7,7 @@ mod directory;
 mod inspect;
 mod large_stores;
 mod log;
+mod mending;
 mod model;
 mod power_loss;
 mod preallocation;

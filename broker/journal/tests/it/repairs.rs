@@ -4,32 +4,33 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use understudy_journal::sim::{Faults, SimStorage};
-use understudy_journal::{CopyRequest, DamagedStore, Journal, LogReader, OpenError, Peers, Scrub, Storage};
+use understudy_journal::{CopyRequest, Journal, LogReader, Peers, Scrub, Storage};
 use understudy_record::{Frame, Index, LogId, Record};
 
+use crate::mending::mend;
 use crate::snapshot_segments::{ALL, IsLive, check, checkpoint, reopen, resynced};
 use crate::story::*;
 
-const LOG: LogId = LogId(7);
+pub(crate) const LOG: LogId = LogId(7);
 
-struct Answers<F>(usize, F);
+pub(crate) struct Answers<F>(pub(crate) usize, pub(crate) F);
 
-impl<F: Fn(usize, &CopyRequest) -> Option<Vec<Frame>> + Send + Sync> Peers for Answers<F> {
+impl<F: Fn(usize, &CopyRequest) -> Option<Bytes> + Send + Sync> Peers for Answers<F> {
     fn count(&self) -> usize {
         self.0
     }
 
-    fn ask(&self, peer: usize, request: &CopyRequest) -> Option<Vec<Frame>> {
+    fn ask(&self, peer: usize, request: &CopyRequest) -> Option<Bytes> {
         self.1(peer, request)
     }
 }
 
-fn peers(journals: &[&Journal]) -> Arc<dyn Peers> {
+pub(crate) fn peers(journals: &[&Journal]) -> Arc<dyn Peers> {
     let readers: Vec<LogReader> = journals.iter().map(|it| it.reader()).collect();
     Arc::new(Answers(readers.len(), move |peer: usize, request: &_| readers[peer].clone().copies(request).ok()))
 }
 
-fn with_frames(frames: &[Frame]) -> (SimStorage, Journal) {
+pub(crate) fn with_frames(frames: &[Frame]) -> (SimStorage, Journal) {
     let storage = SimStorage::new();
     let mut journal = reopen(&storage);
     journal.persist_log_id(LOG).expect("no fault is due");
@@ -39,7 +40,7 @@ fn with_frames(frames: &[Frame]) -> (SimStorage, Journal) {
     (storage, journal)
 }
 
-fn replica(epoch: u64, messages: u64) -> (SimStorage, Journal) {
+pub(crate) fn replica(epoch: u64, messages: u64) -> (SimStorage, Journal) {
     with_frames(&Vec::from_iter((1..=messages).map(|index| sized(epoch, index, 300))))
 }
 
@@ -48,22 +49,26 @@ fn bytes_of(frame: &Frame) -> Vec<u8> {
 }
 
 /// Flips one bit in this byte of the frame.
-fn damage(storage: &SimStorage, frame: &Frame, byte: usize) {
+pub(crate) fn damage(storage: &SimStorage, frame: &Frame, byte: usize) {
+    damage_all(storage, frame, [byte]);
+}
+
+fn damage_all(storage: &SimStorage, frame: &Frame, places: impl IntoIterator<Item = usize>) {
     let bytes = bytes_of(frame);
     let find = |name: String| Some((storage.read(&name)?.windows(bytes.len()).position(|it| it == bytes)?, name));
     let (offset, name) = segments(storage).into_iter().find_map(find).expect("the frame is stored");
-    storage.flip(&name, 8 * (offset + byte) + 3);
+    places.into_iter().for_each(|byte| storage.flip(&name, 8 * (offset + byte) + 3));
 }
 
 /// Returns the number of damaged files.
-fn scrub(journal: &Journal) -> u64 {
+pub(crate) fn scrub(journal: &Journal) -> u64 {
     let mut scrub = Scrub::new(journal.reader(), 1);
     while scrub.step(5000).is_some() {}
     journal.reader().damage().files
 }
 
 /// Returns the number of files that stay damaged.
-fn repair(journal: &mut Journal, is_live: IsLive) -> u64 {
+pub(crate) fn repair(journal: &mut Journal, is_live: IsLive) -> u64 {
     for _ in 0..2 {
         while checkpoint(journal, is_live).expect("damage stops no checkpoint").has_more_to_compact() {}
     }
@@ -178,7 +183,7 @@ fn a_repair_survives_a_power_loss_at_every_change() {
         storage.set_faults(Faults { power_loss_at: Some(point), ..Faults::default() });
         let is_done = (0..2).all(|_| checkpoint(&mut journal, ALL).is_ok()) && !storage.is_dead();
         storage.crash(point);
-        mend(&storage, &*peers(&[&peer]));
+        assert!(mend(&storage, &*peers(&[&peer])));
         let mut journal = reopen(&storage);
         assert!(scrub(&journal) == 0 || !is_done);
         journal.set_peers(peers(&[&peer]));
@@ -190,40 +195,39 @@ fn a_repair_survives_a_power_loss_at_every_change() {
     }
 }
 
-/// Returns whether the store opens afterwards.
-fn mend(storage: &SimStorage, peers: &dyn Peers) -> bool {
-    while let Err(OpenError::Damaged { segment, .. }) = try_open(storage.fork()) {
-        if DamagedStore::open(Arc::new(storage.clone())).and_then(|it| it.mend(&segment, peers)).unwrap_or(0) == 0 {
-            return false;
+#[test]
+fn copies_that_are_damaged_in_different_places_are_combined() {
+    let snapshot = || {
+        let (storage, mut journal) = resynced(5, 60, false);
+        journal.persist_log_id(LOG).unwrap();
+        checkpoint(&mut journal, ALL).unwrap();
+        (storage, journal)
+    };
+    let kinds: [(&dyn Fn() -> (SimStorage, Journal), Frame); 2] =
+        [(&|| replica(1, 60), sized(1, 10, 300)), (&snapshot, base_message(position(1, 60), 10))];
+    // Two copies tolerate six damaged places together, and three any number.
+    for ((make, frame), (copies, places)) in
+        kinds.iter().flat_map(|kind| [(2, 1), (2, 3), (3, 12)].map(|it| (kind, it)))
+    {
+        let mut replicas = Vec::from_iter((0..copies).map(|_| make()));
+        for (at, (storage, _)) in replicas.iter().enumerate() {
+            damage_all(storage, frame, (0..places).flat_map(|place| [0, 1].map(|it| 100 + 21 * place + 7 * at + it)));
         }
-    }
-    true
-}
-
-#[test]
-fn records_and_marks_that_recovery_needs_are_restored_from_a_peer_that_cannot_open_either() {
-    let ((original, _), (other, _), (_, later)) = (replica(1, 20), replica(1, 20), replica(2, 20));
-    damage(&other, &sized(1, 2, 300), 200);
-    let unopened = DamagedStore::open(Arc::new(other)).unwrap();
-    let peer = Answers(1, move |_, request: &_| unopened.copies(request));
-    let (name, seventh) = (&segments(&original)[0], 64 + 6 * sized(1, 1, 300).len());
-    for byte in seventh..seventh + sized(1, 1, 300).len() + 40 {
-        let storage = original.fork();
-        storage.flip(name, 8 * byte + byte % 8);
-        assert_eq!(mend(&storage.fork(), &*peers(&[&later])), byte >= seventh + sized(1, 1, 300).len(), "byte {byte}");
-        assert!(mend(&storage, &peer) && storage.read(name) == original.read(name), "byte {byte}");
+        let (storage, mut journal) = replicas.remove(0);
+        journal.set_peers(peers(&Vec::from_iter(replicas.iter().map(|(_, journal)| journal))));
+        assert_eq!((scrub(&journal), repair(&mut journal, ALL)), (1, 0), "{copies} copies, {places} places");
+        assert_eq!(reopen(&storage).reader().messages(&[Index(10)]).unwrap()[0], *frame);
     }
 }
 
 #[test]
-fn a_zeroed_sector_that_recovery_needs_is_restored_from_a_peer_with_the_same_records() {
-    let ((original, _), (_, peer), (_, later)) = (replica(1, 50), replica(1, 50), replica(2, 50));
-    let name = &segments(&original)[0];
-    for start in (512..12_000).step_by(512) {
-        let (storage, mut bytes) = (original.fork(), original.read(name).unwrap());
-        bytes[start..start + 4096].fill(0);
-        storage.overwrite(name, &bytes);
-        assert!(!mend(&storage, &*peers(&[&later])) && mend(&storage, &*peers(&[&later, &peer])), "at {start}");
-        assert!(open(storage).frames == open(original.fork()).frames, "at {start}");
+fn copies_of_another_epoch_or_with_the_same_damage_are_not_combined() {
+    for (epoch, bytes) in [(2, [100, 300]), (1, [200, 200])] {
+        let ((storage, mut journal), others) = (replica(1, 20), bytes.map(|_| replica(epoch, 20)));
+        damage(&storage, &sized(1, 10, 300), 200);
+        others.iter().zip(bytes).for_each(|((storage, _), byte)| damage(storage, &sized(epoch, 10, 300), byte));
+        journal.set_peers(peers(&[&others[0].1, &others[1].1]));
+        let read = journal.reader().messages(&[Index(10)]);
+        assert!(read.as_ref().is_err_and(|error| error.is_damage()), "epoch {epoch}: {read:?}");
     }
 }

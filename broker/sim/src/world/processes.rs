@@ -55,6 +55,9 @@ impl World {
             Err(error) => return Err(format!("{} cannot open its log: {error}", machine.name)),
         };
         self.tell(|_| format!("machine {place} starts process {key}: log {}..{}", found.first, found.last));
+        if self.machines[place].process.as_ref().is_some_and(|it| it.reader.damage().files > 0) {
+            self.counts.situations.note(Situation::StartedWithDamage);
+        }
         self.witness.found(place, &found.frames, found.last);
         self.versions.note_start(place, self.machines[place].build, found.version);
         self.recheck_members("a restart")?;

@@ -19,6 +19,11 @@ fn damage(data: &Path, number: u64) -> PathBuf {
 
 /// Flips one bit in the middle of each message's body, and returns the paths of the files.
 fn damage_all(data: &Path, numbers: impl IntoIterator<Item = u64>) -> Vec<PathBuf> {
+    damage_at(data, numbers, 0)
+}
+
+/// The same for the byte that lies `shift` after the middle.
+fn damage_at(data: &Path, numbers: impl IntoIterator<Item = u64>, shift: usize) -> Vec<PathBuf> {
     let bodies = Vec::from_iter(numbers.into_iter().map(body));
     let mut damaged = Vec::new();
     // During a compaction there are two copies, and either may be the one that is read.
@@ -28,7 +33,7 @@ fn damage_all(data: &Path, numbers: impl IntoIterator<Item = u64>) -> Vec<PathBu
         };
         for start in (0..bytes.len()).filter(|at| bytes[*at] == 0) {
             if let Some(body) = bodies.iter().find(|body| bytes[start..].starts_with(body)) {
-                let middle = start + body.len() / 2;
+                let middle = start + body.len() / 2 + shift;
                 opened.write_all_at(&[bytes[middle] ^ 0x10], middle as u64).unwrap();
                 damaged.push(file.clone());
             }
@@ -127,16 +132,76 @@ fn without_a_good_copy_only_its_queue_waits_until_an_administrator_gives_the_mes
     cluster.brokers.iter().zip(files).for_each(|(broker, file)| await_repair(broker, &[file]));
 }
 
-#[test]
-fn replicas_that_all_start_with_damage_in_their_logs_repair_each_other() {
+/// Fills the queue, kills all replicas, calls `harm` with the number and the directory of each, and starts them.
+fn restarted_after(harm: impl Fn(u64, &Path)) -> Cluster {
     let mut cluster = Cluster::start_with(without_checkpoints);
     fill(&cluster);
+    // Its batch follows the sync mark without which damage counts as a torn tail.
+    cluster.client().publishing_to("traffic").publish_confirmed("traffic", "last").unwrap();
+    await_true("the Lease has the commit position", || {
+        let lease: Value = serde_json::from_slice(&std::fs::read(cluster.lease_file()).unwrap()).unwrap();
+        let committed = lease["continuity"].as_str().unwrap().split(' ').find(|it| it.starts_with("committed="));
+        committed.unwrap().rsplit(':').next().unwrap().parse::<u64>().unwrap() > MESSAGES
+    });
     cluster.brokers.iter().for_each(Broker::freeze);
     cluster.brokers.iter_mut().for_each(Broker::kill);
-    for (at, broker) in (0..).zip(&mut cluster.brokers) {
-        damage_all(&broker.settings.data, [10 + at, 100 + at]);
+    (0..).zip(&cluster.brokers).for_each(|(at, broker)| harm(at, &broker.settings.data));
+    cluster.brokers.iter_mut().for_each(Broker::restart);
+    cluster
+}
+
+#[test]
+fn a_message_that_is_damaged_in_another_place_on_each_replica_is_delivered() {
+    let cluster = on_disk(0);
+    let damaged = cluster.brokers.iter().enumerate().map(|(at, it)| damage_at(&it.settings.data, [DAMAGED], at));
+    let files = Vec::from_iter(damaged);
+    receive(&mut consumer(&cluster), 0..MESSAGES);
+    cluster.brokers.iter().zip(files).for_each(|(broker, files)| await_repair(broker, &files));
+}
+
+#[test]
+fn replicas_start_without_a_good_copy_of_a_recent_message_and_only_its_queue_waits() {
+    let cluster = restarted_after(|_, data| _ = damage(data, DAMAGED));
+    cluster.brokers.iter().for_each(|broker| broker.await_log("starting despite damage without a good copy"));
+    cluster.await_all_in_sync();
+    let mut reader = consumer(&cluster);
+    receive(&mut reader, 0..DAMAGED);
+    cluster.client().publishing_to("other").publish_confirmed("other", "works").unwrap();
+    cluster.brokers.iter().for_each(|broker| broker.await_metric("unreadable_messages", 1));
+    // The primary leaves a peer that was still starting alone for a moment.
+    await_true("it is given up", || cluster.understudy(&["damage", "give-up", "--yes", "--all"]).is_ok());
+    receive(&mut reader, DAMAGED + 1..MESSAGES);
+    cluster.brokers.iter().for_each(|broker| await_repair(broker, &[]));
+}
+
+#[test]
+fn a_log_that_is_destroyed_on_every_replica_can_be_given_up_from_there() {
+    let mut cluster = restarted_after(|_, data| {
+        let file = damage(data, DAMAGED);
+        let (bytes, start) = (std::fs::read(&file).unwrap(), body(DAMAGED));
+        let at = (0..).find(|at| bytes[*at..].starts_with(&start[..100])).unwrap();
+        let key = (0..at).rfind(|at| bytes[*at..].starts_with(b"work")).unwrap();
+        std::fs::File::options().write(true).open(file).unwrap().write_all_at(&[0xff; 99], key as u64 - 1).unwrap();
+    });
+    let advice =
+        |broker: &Broker| broker.log().split([' ', ':']).find(|it| it.starts_with("--give-up-log")).map(String::from);
+    await_true("a broker names the record", || cluster.brokers.iter().any(|it| advice(it).is_some()));
+    let flag = cluster.brokers.iter().find_map(advice).unwrap();
+    for broker in &mut cluster.brokers {
+        broker.settings.extra.push(flag.clone());
         broker.restart();
     }
+    cluster.brokers.iter().for_each(|broker| broker.await_log("deleted the rest of the log"));
+    await_true("it answers", || cluster.brokers[0].status().is_ok_and(|status| status.clean));
+    cluster.understudy(&["force", "--yes", &cluster.name(0)]).unwrap();
+    cluster.await_all_in_sync();
+    assert_eq!(u64::from(cluster.client().declare("work").unwrap().message_count), DAMAGED);
+    receive(&mut consumer(&cluster), 0..DAMAGED);
+}
+
+#[test]
+fn replicas_that_all_start_with_damage_in_their_logs_repair_each_other() {
+    let cluster = restarted_after(|at, data| _ = damage_at(data, [10 + at, DAMAGED, 100 + at], at as usize));
     cluster.brokers.iter().for_each(|broker| broker.await_log("repaired the damaged log at startup"));
     cluster.await_all_in_sync();
     receive(&mut consumer(&cluster), 0..MESSAGES);
