@@ -3,6 +3,9 @@
 The brokers run under Callgrind. The client sends one batch in one write and waits for all of its confirms and
 deliveries. What idle brokers execute in the same time is subtracted, so the count depends little on the speed of the
 machine or its disk. It fails if a count exceeds its budget.
+
+Every few seconds the brokers exchange reports on new TLS connections, which cost as much as a hundred messages. Both
+counts are therefore the lowest of several short samples.
 """
 
 import argparse
@@ -24,7 +27,8 @@ from brokers import Understudy
 wire: Any = amqp
 
 TIMEOUT_SECONDS = 600
-IDLE_SECONDS = 2
+IDLE_SECONDS = 0.5
+SAMPLES = 6
 # The budgets are for this architecture.
 MACHINE = "x86_64"
 BROKER_ARGUMENTS = ["--io-threads=0"]
@@ -47,15 +51,16 @@ class Workload:
     name: str
     body_bytes: int
     batch: int
+    # In each sample.
     batches: int
     # Instructions per message on all brokers together: about 15 % more than the count.
     budget: int
 
 
 WORKLOADS = [
-    Workload("1 KiB, batches of 50", 1024, 50, 100, 52_000),
-    Workload("32 B, batches of 400", 32, 400, 25, 26_500),
-    Workload("1 KiB, one at a time", 1024, 1, 400, 225_000),
+    Workload("1 KiB, batches of 50", 1024, 50, 20, 52_000),
+    Workload("32 B, batches of 400", 32, 400, 5, 26_500),
+    Workload("1 KiB, one at a time", 1024, 1, 100, 225_000),
 ]
 
 
@@ -104,7 +109,17 @@ def exchange(channel: Any, workload: Workload, batches: int) -> None:
     channel.connection.send_raw(acks)
 
 
-def measure(cluster: Understudy, counter: Counter, workload: Workload) -> tuple[int, int]:
+def idle_rates(cluster: Understudy, counter: Counter) -> dict[str, float]:
+    """Each broker's instructions per second without clients."""
+    counter.take(cluster.pids)
+    samples = []
+    for _ in range(SAMPLES):
+        time.sleep(IDLE_SECONDS)
+        samples.append(counter.take(cluster.pids))
+    return {name: min(counts[name] / seconds for counts, seconds in samples) for name in cluster.pids}
+
+
+def measure(cluster: Understudy, counter: Counter, workload: Workload, idle: dict[str, float]) -> tuple[int, int]:
     """The instructions per message on the primary, and on both backups together."""
     address = next(broker["amqp"] for broker in cluster.brokers if broker["name"] == cluster.primary)
     connection = wire.Connection(int(address.rsplit(":", 1)[1]), time.monotonic() + TIMEOUT_SECONDS)
@@ -114,11 +129,12 @@ def measure(cluster: Understudy, counter: Counter, workload: Workload) -> tuple[
     channel.call("basic.consume", queue="work")
     exchange(channel, workload, 2)
     counter.take(cluster.pids)
-    exchange(channel, workload, workload.batches)
-    busy, seconds = counter.take(cluster.pids)
-    time.sleep(IDLE_SECONDS)
-    idle, idle_seconds = counter.take(cluster.pids)
-    counts = {name: busy[name] - round(idle[name] * seconds / idle_seconds) for name in busy}
+    samples = []
+    for _ in range(SAMPLES):
+        exchange(channel, workload, workload.batches)
+        busy, seconds = counter.take(cluster.pids)
+        samples.append({name: busy[name] - round(idle[name] * seconds) for name in busy})
+    counts = min(samples, key=lambda sample: sum(sample.values()))
     connection.close()
     primary, messages = counts.pop(cluster.primary), workload.batch * workload.batches
     return primary // messages, sum(counts.values()) // messages
@@ -132,8 +148,9 @@ def main() -> None:
         arguments = [f"--broker-bin={counter.wrapper}", *(f"--broker-arg={it}" for it in BROKER_ARGUMENTS)]
         with Understudy(lambda _, brokers: brokers[0], arguments) as cluster:
             print(f"{'instructions per message':24} {'primary':>9} {'backups':>9} {'total':>9} {'budget':>9}")
+            idle = idle_rates(cluster, counter)
             for workload in WORKLOADS:
-                primary, backups = measure(cluster, counter, workload)
+                primary, backups = measure(cluster, counter, workload, idle)
                 print(f"{workload.name:24} {primary:9,} {backups:9,} {primary + backups:9,} {workload.budget:9,}")
                 if primary + backups > workload.budget:
                     exceeded.append(workload.name)
