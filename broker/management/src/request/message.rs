@@ -56,9 +56,10 @@ pub(crate) async fn read_payload_from(
             continue;
         }
         written(reader, part.index).await;
-        let (mut reader, index) = (reader.clone(), part.index);
-        let body = tokio::task::spawn_blocking(move || read_part(&mut reader, index)).await?;
-        let gone = || ApiError::unavailable(format!("record {index}, a part of a large message, cannot be read now"));
+        let (mut own, index) = (reader.clone(), part.index);
+        let body = tokio::task::spawn_blocking(move || read_part(&mut own, index)).await?;
+        let gone =
+            || read_error(reader, [index], format!("record {index}, a part of a large message, cannot be read now"));
         append(&body.ok().flatten().ok_or_else(gone)?, &mut skip, &mut payload);
     }
     append(&message.body, &mut skip, &mut payload);
@@ -73,11 +74,23 @@ pub(crate) async fn load(call: &Call, messages: &mut [BrowsedMessage]) -> Result
     let Some(last) = indexes.last() else { return Ok(()) };
     written(&reader, *last).await;
     let read = tokio::task::spawn_blocking(move || read_messages(&mut reader, &indexes)).await?;
-    let read = read.map_err(|error| ApiError::unavailable(format!("cannot read the log: {error}")))?;
+    let read = read.map_err(|error| {
+        read_error(&call.primary().reader(), stored.iter().map(|it| it.index), format!("cannot read the log: {error}"))
+    })?;
     for (browsed, (_, message)) in stored.into_iter().zip(read) {
         message.into_iter().for_each(|message| browsed.fill(message));
     }
     Ok(())
+}
+
+/// Clients repeat a request after a 503, which does not help if one of `records` has no good copy.
+fn read_error(reader: &LogReader, records: impl IntoIterator<Item = Index>, otherwise: String) -> ApiError {
+    match records.into_iter().find(|index| reader.unreadable(index.previous(), 1) == [*index]) {
+        Some(index) => ApiError::internal(format!(
+            "record {index} is damaged, and no reachable replica has a good copy; see `understudy damage list`"
+        )),
+        None => ApiError::unavailable(otherwise),
+    }
 }
 
 /// A page of browsed messages, each of which is JSON already. `rest` has the other fields, at least one.
