@@ -21,6 +21,7 @@ mod summary;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+use understudy_allocator as _;
 use understudy_text::escape;
 
 use arguments::{Arguments, Command};

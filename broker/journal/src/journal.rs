@@ -27,6 +27,9 @@ use crate::tail::Tail;
 /// Frames per vectored write. A frame usually has two slices, and the kernel accepts 1,024 per call.
 const FRAMES_PER_WRITE: usize = 512;
 
+/// A full resync hands its data to the disk in steps of this size, so that the disk works while a batch is being copied.
+const WRITE_BEHIND_BYTES: u64 = 1 << 20;
+
 /// The smallest segment size. It leaves room for frames after the header.
 const MIN_SEGMENT_BYTES: u64 = 256;
 
@@ -482,6 +485,9 @@ impl Journal {
         let mut offset = log.tail.len();
         log.tail.require_sync();
         log.tail.write(&mut slices).map_err(log.failed(&*self.storage, "write"))?;
+        if self.previous.is_some() && offset / WRITE_BEHIND_BYTES < log.tail.len() / WRITE_BEHIND_BYTES {
+            log.tail.write_behind();
+        }
         let Shared { segments, older, .. } = &mut *lock(&self.shared);
         let segment = segments.last_mut().expect("the tail is one of the segments");
         for frame in frames {

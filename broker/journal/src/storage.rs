@@ -46,7 +46,7 @@ pub trait StorageFile: Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
     /// Reads into `into` from `offset`, and returns the number of bytes read. Returns 0 only at the end of the file.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// A hint to drop the file from the page cache, so that the next reads come from the disk.
+    /// A hint to drop the file from the page cache, so that the next reads come from the disk. Writing of unsynced data begins.
     fn uncache(&self) {}
     fn len(&self) -> io::Result<u64>;
     fn is_empty(&self) -> io::Result<bool> {

@@ -71,6 +71,11 @@ impl Tail {
         Ok(())
     }
 
+    /// Lets the disk start on what has been written, and frees the cache of the rest.
+    pub(crate) fn write_behind(&self) {
+        self.file.uncache();
+    }
+
     pub(crate) fn truncate(&mut self, len: u64) -> io::Result<()> {
         (self.len, self.file_len, self.synced_len) = (len, len, self.synced_len.min(len));
         self.file.truncate(len)

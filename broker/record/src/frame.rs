@@ -232,6 +232,14 @@ impl Frame {
     /// # Errors
     /// If the frame cannot be decoded.
     pub fn detached_message(&self) -> Result<Option<Message>, RecordError> {
+        Ok(self.message()?.as_ref().map(Message::detached))
+    }
+
+    /// The message in this frame, if any. It shares the frame's memory.
+    ///
+    /// # Errors
+    /// If the frame cannot be decoded.
+    pub fn message(&self) -> Result<Option<Message>, RecordError> {
         if self.message_index().is_none() {
             return Ok(None);
         }
@@ -241,11 +249,11 @@ impl Frame {
                 Record::Publish { message, .. }
                 | Record::PublishHere { message, .. }
                 | Record::Staged { message, .. }
-                | Record::StagedHere { message, .. } => Some(message.detached()),
+                | Record::StagedHere { message, .. } => Some(message),
                 _ => None,
             },
             FrameKind::Base => match BasePiece::decode(head, body)? {
-                BasePiece::Message { message, .. } => Some(message.detached()),
+                BasePiece::Message { message, .. } => Some(message),
                 _ => None,
             },
         })

@@ -158,6 +158,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy",
         &[
+            "understudy-allocator",
             "understudy-backup-file",
             "understudy-crds",
             "understudy-definitions",

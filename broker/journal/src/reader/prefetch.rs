@@ -7,7 +7,8 @@ use understudy_record::Index;
 use super::{LogReader, ReadError, lock};
 use crate::segment::{Cursor, SegmentId};
 
-/// A reader that moves backwards has the block before its current one requested.
+/// A reader that moves backwards has this many blocks requested, starting with its current one.
+const BACKWARD_BLOCKS: usize = 4;
 const BACKWARD_BLOCK_BYTES: u64 = 4 << 20;
 
 /// Linux ignores what one request asks for beyond the device's read-ahead size, which is at least this by default.
@@ -27,14 +28,20 @@ impl LogReader {
         if oldest.exact || span > BACKWARD_BLOCK_BYTES {
             return;
         }
-        let block: u64 = oldest.offset / BACKWARD_BLOCK_BYTES;
-        for block in (block.saturating_sub(1)..=block).rev() {
-            let range: Range<u64> = block * BACKWARD_BLOCK_BYTES..oldest.end.min((block + 1) * BACKWARD_BLOCK_BYTES);
+        let earlier: Option<(SegmentId, u64)> =
+            lock(&self.shared).lengths().take_while(|(id, _)| *id != oldest.id).last();
+        let blocks = |(id, from, len): (SegmentId, u64, u64)| {
+            let starts = (0..=from / BACKWARD_BLOCK_BYTES).rev().map(|block| block * BACKWARD_BLOCK_BYTES);
+            starts.map(move |start| (id, start..len.min(start + BACKWARD_BLOCK_BYTES)))
+        };
+        let segments =
+            [(oldest.id, oldest.offset, oldest.end)].into_iter().chain(earlier.map(|(id, len)| (id, len, len)));
+        for (id, range) in segments.flat_map(blocks).take(BACKWARD_BLOCKS) {
             let starts = range.clone().step_by(REQUEST_BYTES as usize);
             let mut requests: Vec<Range<u64>> = starts.map(|at| at..range.end.min(at + REQUEST_BYTES)).collect();
             // The storage tests the last range to see whether the block is cached, and its start is read last.
             requests.rotate_left(usize::from(!range.is_empty()));
-            self.storage.prefetch(&oldest.id.name(), &requests);
+            self.storage.prefetch(&id.name(), &requests);
         }
     }
 

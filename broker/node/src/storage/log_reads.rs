@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use tokio::sync::oneshot;
 use understudy_core::{BacklogChunk, BacklogItem, BacklogMessage};
 use understudy_journal::{LogReader, ReadError};
-use understudy_record::{BasePiece, Body, Frame, Index, Message, PartRef, Position, QueueId};
+use understudy_record::{BasePiece, Body, Frame, Index, Message, PartRef, Position, QueueId, RecordError};
 use understudy_replication::LogReadError;
 
 use crate::{BacklogReply, BacklogSender, Event};
@@ -22,6 +22,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// The parts that one request has read.
 type Parts = BTreeMap<Index, Body>;
+
+/// Takes the message from a frame. One that is only passed on need not be copied.
+type Take = fn(&Frame) -> Result<Option<Message>, RecordError>;
 
 /// Part of a queue's backlog, to be sent to a backup.
 #[derive(Debug)]
@@ -61,7 +64,7 @@ impl ChunkToSend {
             reader.prefetch_before(&stored);
         }
         // After an error each chunk reads for itself, and the one that is affected reports it.
-        let read = read_messages(reader, &stored).unwrap_or_default().into_iter();
+        let read = read_as(reader, &stored, Frame::message).unwrap_or_default().into_iter();
         let read: BTreeMap<_, _> = read.filter_map(|(index, message)| Some((index, Arc::new(message?)))).collect();
         let (mut event, mut parts): (Option<Event>, Parts) = Default::default();
         for (mut chunk, reply) in chunks {
@@ -91,7 +94,7 @@ impl ChunkToSend {
             reader.prefetch_before(&stored);
         }
         // Newest first, as they are used.
-        let mut read = read_messages(reader, &stored)?.into_iter().rev();
+        let mut read = read_as(reader, &stored, Frame::message)?.into_iter().rev();
         let gone = |index| {
             let what = format!("message {index} has left the log since it was counted: the catch-up restarts");
             LogReadError::Passing(what)
@@ -166,7 +169,15 @@ fn with_retry<T>(mut read: impl FnMut() -> Result<T, ReadError>) -> Result<T, Lo
 /// # Errors
 /// If they cannot be read.
 pub fn read_messages(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<(Index, Option<Message>)>, LogReadError> {
-    indexes.iter().copied().zip(with_retry(|| reader.messages_if_there(indexes))?).map(decode).collect()
+    read_as(reader, indexes, Frame::detached_message)
+}
+
+fn read_as(
+    reader: &mut LogReader,
+    indexes: &[Index],
+    take: Take,
+) -> Result<Vec<(Index, Option<Message>)>, LogReadError> {
+    indexes.iter().copied().zip(with_retry(|| reader.messages_if_there(indexes))?).map(|it| decode(it, take)).collect()
 }
 
 /// Like [`read_messages`], but omits the damaged messages of which no good copy is at hand.
@@ -177,11 +188,14 @@ pub fn read_available(
     reader: &mut LogReader,
     indexes: &[Index],
 ) -> Result<Vec<(Index, Option<Message>)>, LogReadError> {
-    with_retry(|| reader.available_messages(indexes))?.into_iter().map(decode).collect()
+    with_retry(|| reader.available_messages(indexes))?
+        .into_iter()
+        .map(|it| decode(it, Frame::detached_message))
+        .collect()
 }
 
-fn decode((index, frame): (Index, Option<Frame>)) -> Result<(Index, Option<Message>), LogReadError> {
-    let message = frame.map(|frame| frame.detached_message()).transpose();
+fn decode((index, frame): (Index, Option<Frame>), take: Take) -> Result<(Index, Option<Message>), LogReadError> {
+    let message = frame.as_ref().map(take).transpose();
     let broken = |error| LogReadError::Damaged(format!("message {index}: {error}"));
     message.map(|message| (index, message.flatten())).map_err(broken)
 }
