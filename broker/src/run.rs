@@ -124,6 +124,9 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
         let mut node = Node::new(now, config.node(), me, Box::new(io), shared, recovered, log_bytes);
         node.set_auto_delete_grace(config.auto_delete_grace);
         node.set_transient_options(config.transient);
+        if config.avoids_outliers {
+            node.avoid_outliers();
+        }
         if is_standby {
             node.set_standby();
         }

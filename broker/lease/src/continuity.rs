@@ -45,7 +45,7 @@ fn parse(text: &str) -> Option<(Epoch, Continuity)> {
     Some((value("epoch")?.parse().ok()?, Continuity { since: value("since")?.parse().ok()?, committed, log_id }))
 }
 
-/// The cause is only displayed, so an invalid one does not make the Lease invalid.
+/// No safety rule depends on the cause, so an invalid one does not make the Lease invalid.
 fn parse_cause(text: &str) -> Option<Cause> {
     let paused_ms: u16 = value_of(text, "paused").unwrap_or("0").parse().ok()?;
     Some(Cause::from_name(value_of(text, "cause")?)?.with_paused_ms(paused_ms))

@@ -319,6 +319,10 @@ pub enum ExtraVariant {
     RepairOnlyFromIntactCopy,
     /// Recovery omits a damaged message that no peer has supplied.
     SkipDamagedMessage,
+    /// An outlier leaves the in-sync set although `minInSync` needs it.
+    RemoveNeededOutlier,
+    /// The successor of a primary with a slow disk switches over for the same reason at once.
+    PassSlowRoleOn,
 }
 
 impl ExtraVariant {
@@ -364,6 +368,8 @@ impl ExtraVariant {
         Self::ShareAcrossDeadlines,
         Self::RepairOnlyFromIntactCopy,
         Self::SkipDamagedMessage,
+        Self::RemoveNeededOutlier,
+        Self::PassSlowRoleOn,
     ];
 
     /// Enables this variant on this thread.

@@ -78,6 +78,9 @@ impl Bug {
                 | ExtraVariant::RepairOnlyFromIntactCopy
                 | ExtraVariant::SkipDamagedMessage,
             ) => Some((Scenario::Standard, Extra::BitRot)),
+            Self::Extra(ExtraVariant::RemoveNeededOutlier | ExtraVariant::PassSlowRoleOn) => {
+                Some((Scenario::Standard, Extra::SlowReplicas))
+            }
             Self::Extra(ExtraVariant::PublishWithoutDisk | ExtraVariant::ReleaseNeededLog) => {
                 Some((Scenario::Standard, Extra::SmallVolumes))
             }

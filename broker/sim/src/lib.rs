@@ -46,6 +46,7 @@ mod scenario;
 mod schedule;
 mod sessions;
 mod shared_store;
+mod slow_replicas;
 mod small_volumes;
 mod standby;
 mod stream_queues;

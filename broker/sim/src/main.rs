@@ -39,6 +39,9 @@ struct Arguments {
     /// Runs only with volumes that fill. By default one seed in 25 has such a run.
     #[arg(long, conflicts_with_all = ["streams", "xa", "memory", "bit_rot"])]
     small_volumes: bool,
+    /// The same for one replica that is much slower than the others.
+    #[arg(long, conflicts_with_all = ["streams", "xa", "memory", "bit_rot", "small_volumes"])]
+    slow_replicas: bool,
     /// Prints what happened, line by line, of a seed that fails.
     #[arg(long)]
     story: bool,
@@ -66,7 +69,7 @@ struct Arguments {
 
 impl Arguments {
     fn extra(&self) -> Option<Extra> {
-        let flags = [self.streams, self.xa, self.memory, self.bit_rot, self.small_volumes];
+        let flags = [self.streams, self.xa, self.memory, self.bit_rot, self.small_volumes, self.slow_replicas];
         Extra::ALL.iter().zip(flags).find_map(|(extra, is_set)| is_set.then_some(*extra))
     }
 

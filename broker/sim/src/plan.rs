@@ -170,6 +170,7 @@ impl Plan {
             Extra::Memory => plan.with_memory_limit(),
             Extra::BitRot => plan.with_bit_rot(),
             Extra::SmallVolumes => plan.with_small_volumes(),
+            Extra::SlowReplicas => plan.with_slow_replicas(),
         }
     }
 
@@ -178,6 +179,16 @@ impl Plan {
         self.faults.retain(|fault| !matches!(fault, Fault::LoseDisk | Fault::LoseBackupDisks));
         (self.replicas, self.min_in_sync, self.replicated_only) = (3, 2, false);
         Self { memory_budget: 0, checkpoint_bytes: 40_000, publish_every: Duration::from_millis(15), ..self }
+    }
+
+    /// Nothing else delays commits. What would be a smaller cluster becomes one of three that needs all its replicas.
+    fn with_slow_replicas(mut self) -> Self {
+        if self.replicas < 3 {
+            (self.replicas, self.min_in_sync) = (3, 3);
+        }
+        (self.faults, self.lost_answers, self.watch_lag, self.replicated_only) =
+            (Vec::new(), 0, Duration::from_millis(5), false);
+        Self { publish_every: Duration::from_millis(15), stormy: Duration::from_secs(10), ..self }
     }
 
     /// Replicas fall behind and resync, but keep their volumes.

@@ -64,6 +64,7 @@ impl Counts {
             Extra::Memory => &MEMORY_SITUATIONS,
             Extra::BitRot => &ROT_SITUATIONS,
             Extra::SmallVolumes => &VOLUME_SITUATIONS,
+            Extra::SlowReplicas => &SLOW_SITUATIONS,
         };
         let required = all.iter().filter(|(_, scenario, _)| scenarios.contains(scenario));
         required.filter(|(it, ..)| self.situations.0[*it as usize] == 0).map(|(.., name)| *name).collect()
@@ -175,6 +176,8 @@ pub(crate) enum Situation {
     CopyDamaged,
     AllCopiesDamaged,
     StartedWithDamage,
+    SlowPrimaryReplaced,
+    PrimaryLostAfterRemoval,
     LastCopyLeft,
     RepairedFromPeer,
     DiskAlarm,
@@ -303,6 +306,11 @@ const ROT_SITUATIONS: [(Situation, Scenario, &str); 5] = [
     (Situation::AllCopiesDamaged, Scenario::Standard, "messages damaged on all replicas"),
     (Situation::StartedWithDamage, Scenario::Standard, "starts that passed damaged records"),
     (Situation::RepairedFromPeer, Scenario::Standard, "runs with a repair from a peer"),
+];
+
+const SLOW_SITUATIONS: [(Situation, Scenario, &str); 2] = [
+    (Situation::SlowPrimaryReplaced, Scenario::Standard, "switchovers from a slow disk"),
+    (Situation::PrimaryLostAfterRemoval, Scenario::Standard, "primaries lost just after they removed an outlier"),
 ];
 
 const VOLUME_SITUATIONS: [(Situation, Scenario, &str); 2] = [

@@ -81,6 +81,9 @@ pub struct Arguments {
     /// accumulated delay at which a backup counts as slow.
     #[arg(long, default_value_t = 10_000)]
     pub(super) stall_timeout_ms: u64,
+    /// What the primary does about a replica that is much slower than the others.
+    #[arg(long, value_enum, value_name = "POLICY", env = "UNDERSTUDY_SLOW_REPLICAS", default_value_t = SlowReplicas::Avoid)]
+    pub(super) slow_replicas: SlowReplicas,
     /// Directory with ca.crt, tls.crt and tls.key for mutual TLS between the replicas and the operator.
     #[arg(long, default_value = "/etc/understudy/tls")]
     pub(super) tls_dir: PathBuf,
@@ -232,6 +235,14 @@ pub enum SnapshotSource {
     Primary,
     /// An in-sync backup reads and sends them. The primary does so whenever no backup can.
     Backup,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum SlowReplicas {
+    /// Remove such a backup from the in-sync set at once, and switch over if the primary's own disk is slow.
+    Avoid,
+    /// Wait for it, within the backup and stall timeouts.
+    Tolerate,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

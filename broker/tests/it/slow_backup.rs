@@ -33,3 +33,25 @@ fn a_backup_that_keeps_pausing_is_named_and_removed() {
     load.await_more(10);
     load.stop();
 }
+
+#[test]
+fn confirms_continue_without_a_frozen_backup_and_survive_the_primary() {
+    let mut cluster = Cluster::start_with(|settings| {
+        // No timeout can remove the backup before the test gives up.
+        settings.backup_timeout_ms = 600_000;
+        settings.extra.extend(["--stall-timeout-ms=600000", "--slow-replicas=avoid"].map(String::from));
+    });
+    let (primary, [slow, other]) = (cluster.primary(), cluster.backups());
+    let mut client = cluster.client().publishing_to("work");
+    cluster.await_all_in_sync();
+    cluster.brokers[slow].freeze();
+    (0..100).for_each(|number| client.publish_confirmed("work", number.to_string()).unwrap());
+    cluster.await_set(&[primary, other]);
+    cluster.brokers[primary].await_metric(&format!("follower_slow{{follower=\"{}\"}}", cluster.name(slow)), 1);
+
+    cluster.brokers[primary].kill();
+    cluster.brokers[slow].thaw();
+    assert_eq!(cluster.await_other_primary(primary), other);
+    cluster.await_set(&[slow, other]);
+    assert_eq!(cluster.client().declare("work").unwrap().message_count, 100);
+}

@@ -83,6 +83,11 @@ impl Core {
         self.state().queues().depth().replicated as u64
     }
 
+    /// Whether a change of primary would lose messages, other than those of exclusive queues. It visits every queue.
+    pub fn has_unreplicated_messages(&self) -> bool {
+        self.state().queues().values().any(|queue| !queue.spec.exclusive && queue.replicated_len() < queue.len())
+    }
+
     /// The total of the dead letters that wait in their source queues for a target.
     pub fn retained_letters(&self) -> u64 {
         self.state().queues().depth().retained as u64

@@ -69,6 +69,9 @@ impl Node {
         let switchover = role.step_down(demotion, &mut self.cx.core);
         if let Some(switchover) = &switchover {
             self.refuses_clients_until = switchover.refuses_clients_until(self.cx.now);
+            if switchover.is_for_slow_disk() {
+                self.cx.left_for_slow_disk = Some(self.cx.now);
+            }
         }
         if self.cx.shutdown.is_requested() {
             self.cx.shutdown.end();

@@ -17,6 +17,7 @@ mod replicate;
 mod rotation;
 mod scrubber;
 mod seal;
+mod slow_replicas;
 mod streams;
 mod switchover;
 mod transfers;
@@ -28,7 +29,7 @@ use understudy_core::{AdminRequest, Core, LONG_WAIT, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Admin, Epoch, Frame, Index, Member, Position, QueueId, Record, ReplicaName};
+use understudy_record::{Admin, Epoch, Frame, Index, Member, Position, QueueId, Record};
 use understudy_replication::{
     LeaseAnswer, LogReadError, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId,
 };
@@ -48,13 +49,14 @@ use self::moves::Moves;
 use self::scrubber::Scrubber;
 pub use self::seal::SEAL_SINCE;
 use self::seal::{SEALED, SealReplies};
+use self::slow_replicas::SlowDisk;
 use self::streams::Streams;
 use self::switchover::Switchover;
 use self::transfers::TransferReplies;
 use crate::context::{Context, Failure};
 use crate::divergence::Divergences;
 use crate::frames::{ARENA_BYTES, check_writable, reserve_arena};
-use crate::{AdminOutcomes, AdminReply, ClientEvent, JournalCommand, Outgoing, RoleStatus, Shared, Writer};
+use crate::{AdminOutcomes, AdminReply, ClientEvent, JournalCommand, Outgoing, RoleStatus, Writer};
 
 /// Turns are 20 ms apart at most. In a longer gap the process did not run, so sessions could not resume.
 const MAX_TURN_GAP: Duration = Duration::from_millis(250);
@@ -81,6 +83,7 @@ pub(crate) struct PrimaryRole {
     scrubber: Scrubber,
     allowance: Allowance,
     switchover: Option<Switchover>,
+    slow_disk: SlowDisk,
     since: Duration,
     last_turn: Duration,
     /// Clients are refused, because another primary may exist (rule 6).
@@ -142,6 +145,9 @@ impl PrimaryRole {
         let continuous_from = first_continuous.map_or(log.history.last().index.next(), |start| start.index);
         let mut replication = Primary::new(cx.now, config, epoch, log, lease.in_sync().clone());
         replication.set_continuity(lease.continuity());
+        if cx.avoids_outliers {
+            replication.avoid_outliers();
+        }
         if cx.transient.confirm_from_memory {
             replication.enable_confirms_from_memory();
         }
@@ -156,6 +162,7 @@ impl PrimaryRole {
             linger: Linger::default(),
             arena: BytesMut::with_capacity(ARENA_BYTES),
             moves: Moves::new(lease.continuity().since),
+            slow_disk: SlowDisk::new(lease.cause(), cx),
             lease_writer: LeaseWriter::new(lease, version, cluster_version, cx),
             jobs: Jobs::default(),
             clients: Clients::default(),
@@ -432,8 +439,7 @@ impl PrimaryRole {
         let is_stalled = cx.is_journal_stalled();
         self.replication.handle_lease_contact(self.lease_writer.keeper.answers(cx.now));
         self.replication.handle_timeout(cx.now, &mut self.outputs);
-        self.replication.check_pace(cx.now, &mut self.outputs);
-        publish_slow_backups(&self.replication, &cx.shared);
+        self.tick_slow_replicas(cx);
         if let Some(obstacle) = self.jobs.poll_long_wait(cx.now, cx.slice_work, &cx.core) {
             tracing::warn!("slow request: requests have waited more than {} s for {obstacle}", LONG_WAIT.as_secs());
         }
@@ -578,21 +584,6 @@ impl PrimaryRole {
             core.append(record, &mut self.out);
         }
     }
-}
-
-fn publish_slow_backups(replication: &Primary, shared: &Shared) {
-    let slow: Vec<ReplicaName> = replication.slow_backups().map(|backup| backup.name.clone()).collect();
-    let before = shared.slow_backups();
-    for name in slow.iter().filter(|name| !before.contains(name)) {
-        tracing::warn!(
-            "backup {name} is slow and delays confirms; it leaves the in-sync set when minInSync allows: check its disk, CPU \
-             and network"
-        );
-    }
-    for name in before.iter().filter(|name| !slow.contains(name)) {
-        tracing::info!("backup {name} no longer counts as slow");
-    }
-    shared.set_slow_backups(slow);
 }
 
 fn names<'a>(members: impl IntoIterator<Item = &'a Member>) -> Vec<&'a str> {

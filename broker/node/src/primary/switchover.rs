@@ -36,15 +36,25 @@ pub(crate) struct Switchover {
     is_submitted: bool,
     /// The caller removes this replica next.
     precedes_removal: bool,
+    is_for_slow_disk: bool,
     reply: Option<Reply>,
 }
 
 impl Switchover {
+    pub(super) fn blame_slow_disk(&mut self) {
+        self.is_for_slow_disk = true;
+    }
+
+    pub(crate) fn is_for_slow_disk(&self) -> bool {
+        self.is_for_slow_disk
+    }
+
     fn cause(&self, cx: &Context) -> Cause {
         match self.reply {
             Some(_) if self.precedes_removal => Cause::REMOVAL,
             Some(_) => Cause::REQUESTED,
             None if cx.shutdown.is_requested() => Cause::SHUTDOWN,
+            None if self.is_for_slow_disk => Cause::SLOW_DISK,
             None => Cause::STALL,
         }
     }
@@ -130,7 +140,14 @@ impl PrimaryRole {
         tracing::info!(successor = %successor.identity, "switchover started: publishers pause");
         self.replication.handle_own_leaving();
         let (successor, begun) = (successor.identity, cx.now);
-        let switchover = Switchover { successor, begun, is_submitted: false, precedes_removal: false, reply: None };
+        let switchover = Switchover {
+            successor,
+            begun,
+            is_submitted: false,
+            precedes_removal: false,
+            is_for_slow_disk: false,
+            reply: None,
+        };
         Ok(self.switchover.insert(switchover))
     }
 

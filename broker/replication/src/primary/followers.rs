@@ -124,6 +124,7 @@ impl Primary {
             let safe = if self.config.replicated_only { ack.received } else { ack.durable };
             self.commit.handle_durable(ack.epoch, &follower.member, safe);
             if ack.epoch == self.epoch {
+                self.outliers.note_held(&follower.identity, safe);
                 follower.received = follower.received.max(ack.received);
             }
         }

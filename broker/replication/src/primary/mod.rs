@@ -9,6 +9,7 @@ mod hold;
 mod lag;
 mod membership;
 mod observers;
+mod outliers;
 mod pace;
 mod receipts;
 mod resyncs;
@@ -235,6 +236,7 @@ pub struct Primary {
     lost: BTreeMap<Member, Lost>,
     resyncs: resyncs::Resyncs,
     paces: pace::Paces,
+    outliers: outliers::Outliers,
     awaiting_since: Duration,
     /// Since when a member has been overdue for removal without a successful Lease update (rule 6).
     isolated_since: Option<Duration>,
@@ -281,6 +283,7 @@ impl Primary {
             lost,
             resyncs: resyncs::Resyncs::default(),
             paces: pace::Paces::default(),
+            outliers: outliers::Outliers::default(),
             awaiting_since: now,
             isolated_since: None,
             serving: true,
@@ -452,6 +455,7 @@ impl Primary {
             && let Some(frame) = frames.last()
         {
             self.commit.handle_durable(self.epoch, &self.member, frame.position.index);
+            self.outliers.note_held(&self.config.me, frame.position.index);
         }
         self.pump_all(now, out);
         self.advance(now, out);
@@ -475,6 +479,7 @@ impl Primary {
         self.own_durable = index;
         self.own_progress = now;
         self.commit.handle_durable(epoch, &self.member, index);
+        self.outliers.note_held(&self.config.me, index);
         self.advance(now, out);
     }
 
@@ -535,6 +540,7 @@ impl Primary {
     /// Advances the commit, then lets a backup join. In this order, records that the set already has do not wait for
     /// the joining backup.
     fn advance(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
+        self.outliers.measure(now, self.recent.next().previous());
         let before = self.commit.committed();
         if let Some(committed) = self.commit.poll_committed() {
             let after = before.max(self.commit.epoch_start().previous());

@@ -69,7 +69,8 @@ impl Pace {
 impl Primary {
     /// The backups that count as slow, whether they are in the set or not.
     pub fn slow_backups(&self) -> impl Iterator<Item = &Identity> {
-        self.paces.backups.iter().filter(|(_, pace)| pace.slow_until.is_some()).map(|(backup, _)| backup)
+        let slow = self.paces.backups.iter().filter(|(_, pace)| pace.slow_until.is_some()).map(|(backup, _)| backup);
+        slow.filter(|backup| !self.excluded_outliers().any(|it| it == *backup)).chain(self.excluded_outliers())
     }
 
     /// Call every few milliseconds. Measures the backups, and proposes to remove a slow one if `minInSync` allows.
@@ -95,6 +96,7 @@ impl Primary {
         });
         self.paces.backups = backups;
         self.evict_slow(now, out);
+        self.check_outliers(now, out);
     }
 
     /// A slow member of the set that still delays commits.
@@ -106,7 +108,7 @@ impl Primary {
 
     /// A slow backup does not join, unless nothing can be confirmed without it.
     pub(super) fn is_too_slow_to_join(&self, backup: &Identity) -> bool {
-        !self.is_below_min_in_sync() && self.slow_backups().any(|slow| slow == backup)
+        !self.is_below_min_in_sync() && !self.needs_outlier(backup) && self.slow_backups().any(|slow| slow == backup)
     }
 
     /// The last record that the primary and the fastest member other than `backup` both hold.
@@ -116,19 +118,25 @@ impl Primary {
         others.map(|other| self.commit.durable_on(other)).max().map_or(own, |fastest| fastest.min(own))
     }
 
-    /// Rule 4 applies as for a lost member: commits wait for it until the Lease has changed. Its stream stays open.
     fn evict_slow(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let Some(slow) = self.slow_member() else { return };
         let remaining = self.in_force().iter().filter(|member| **member != slow && !self.lost.contains_key(*member));
-        let is_needed = remaining.count() < self.config.min_in_sync;
-        if is_needed || self.leaving || !self.is_lease_available || self.own_journal_hangs(now) {
-            return;
+        if remaining.count() >= self.config.min_in_sync {
+            self.remove_slow(now, slow, out);
+        }
+    }
+
+    /// Rule 4 applies as for a lost member: commits wait for it until the Lease has changed. Its stream stays open. Returns
+    /// `false` if the set cannot change now, for example because another change is outstanding.
+    pub(super) fn remove_slow(&mut self, now: Duration, slow: Member, out: &mut Vec<PrimaryOutput>) -> bool {
+        if !self.commit.is_settled(&slow) || self.leaving || !self.is_lease_available || self.own_journal_hangs(now) {
+            return false;
         }
         let leavers = InSyncSet::from([slow]);
         if is_broken(Variant::EvictWithoutLease) {
-            return self.commit.shrink_without_lease(&leavers);
+            self.commit.shrink_without_lease(&leavers);
+            return true;
         }
-        // While another change is outstanding this fails, and the next check tries again.
-        out.extend(self.commit.propose_without(&leavers).ok().map(PrimaryOutput::ProposeSet));
+        self.commit.propose_without(&leavers).map(|set| out.push(PrimaryOutput::ProposeSet(set))).is_ok()
     }
 }

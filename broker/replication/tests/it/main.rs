@@ -10,6 +10,7 @@ mod fixtures;
 mod forced;
 mod in_sync;
 mod observers;
+mod outliers;
 mod receipts;
 mod regressions;
 mod resyncs;

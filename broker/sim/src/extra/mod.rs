@@ -19,6 +19,7 @@ use crate::branches::BranchWorkload;
 use crate::memory_limit::MemoryLimit;
 use crate::report::Situation;
 use crate::scenario::Scenario;
+use crate::slow_replicas::SlowReplicas;
 use crate::small_volumes::SmallVolumes;
 use crate::stream_queues::StreamWorkload;
 use crate::world::{Happening, World};
@@ -36,23 +37,26 @@ pub enum Extra {
     BitRot,
     /// Volumes that the standard clients fill.
     SmallVolumes,
+    /// A backup or a primary that is much slower than the others.
+    SlowReplicas,
 }
 
 impl Extra {
-    pub const ALL: &[Self] = &[Self::Streams, Self::Xa, Self::Memory, Self::BitRot, Self::SmallVolumes];
+    pub const ALL: &[Self] =
+        &[Self::Streams, Self::Xa, Self::Memory, Self::BitRot, Self::SmallVolumes, Self::SlowReplicas];
 
     /// The scenarios that support it.
     pub fn scenarios(self) -> &'static [Scenario] {
         match self {
             Self::Streams | Self::Xa => Scenario::WITH_EXTRAS,
             Self::Memory | Self::BitRot => &[Scenario::Standard, Scenario::Elections],
-            Self::SmallVolumes => &[Scenario::Standard],
+            Self::SmallVolumes | Self::SlowReplicas => &[Scenario::Standard],
         }
     }
 
     /// The command-line flag that selects it.
     pub fn flag(self) -> &'static str {
-        ["--streams", "--xa", "--memory", "--bit-rot", "--small-volumes"][self as usize]
+        ["--streams", "--xa", "--memory", "--bit-rot", "--small-volumes", "--slow-replicas"][self as usize]
     }
 
     pub(crate) fn start(self, vhost: &'static str, rng: StdRng) -> Box<dyn ExtraWorkload> {
@@ -62,6 +66,7 @@ impl Extra {
             Self::Memory => Box::new(MemoryLimit::new(rng)),
             Self::BitRot => Box::new(BitRot::new(rng)),
             Self::SmallVolumes => Box::new(SmallVolumes::new(rng)),
+            Self::SlowReplicas => Box::new(SlowReplicas::new(rng)),
         }
     }
 }

@@ -109,6 +109,8 @@ impl Settings {
             Some(file) => command.arg("--users-file").arg(file),
             None => command.arg("--open-guest"),
         };
+        // Most tests freeze a backup to hold commits, or expect exact sets on a busy machine. The flag overrides this.
+        command.env("UNDERSTUDY_SLOW_REPLICAS", "tolerate");
         command.args(&self.extra).arg("--exit-with-parent");
         command
     }

@@ -1,0 +1,203 @@
+//! Stops waiting for a replica that is much slower than the others. Such an *outlier* leaves the in-sync set by rule 4, and
+//! keeps receiving the log. If the primary is the outlier, its caller can switch over.
+//!
+//! A backup is compared with the primary and half of the other member backups, and the primary with most member backups.
+//! `pace` has the much more tolerant rule that applies without this one, and to a set of two.
+
+mod gauge;
+mod limits;
+
+use std::time::Duration;
+
+use understudy_record::variant::ExtraVariant;
+use understudy_record::{Identity, Index, Member};
+
+use self::gauge::Gauge;
+use self::limits::{Exclusion, Removals};
+use super::{Primary, PrimaryOutput};
+
+/// Ticks are 20 ms apart. In a longer gap than this the primary itself did not run, so it counts against no replica.
+const LONGEST_STEP: Duration = Duration::from_millis(50);
+
+/// Speed is never worth the last replica that could take over, whatever `minInSync` allows.
+const MIN_MEMBERS: usize = 2;
+
+/// An outlier is needed in place of a member that has stalled for this long.
+const LONG_STALL: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Outliers {
+    /// The primary, then the backups that commits wait for or that were removed as outliers. Empty if the rule is off.
+    replicas: Vec<Replica>,
+    /// The time for which the primary has run, as of `observed`.
+    clock: Duration,
+    observed: Duration,
+    checked: Duration,
+    removals: Removals,
+    own_slow_since: Option<Duration>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Replica {
+    /// A restarted backup starts without a history.
+    identity: Identity,
+    member: Member,
+    held: Index,
+    /// It is connected and in the set, as of the last tick.
+    is_member: bool,
+    /// It was removed as an outlier, and has not rejoined.
+    is_removed: bool,
+    gauge: Gauge,
+    exclusion: Exclusion,
+}
+
+impl Replica {
+    fn new(identity: &Identity, member: &Member) -> Self {
+        let (held, gauge, exclusion) = Default::default();
+        let (identity, member) = (identity.clone(), member.clone());
+        Self { identity, member, held, is_member: false, is_removed: false, gauge, exclusion }
+    }
+
+    fn is_outlier(&self, clock: Duration) -> bool {
+        self.gauge.is_slow() || self.gauge.stall(clock).is_some()
+    }
+}
+
+impl Outliers {
+    /// Call [`Self::measure`] afterwards.
+    pub(super) fn note_held(&mut self, replica: &Identity, index: Index) {
+        if let Some(known) = self.replicas.iter_mut().find(|it| it.identity.process == replica.process) {
+            known.held = known.held.max(index);
+        }
+    }
+
+    pub(super) fn measure(&mut self, now: Duration, last: Index) {
+        if self.replicas.len() <= MIN_MEMBERS {
+            return;
+        }
+        let step: Duration = now.saturating_sub(std::mem::replace(&mut self.observed, now));
+        if step <= LONGEST_STEP {
+            self.clock += step;
+        }
+        for at in 0..self.replicas.len() {
+            let Replica { gauge, held, .. } = &mut self.replicas[at];
+            gauge.handle_progress(self.clock, *held, last);
+            if gauge.undue().is_some_and(|index| self.holds_for_others(at, |other| other.held >= index)) {
+                self.replicas[at].gauge.handle_due(self.clock);
+            }
+        }
+    }
+
+    /// Whether `test` is true of the replicas with which this one is compared.
+    fn holds_for_others(&self, at: usize, test: impl Fn(&Replica) -> bool) -> bool {
+        let backups = self.replicas.iter().enumerate().skip(1).filter(|(other, it)| *other != at && it.is_member);
+        let balance = || backups.map(|(_, it)| if test(it) { 1 } else { -1 }).sum::<i32>();
+        if at == 0 { balance() > 0 } else { test(&self.replicas[0]) && balance() >= 0 }
+    }
+
+    fn tick(&mut self, now: Duration) {
+        let elapsed: Duration = now.saturating_sub(std::mem::replace(&mut self.checked, now));
+        for at in 0..self.replicas.len() {
+            let latencies = self.replicas.iter().map(|it| it.gauge.latency());
+            let others = latencies.filter(|limit| self.holds_for_others(at, |it| it.gauge.latency() <= *limit)).min();
+            let replica: &mut Replica = &mut self.replicas[at];
+            replica.gauge.handle_tick(self.clock, elapsed, others.unwrap_or_default());
+            if replica.is_removed && replica.gauge.is_slow() {
+                replica.exclusion.renew(now);
+            }
+        }
+        self.own_slow_since = self.replicas[0].gauge.is_slow().then(|| self.own_slow_since.unwrap_or(now));
+    }
+
+    /// The removed backups that may not return yet.
+    fn excluded(&self) -> impl Iterator<Item = &Identity> {
+        let stays_out = |it: &&Replica| it.is_outlier(self.clock) || it.exclusion.lasts(self.checked);
+        self.replicas.iter().filter(|it| it.is_removed).filter(stays_out).map(|it| &it.identity)
+    }
+
+    /// How many members, other than this replica, keep pace.
+    fn steady_without(&self, at: usize) -> usize {
+        let others = self.replicas.iter().enumerate().filter(|(other, it)| *other != at && it.is_member);
+        others.filter(|(_, it)| it.gauge.is_steady() && it.gauge.stall(self.clock).is_none()).count()
+    }
+}
+
+impl Primary {
+    /// From now on, [`Self::check_pace`] removes a backup as soon as it delays commits much more than the others.
+    pub fn avoid_outliers(&mut self) {
+        self.outliers.replicas = vec![Replica::new(&self.config.me, &self.member)];
+    }
+
+    /// Since when the local disk has been the outlier. `None` unless enough backups keep pace to confirm without it.
+    pub fn own_disk_slow_since(&self) -> Option<Duration> {
+        self.outliers.own_slow_since.filter(|_| self.outliers.steady_without(0) >= self.members_needed())
+    }
+
+    /// The connected backups that are kept out of the set.
+    pub(super) fn excluded_outliers(&self) -> impl Iterator<Item = &Identity> {
+        self.outliers.excluded().filter(|backup| self.followers.values().any(|it| it.identity == **backup))
+    }
+
+    /// Whether this is a removed outlier, and too many members are lost or have stalled to do without it.
+    pub(super) fn needs_outlier(&self, backup: &Identity) -> bool {
+        let Outliers { replicas, clock, .. } = &self.outliers;
+        let working = replicas.iter().filter(|it| it.is_member && it.gauge.stall(*clock) < Some(LONG_STALL));
+        replicas.iter().any(|it| it.is_removed && it.identity == *backup) && working.count() < self.members_needed()
+    }
+
+    pub(super) fn check_outliers(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
+        // Until the first commit, the backups have different amounts to catch up on.
+        if self.outliers.replicas.is_empty() || self.commit.committed() < self.commit.epoch_start() {
+            return;
+        }
+        self.track_replicas();
+        self.outliers.measure(now, self.last().index);
+        self.outliers.tick(now);
+        let needed: usize = if ExtraVariant::RemoveNeededOutlier.is_enabled() { 1 } else { self.members_needed() };
+        for at in 1..self.outliers.replicas.len() {
+            let replica: &Replica = &self.outliers.replicas[at];
+            if !replica.is_outlier(self.outliers.clock) || self.outliers.steady_without(at) < needed {
+                continue;
+            }
+            if self.commit.awaited() == Some(&replica.member) {
+                self.commit.forget_newcomer();
+                self.outliers.replicas[at].is_removed = true;
+                self.advance(now, out);
+            } else if self.outliers.removals.allows_one(now) && self.remove_slow(now, replica.member.clone(), out) {
+                let replica: &mut Replica = &mut self.outliers.replicas[at];
+                (replica.is_member, replica.is_removed) = (false, true);
+                if self.outliers.removals.count_one(now) {
+                    replica.exclusion.renew(now);
+                }
+            }
+        }
+    }
+
+    fn members_needed(&self) -> usize {
+        self.config.min_in_sync.max(MIN_MEMBERS)
+    }
+
+    /// A backup that is catching up for another reason is expected to be behind, and is not measured.
+    fn track_replicas(&mut self) {
+        let Self { outliers, followers, commit, lost, .. } = self;
+        let is_counted = |member: &Member| commit.counted().any(|counted| counted == member);
+        outliers.replicas.retain(|it| {
+            let current = followers.values().find(|follower| follower.identity.name == it.identity.name);
+            current.is_none_or(|follower| follower.identity == it.identity) && (it.is_removed || is_counted(&it.member))
+        });
+        for follower in followers.values().filter(|it| is_counted(&it.member)) {
+            if !outliers.replicas.iter().any(|it| it.identity == follower.identity) {
+                outliers.replicas.push(Replica::new(&follower.identity, &follower.member));
+            }
+        }
+        let is_measured: bool = outliers.replicas.len() > MIN_MEMBERS;
+        for replica in &mut outliers.replicas {
+            replica.held = commit.durable_on(&replica.member);
+            replica.is_member = commit.is_settled(&replica.member) && !lost.contains_key(&replica.member);
+            replica.is_removed &= !replica.is_member;
+            if !is_measured {
+                replica.gauge = Gauge::default();
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Measures the delay that one replica adds to commits. It times one record at a time: the *wait* begins when the other
+//! replicas have that record, and ends when this one has it.
+
+use std::time::Duration;
+
+use understudy_record::Index;
+
+/// Each limit below is raised by this many times the others' latency, so that shared slowness counts against no replica.
+const LATENCY_FACTOR: u32 = 2;
+/// A shorter wait is jitter, or the distance to another zone.
+const TOLERATED: Duration = Duration::from_millis(5);
+/// A longer wait is a stall. Below this, the Lease updates would cost about as much as they save.
+const STALL: Duration = Duration::from_millis(100);
+/// The accumulated delay at which a replica is slow. It stays so until half of that has decayed.
+const DELAY_LIMIT: Duration = Duration::from_millis(500);
+/// One wait adds at most this, so it takes three to make a replica slow.
+const LONGEST_WAIT: Duration = Duration::from_millis(200);
+/// The delay decays by this fraction of the time without a wait, so it grows if waits take over a fifth of all time.
+const DECAY_DIVISOR: u32 = 4;
+/// The average latency covers about this many records.
+const AVERAGED: u32 = 8;
+
+/// All times are on the clock of [`Outliers`](super::Outliers).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Gauge {
+    probe: Option<Probe>,
+    latency: Duration,
+    others_latency: Duration,
+    delay: Duration,
+    is_slow: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Probe {
+    index: Index,
+    began: Duration,
+    /// When the others had the record.
+    due: Option<Duration>,
+}
+
+impl Gauge {
+    /// The replica's average time for a record.
+    pub(super) fn latency(&self) -> Duration {
+        self.latency
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        self.is_slow
+    }
+
+    /// Whether it has added little delay lately.
+    pub(super) fn is_steady(&self) -> bool {
+        self.delay < DELAY_LIMIT / 2
+    }
+
+    /// The length of the current wait, if that is a stall.
+    pub(super) fn stall(&self, now: Duration) -> Option<Duration> {
+        self.wait_above(STALL, now)
+    }
+
+    /// The record for which [`Self::handle_due`] is expected.
+    pub(super) fn undue(&self) -> Option<Index> {
+        self.probe.filter(|probe| probe.due.is_none()).map(|probe| probe.index)
+    }
+
+    pub(super) fn handle_due(&mut self, now: Duration) {
+        self.probe.iter_mut().for_each(|probe| probe.due = Some(now));
+    }
+
+    /// The replica has the log up to `held`, and the log ends at `last`.
+    pub(super) fn handle_progress(&mut self, now: Duration, held: Index, last: Index) {
+        if let Some(probe) = self.probe.filter(|probe| probe.index <= held) {
+            if let Some(wait) = self.wait_above(TOLERATED, now) {
+                self.delay = DELAY_LIMIT.min(self.delay + wait.min(LONGEST_WAIT));
+                self.is_slow |= self.delay == DELAY_LIMIT;
+            }
+            // One stall must not raise the others' limits much.
+            let took: Duration = (now - probe.began).min((self.latency + TOLERATED) * AVERAGED);
+            (self.latency, self.probe) = ((self.latency * (AVERAGED - 1) + took) / AVERAGED, None);
+        }
+        if held < last {
+            self.probe.get_or_insert(Probe { index: last, began: now, due: None });
+        }
+    }
+
+    pub(super) fn handle_tick(&mut self, now: Duration, elapsed: Duration, others_latency: Duration) {
+        self.others_latency = others_latency;
+        if self.wait_above(TOLERATED, now).is_none() {
+            self.delay = self.delay.saturating_sub(elapsed / DECAY_DIVISOR);
+            self.is_slow &= !self.is_steady();
+        }
+    }
+
+    fn wait_above(&self, limit: Duration, now: Duration) -> Option<Duration> {
+        let Probe { began, due, .. } = self.probe?;
+        let wait: Duration = Some(now - due?).filter(|wait| *wait > limit)?;
+        (wait > limit + self.others_latency.max(due? - began) * LATENCY_FACTOR).then_some(wait)
+    }
+}

@@ -1,0 +1,206 @@
+//! Commits stop waiting for a replica that is much slower than the others, and for no other.
+
+use understudy_record::{Epoch, Index};
+use understudy_replication::{InSyncSet, Primary, PrimaryOutput, StreamId, SwapOutcome};
+
+use crate::fixtures::{ack, at, frame, id, set, three_in_sync};
+
+const LEASE_UPDATE_MS: u64 = 10;
+
+/// When a replica completes the batch that it begins at this time, in milliseconds.
+type Disk = fn(u64) -> u64;
+const HEALTHY: Disk = |now| now + 1;
+const SLOW: Disk = |now| now + 30;
+const SHORT_STALLS: Disk = |now| stalling(now, 90, 100);
+const LONG_STALLS: Disk = |now| stalling(now, 300, 320);
+
+/// Stopped for the first `stall` of each `period`.
+fn stalling(now: u64, stall: u64, period: u64) -> u64 {
+    (now + 1).max(now / period * period + stall)
+}
+
+/// A primary (1), two backups (2 and 3), and a publisher that keeps `window` messages in flight.
+struct Run {
+    primary: Primary,
+    window: u64,
+    now: u64,
+    last: u64,
+    /// Each replica's last batch: when it is complete, unless that is past, and its last record.
+    batches: [(Option<u64>, u64); 3],
+    lease_answer_at: Option<u64>,
+    sets: Vec<InSyncSet>,
+    last_publish: u64,
+    longest_wait: u64,
+}
+
+impl Run {
+    fn new(min_in_sync: usize) -> Self {
+        let (mut primary, mut out) = three_in_sync();
+        primary.set_min_in_sync(at(2), min_in_sync, &mut out);
+        primary.avoid_outliers();
+        let (lease_answer_at, sets, last_publish, longest_wait) = Default::default();
+        let batches = [(None, 1); 3];
+        let mut run =
+            Self { primary, window: 1, now: 2, last: 1, batches, lease_answer_at, sets, last_publish, longest_wait };
+        run.until(1000, [HEALTHY; 3]);
+        run
+    }
+
+    /// Returns the messages per second, which are 1,000 with healthy replicas.
+    fn until(&mut self, end: u64, disks: [Disk; 3]) -> u64 {
+        let (start, before) = (self.now, self.last);
+        while self.now < end {
+            self.now += 1;
+            self.step(disks);
+        }
+        (self.last - before) * 1000 / (end - start)
+    }
+
+    fn step(&mut self, disks: [Disk; 3]) {
+        let (primary, now, mut out) = (&mut self.primary, self.now, Vec::new());
+        for (replica, (end, last)) in (1..).zip(&mut self.batches) {
+            match end.take_if(|end| *end <= now) {
+                Some(_) if replica == 1 => primary.handle_durable(at(now), Epoch(1), Index(*last), &mut out),
+                Some(_) => ack(primary, now, replica, *last, &mut out),
+                None => {}
+            }
+        }
+        if self.lease_answer_at.take_if(|due| *due <= now).is_some() {
+            primary.handle_outcome(at(now), SwapOutcome::Applied, &mut out);
+        }
+        if self.last < primary.committed().0 + self.window {
+            self.longest_wait = self.longest_wait.max(now - std::mem::replace(&mut self.last_publish, now));
+            self.last += 1;
+            primary.handle_appended(at(now), &[frame(self.last, 10, 0)], &mut out);
+        }
+        for (batch, disk) in
+            self.batches.iter_mut().zip(disks).filter(|((end, last), _)| end.is_none() && *last < self.last)
+        {
+            *batch = (Some(disk(now)), self.last);
+        }
+        if now.is_multiple_of(20) {
+            primary.handle_timeout(at(now), &mut out);
+            primary.check_pace(at(now), &mut out);
+        }
+        for output in out {
+            if let PrimaryOutput::ProposeSet(set) = output {
+                self.sets.push(set);
+                self.lease_answer_at = Some(now + LEASE_UPDATE_MS);
+            }
+        }
+    }
+
+    fn has_members(&self, members: &[u64]) -> bool {
+        *self.primary.in_force() == set(members, false)
+    }
+}
+
+#[test]
+fn the_rate_recovers_within_two_seconds_and_the_backup_stays_out_while_it_is_sick() {
+    for (case, disk) in [SHORT_STALLS, LONG_STALLS, SLOW].into_iter().enumerate() {
+        for window in [1, 20] {
+            let mut run = Run { window, ..Run::new(2) };
+            run.until(3000, [HEALTHY, HEALTHY, disk]);
+            let updates = run.sets.len();
+            assert_eq!(run.until(30_000, [HEALTHY, HEALTHY, disk]), 1000, "case {case}, window {window}");
+            assert!(updates <= 7 && run.sets.len() == updates && run.primary.slow_backups().eq([&id(3, 3)]));
+            run.until(31_000, [HEALTHY; 3]);
+            assert!(run.has_members(&[1, 2]));
+            run.until(33_000, [HEALTHY; 3]);
+            assert!(run.has_members(&[1, 2, 3]) && run.primary.slow_backups().next().is_none());
+        }
+    }
+}
+
+#[test]
+fn one_stall_delays_a_confirm_by_less_than_150_ms_and_the_backup_returns_at_once() {
+    let mut run = Run::new(2);
+    run.until(2520, [HEALTHY, HEALTHY, |now| (now + 1).max(2500)]);
+    assert_eq!(run.sets, [set(&[1, 2], false), set(&[1, 2, 3], false)]);
+    assert!((100..150).contains(&run.longest_wait), "{} ms", run.longest_wait);
+}
+
+#[test]
+fn commits_wait_for_an_outlier_until_the_lease_omits_it() {
+    let (mut run, disks) = (Run::new(2), [HEALTHY, HEALTHY, |_| 2900]);
+    while run.lease_answer_at.take().is_none() {
+        run.until(run.now + 1, disks);
+        assert!(run.now < 1200);
+    }
+    assert_eq!(run.until(2800, disks), 0);
+}
+
+#[test]
+fn jitter_distance_and_shared_slowness_remove_nobody() {
+    for (case, disks) in [
+        ("another zone", [HEALTHY, HEALTHY, |now| now + 5]),
+        ("jitter", [HEALTHY, HEALTHY, |now| stalling(now, 80, 700)]),
+        ("both backups", [HEALTHY, SLOW, SLOW]),
+        ("the primary and one backup", [SLOW, HEALTHY, SLOW]),
+        ("all, one twice as much", [SLOW, SLOW, |now| now + 60]),
+        ("all stall together", [LONG_STALLS; 3]),
+        ("both backups in turn", [HEALTHY, |now| stalling(now, 40, 100), |now| stalling(now + 50, 40, 100) - 50]),
+    ] {
+        for window in [1, 20] {
+            let mut run = Run { window, ..Run::new(1) };
+            run.until(20_000, disks);
+            assert_eq!((&run.sets[..], run.primary.own_disk_slow_since()), (&[][..], None), "{case}, window {window}");
+        }
+    }
+}
+
+#[test]
+fn a_pause_of_the_primary_removes_nobody() {
+    let mut run = Run::new(2);
+    run.until(1010, [HEALTHY, HEALTHY, |_| 1530]);
+    run.now = 1500;
+    run.until(2000, [HEALTHY; 3]);
+    assert_eq!(run.sets, []);
+}
+
+#[test]
+fn the_set_keeps_min_in_sync_members_and_at_least_two() {
+    for (min_in_sync, members) in [(3, 3), (2, 2), (1, 2)] {
+        let mut run = Run::new(min_in_sync);
+        run.until(4000, [HEALTHY, HEALTHY, LONG_STALLS]);
+        run.until(20_000, [HEALTHY, SHORT_STALLS, LONG_STALLS]);
+        assert_eq!(run.sets.iter().map(InSyncSet::len).min().unwrap_or(3), members);
+    }
+}
+
+#[test]
+fn an_outlier_returns_at_once_when_the_other_backup_fails() {
+    for (is_reset, within) in [(true, 100), (false, 600)] {
+        let mut run = Run::new(2);
+        run.until(4000, [HEALTHY, HEALTHY, SLOW]);
+        assert!(run.has_members(&[1, 2]));
+        if is_reset {
+            run.primary.handle_stream_closed(at(run.now), StreamId(2), &mut Vec::new());
+        }
+        run.until(4000 + within, [HEALTHY, |_| u64::MAX, SLOW]);
+        assert!(run.primary.in_force().contains(&id(3, 3).member(false)));
+        run.until(7000, [HEALTHY, |_| u64::MAX, SLOW]);
+        assert!(run.has_members(&[1, 3]) && run.sets.iter().all(|set| set.len() > 1));
+    }
+}
+
+#[test]
+fn lease_updates_are_bounded_whatever_the_stalls() {
+    let (often, shifted): (Disk, Disk) = (|now| stalling(now, 700, 2000), |now| stalling(now + 1000, 700, 2000) - 1000);
+    for disks in [[HEALTHY, HEALTHY, often], [HEALTHY, shifted, often]] {
+        let mut run = Run::new(2);
+        run.until(101_000, disks);
+        assert!((10..=2 * (10 + 100 / 5)).contains(&run.sets.len()), "{} updates", run.sets.len());
+    }
+}
+
+#[test]
+fn the_primary_notices_its_own_slow_disk_if_the_others_suffice() {
+    for (min_in_sync, is_reported) in [(2, true), (3, false)] {
+        let mut run = Run::new(min_in_sync);
+        run.until(3000, [SLOW, HEALTHY, HEALTHY]);
+        assert_eq!(run.primary.own_disk_slow_since().is_some_and(|since| since < at(2000)), is_reported);
+        run.until(5000, [HEALTHY; 3]);
+        assert_eq!((&run.sets[..], run.primary.own_disk_slow_since()), (&[][..], None));
+    }
+}
