@@ -12,6 +12,7 @@ mod loads;
 mod perftest;
 mod report;
 mod rows;
+mod sick;
 mod stage;
 mod table;
 
@@ -121,7 +122,7 @@ pub struct Selection {
 impl Default for Selection {
     fn default() -> Self {
         Self {
-            rows: Row::DEFAULT.to_vec(),
+            rows: Row::DEFAULT.into_iter().chain([Row::ShortStalls, Row::LongStalls, Row::Frozen]).collect(),
             sides: None,
             released: None,
             dev_arguments: Vec::new(),
@@ -200,6 +201,9 @@ async fn measure(stage: &mut Stage<'_>, row: Row, side: Side, round: usize) -> R
         }
         Row::Backup => loads::through_backup(stage, side, round).await,
         Row::Kill => kill::measure(stage, side).await,
+        Row::ShortStalls | Row::LongStalls | Row::Frozen | Row::SlowBackup | Row::SlowPrimary => {
+            sick::measure(stage, side, row).await
+        }
         Row::Reconnect => clients::reconnect(stage, side).await,
         Row::Memory => clients::memory(stage, side).await,
         Row::Catchup => loads::catch_up(stage, side).await,

@@ -11,7 +11,7 @@ use super::{Only, parse_bytes};
 #[derive(Args)]
 pub(crate) struct CompareArgs {
     /// Comma-separated rows to measure
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Row::DEFAULT)]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Selection::default().rows)]
     rows: Vec<Row>,
     /// Comma-separated sides to measure (default: all; `released` and `nats` are skipped if they cannot be installed)
     #[arg(long, value_enum, value_delimiter = ',')]

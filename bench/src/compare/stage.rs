@@ -182,12 +182,7 @@ impl<'a> Stage<'a> {
                 report.note(format!("{}: {}", side.name(), command.concat().join(" ")));
                 self.executables.insert(side, executable);
                 if is_shared {
-                    let port = if side == Side::Understudy { self.plan.understudy_port } else { 0 };
-                    let cluster = DevCluster::start_with(&self.dev_plan(side, port), self.dev_arguments(side)).await?;
-                    self.peers.insert(side, Peer::Understudy(cluster));
-                    if let Peer::Understudy(cluster) = self.peer(side) {
-                        await_in_sync(cluster).await.map_err(Failure::other)?;
-                    }
+                    self.renew(side).await?;
                 }
             }
             Programs::Rabbitmq(script) => {
@@ -200,6 +195,23 @@ impl<'a> Stage<'a> {
                 report.note(format!("NATS version: {}", self.nats.insert(cluster).version().await?));
             }
             Programs::None => {}
+        }
+        Ok(())
+    }
+
+    /// Starts or replaces the shared cluster, if this is an Understudy side.
+    pub(super) async fn renew(&mut self, side: Side) -> Result<(), Failure> {
+        if !self.executables.contains_key(&side) {
+            return Ok(());
+        }
+        let is_first: bool = side == Side::Understudy && !self.peers.contains_key(&side);
+        let plan: DevPlan = self.dev_plan(side, if is_first { self.plan.understudy_port } else { 0 });
+        let cluster: DevCluster = DevCluster::start_with(&plan, self.dev_arguments(side)).await?;
+        if let Some(Peer::Understudy(former)) = self.peers.insert(side, Peer::Understudy(cluster)) {
+            former.stop().await?;
+        }
+        if let Peer::Understudy(cluster) = self.peer(side) {
+            await_in_sync(cluster).await.map_err(Failure::other)?;
         }
         Ok(())
     }
