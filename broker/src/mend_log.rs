@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
 use tokio::sync::{RwLock, oneshot};
-use understudy_journal::{Bypasses, DamagedStore, DirStorage, Journal, Means, Mended, OpenError, Peers};
+use understudy_journal::{Bypasses, CopyRequest, DamagedStore, DirStorage, Journal, Means, Mended, OpenError, Peers};
 use understudy_lease::LeaseStore;
-use understudy_node::{Recovered, Shared};
+use understudy_node::Shared;
+use understudy_record::Index;
 
 use crate::config::Config;
-use crate::open_log::{self, Membership};
-use crate::peers::{RepairService, Tls, server_builder};
+use crate::open_log::{self, Membership, OpenLog};
+use crate::peers::{Answer, RepairService, Tls, server_builder};
 
 /// How long a member of the in-sync set waits for peers that do not answer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,10 +47,12 @@ impl Mender<'_> {
         mut damage: anyhow::Error,
         tls: &Tls,
         listener: &TcpListener,
-    ) -> anyhow::Result<(Journal, Recovered)> {
+    ) -> anyhow::Result<OpenLog> {
         let (slot, mut bypasses, began): (Slot, Bypasses, Instant) =
             (Slot::default(), Bypasses::default(), Instant::now());
-        let _serving: oneshot::Sender<()> = self.serve(slot.clone(), tls, listener)?;
+        let served: Slot = slot.clone();
+        let answer: Arc<Answer> = Arc::new(move |request: &_| served.blocking_read().as_ref()?.copies(request));
+        let _serving: oneshot::Sender<()> = self.serve(answer, tls, listener)?;
         while let Some(file) = damage.downcast_ref().and_then(OpenError::damaged_file) {
             tracing::warn!(file, "the log does not open; looking for good copies on the other replicas");
             *slot.write().await = Some(DamagedStore::new(Arc::new(DirStorage::open(&self.config.data_dir)?)));
@@ -59,23 +62,63 @@ impl Mender<'_> {
                 _ if mended.is_progress() => report(file, mended),
                 Some((end, store)) if self.config.give_up_log_from == Some(end.record()) => {
                     tokio::task::spawn_blocking(move || store.truncate(end)).await??;
+                    bypasses = Bypasses::default();
                     tracing::error!(from = %end.record(), "deleted the rest of the log because --give-up-log-from is set");
                 }
                 Some((end, _)) => {
+                    let record: Index = end.record();
                     return Err(damage.context(format!(
-                        "no reachable replica has a good copy of record {0}. To start without it and all later records, \
-                         confirmed messages included, set --give-up-log-from={0}",
-                        end.record()
+                        "no reachable replica has a good copy of record {record}. Unless another replica is intact, set \
+                         --give-up-log-from={record} to start without it and all later records, confirmed messages included"
                     )));
                 }
                 None => break,
             }
-            match open_log::open(self.config, self.shared, bypasses.clone()).await {
+            match self.reopen(&mut bypasses).await {
                 Ok(opened) => return Ok(opened),
                 Err(error) => damage = error,
             }
         }
         Err(damage)
+    }
+
+    /// Damage that has destroyed the last sync mark looks like a torn tail, so confirmed records may just have been cut.
+    /// A member therefore lets any other with more records be elected first.
+    pub(crate) async fn yield_to_longer_log(
+        &self,
+        journal: &Journal,
+        tls: &Tls,
+        listener: &TcpListener,
+    ) -> anyhow::Result<()> {
+        let Some(log) = journal.log_id() else { return Ok(()) };
+        let _serving: oneshot::Sender<()> =
+            self.serve(open_log::copies(self.config, journal.reader()), tls, listener)?;
+        let (from, began): (Index, Instant) = (journal.last().index.next(), Instant::now());
+        tracing::info!("comparing the end of the log with the other replicas");
+        while began.elapsed() < PEER_TIMEOUT.min(self.config.lease_duration * LEASES_UNTIL_REMOVAL)
+            && open_log::membership(self.config, self.lease).await == Membership::Possible
+        {
+            let (peers, request): (Arc<dyn Peers>, CopyRequest) =
+                (self.peers.clone(), CopyRequest::Records { log, from });
+            let is_longest =
+                move || (0..peers.count()).all(|peer| peers.ask(peer, &request).is_some_and(|it| it.is_empty()));
+            if tokio::task::spawn_blocking(is_longest).await? {
+                break;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// A message whose unverified metadata makes the state inconsistent counts as destroyed.
+    async fn reopen(&self, bypasses: &mut Bypasses) -> anyhow::Result<OpenLog> {
+        loop {
+            let opened: OpenLog = open_log::open(self.config, self.shared, bypasses.clone()).await?;
+            match opened.recovered.inconsistency.as_ref().filter(|it| bypasses.distrust(it.at)) {
+                Some(found) => tracing::error!("a damaged message has wrong metadata: {}", found.text),
+                None => return Ok(opened),
+            }
+        }
     }
 
     async fn mend(&self, slot: &Slot, file: &str, began: Instant, bypasses: &mut Bypasses) -> anyhow::Result<Mended> {
@@ -101,9 +144,8 @@ impl Mender<'_> {
     }
 
     /// Serves until the result is dropped, and then closes its connections.
-    fn serve(&self, slot: Slot, tls: &Tls, listener: &TcpListener) -> std::io::Result<oneshot::Sender<()>> {
+    fn serve(&self, answer: Arc<Answer>, tls: &Tls, listener: &TcpListener) -> std::io::Result<oneshot::Sender<()>> {
         let listener: TcpListener = TcpListener::from_std(rustix::io::fcntl_dupfd_cloexec(listener, 0)?.into())?;
-        let answer = Arc::new(move |request: &_| slot.blocking_read().as_ref()?.copies(request));
         let router = server_builder().add_service(RepairService::server(self.config.name.clone(), answer));
         let (stop, stopped) = oneshot::channel();
         tokio::spawn(router.serve_with_incoming_shutdown(tls.incoming(listener), async { _ = stopped.await }));
@@ -127,12 +169,7 @@ fn decide(mended: Mended, membership: Membership, waited: Duration, lease_durati
 
 fn report(file: &str, Mended { restored, corrected, bypassed, .. }: Mended) {
     if restored + corrected > 0 {
-        tracing::warn!(
-            file,
-            restored,
-            corrected_bits = corrected,
-            "repaired the damaged log at startup; check this disk"
-        );
+        tracing::warn!(file, restored, corrected, "repaired the damaged log at startup; check this disk");
     }
     if bypassed > 0 {
         tracing::warn!(

@@ -4,28 +4,34 @@
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use bytes::Bytes;
+use understudy_journal::inspect::ReadOnlyDir;
 use understudy_journal::{
-    Bypasses, DirStorage, Journal, OpenError, Options, Progress, Quarantine, StandbyFilter, StandbyState,
+    Bypasses, CopyRequest, DamagedStore, DirStorage, Journal, LogReader, OpenError, Options, Progress, Quarantine,
+    StandbyFilter, StandbyState,
 };
 use understudy_lease::LeaseStore;
 use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared, fork};
 use understudy_record::{Epoch, Frame, Index, LogId, StoreId};
 
 use crate::config::Config;
+use crate::peers::Answer;
 
 /// Writing this many zeros delays one sync by about a millisecond.
 const PREALLOCATION_BYTES: u64 = 256 << 10;
 
-pub(crate) async fn open(
-    config: &Arc<Config>,
-    shared: &Arc<Shared>,
-    bypasses: Bypasses,
-) -> anyhow::Result<(Journal, Recovered)> {
+pub(crate) struct OpenLog {
+    pub(crate) journal: Journal,
+    pub(crate) recovered: Recovered,
+    pub(crate) had_torn_tail: bool,
+}
+
+pub(crate) async fn open(config: &Arc<Config>, shared: &Arc<Shared>, bypasses: Bypasses) -> anyhow::Result<OpenLog> {
     let (config, shared) = (config.clone(), shared.clone());
     tokio::task::spawn_blocking(move || open_journal(&config, &shared.recovery, bypasses)).await?
 }
 
-fn open_journal(config: &Config, progress: &Progress, bypasses: Bypasses) -> anyhow::Result<(Journal, Recovered)> {
+fn open_journal(config: &Config, progress: &Progress, bypasses: Bypasses) -> anyhow::Result<OpenLog> {
     let directory = &config.data_dir;
     let storage = Arc::new(DirStorage::open(directory)?);
     let mut rebuild = Rebuild::new(config.seed, config.accept_differences);
@@ -44,7 +50,7 @@ fn open_journal(config: &Config, progress: &Progress, bypasses: Bypasses) -> any
         rebuild.take(frame).map_err(anyhow::Error::from_boxed)?;
     }
     let recovered = rebuild.finish(&journal).map_err(anyhow::Error::msg)?;
-    Ok((journal, recovered))
+    Ok(OpenLog { journal, recovered, had_torn_tail: recovery.cut.is_some() })
 }
 
 /// Checks that the store and the flags agree on whether this broker is a standby. Forks a promoted standby or a
@@ -132,6 +138,18 @@ pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: 
          in sync"
     );
     Ok(())
+}
+
+/// Answers the peers' requests for copies. A quarantined log may have a message that the primary needs for the resync.
+pub(crate) fn copies(config: &Config, reader: LogReader) -> Arc<Answer> {
+    let quarantine: Quarantine = Quarantine::of(&config.data_dir);
+    let old: DamagedStore = DamagedStore::new(Arc::new(ReadOnlyDir::new(quarantine.path())));
+    Arc::new(move |request: &CopyRequest| {
+        let own: Bytes = reader.clone().copies(request).ok()?;
+        // Only this request names the epochs. The answers to the others must all come from one log.
+        let is_for_messages: bool = matches!(request, CopyRequest::Messages { .. });
+        if is_for_messages && own.is_empty() && quarantine.path().exists() { old.copies(request) } else { Some(own) }
+    })
 }
 
 /// Deletes a quarantined log once this replica is an in-sync backup. If a forced election (rule 1) makes it the primary

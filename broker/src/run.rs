@@ -43,7 +43,7 @@ use crate::management::{Management, Process, QueueMetrics};
 use crate::mend_log::Mender;
 use crate::metrics::Metrics;
 use crate::node_io::{LogReads, ProcessIo};
-use crate::open_log;
+use crate::open_log::{self, OpenLog};
 use crate::peers::{
     AddressBook, Bandwidth, ClusterPeers, Dialer, PacketService, RelayPool, RepairService, ReplicaService, Route,
     Source, SourcePeer, Tls, Upstream, serve_standbys,
@@ -106,7 +106,7 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
 
     let (lease, kubernetes) = broker.lease_store().await?;
     let catch_ups = Arc::new(Bandwidth::new(config.catch_up_bandwidth));
-    let (reader, log_bytes) = (journal.reader(), journal.log_bytes());
+    let (reader, log_bytes, has_snapshot) = (journal.reader(), journal.log_bytes(), journal.depends_on_snapshot());
     let (io, damage_noted) = broker.start_io(journal, &me, &lease, &catch_ups)?;
     let unwritten = io.journal.queued();
     let (ended_sender, ended) = watch::channel(false);
@@ -124,6 +124,9 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
         let mut node = Node::new(now, config.node(), me, Box::new(io), shared, recovered, log_bytes);
         node.set_auto_delete_grace(config.auto_delete_grace);
         node.set_transient_options(config.transient);
+        if has_snapshot {
+            node.note_snapshot();
+        }
         if config.avoids_outliers {
             node.avoid_outliers();
         }
@@ -279,7 +282,7 @@ impl Broker {
             }
             opened => opened,
         };
-        let (mut journal, recovered) = match opened {
+        let OpenLog { mut journal, recovered, had_torn_tail } = match opened {
             Err(error) if error.downcast_ref::<OpenError>().is_some_and(OpenError::needs_upgrade) => {
                 return Ok(Err(Inactive::Outdated(format!("{error:#}"))));
             }
@@ -290,6 +293,12 @@ impl Broker {
             }
             opened => opened?,
         };
+        if had_torn_tail {
+            let (lease, _) = self.lease_store().await?;
+            Mender { config, shared, lease: &*lease, peers: peers.clone() }
+                .yield_to_longer_log(&journal, &self.tls, grpc)
+                .await?;
+        }
         tokio::spawn(open_log::clear_quarantine(config.clone(), shared.clone()));
         journal.set_peers(peers);
         Ok(Ok((journal, recovered)))
@@ -425,7 +434,7 @@ impl Broker {
         self.queue_metrics.get_or_init(|| management.queue_metrics());
 
         self.group.start(reader.clone());
-        let repairs = RepairService::server(config.name.clone(), Arc::new(move |it| reader.clone().copies(it).ok()));
+        let repairs = RepairService::server(config.name.clone(), open_log::copies(config, reader));
         if let Some(listener) = ports.group {
             grpc_ports::serve_group(listener, &link_host, management.clone());
         }

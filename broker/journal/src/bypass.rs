@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use understudy_record::variant::ExtraVariant;
-use understudy_record::{Frame, FrameKind, Position, Record};
+use understudy_record::{Frame, FrameKind, Index, Position, Record};
 
+use crate::ReadError;
+use crate::damage::{Damage, StoredFile};
 use crate::segment::{Cursor, Item, ScanError, SegmentId};
 use crate::unverified::Unverified;
 
@@ -18,7 +20,9 @@ pub(crate) enum Bypass {
     /// The checkpoint includes the records up to `last`, which end at this offset.
     Covered { last: Position, end: u64 },
     /// A message enters its queues by its unverified metadata.
-    Message,
+    Message(Index),
+    /// That metadata has proved wrong.
+    Distrusted,
 }
 
 pub(crate) enum Replayed {
@@ -29,12 +33,31 @@ pub(crate) enum Replayed {
 }
 
 impl Bypasses {
+    /// The state went wrong at the record `at`. Withdraws the last unverified message up to there, if there is one.
+    pub fn distrust(&mut self, at: Index) -> bool {
+        let last = self.0.values_mut().rfind(|it| matches!(it, Bypass::Message(index) if *index <= at));
+        last.map(|bypass| *bypass = Bypass::Distrusted).is_some()
+    }
+
+    pub(crate) fn has(&self, id: SegmentId, offset: u64) -> bool {
+        self.0.contains_key(&(id, offset))
+    }
+
     pub(crate) fn add(&mut self, id: SegmentId, offset: u64, bypass: Bypass) {
         self.0.insert((id, offset), bypass);
     }
 
-    pub(crate) fn places(&self) -> impl Iterator<Item = (SegmentId, u64)> {
-        self.0.keys().copied()
+    /// What the store knows of its damage when it opens.
+    pub(crate) fn damage(&self) -> Damage {
+        let mut damage: Damage = Damage::default();
+        for (&(id, offset), bypass) in self.0.iter().filter(|(_, it)| !matches!(it, Bypass::Distrusted)) {
+            let error = ReadError::Damaged { segment: id.name(), offset, reason: "no good copy at startup".into() };
+            damage.note(StoredFile::Segment(id), &error);
+            if let Bypass::Message(index) = bypass {
+                damage.set_unreadable(*index, true);
+            }
+        }
+        damage
     }
 
     /// The log was truncated at this place.
@@ -51,9 +74,9 @@ impl Bypasses {
         };
         let offset: u64 = cursor.offset();
         let (item, end): (Replayed, u64) = match self.0.get(&(cursor.id(), offset)) {
-            None => return Err(error),
+            None | Some(Bypass::Distrusted) => return Err(error),
             Some(Bypass::Covered { last, end }) => (Replayed::Covered(*last), *end),
-            Some(Bypass::Message) => {
+            Some(Bypass::Message(_)) => {
                 let mut frame: Frame =
                     Unverified::read(cursor.file(), offset).and_then(|it| it.outline()).ok_or(error)?;
                 let end: u64 = offset + frame.len() as u64;

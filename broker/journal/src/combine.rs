@@ -29,7 +29,8 @@ fn aligned(base: &[u8], at: usize, other: &[u8]) -> Option<u8> {
     (at + other.len()).checked_sub(base.len()).map(|at| other[at])
 }
 
-fn majority(base: &[u8], copies: &[Bytes]) -> Vec<u8> {
+/// `base`, with each byte that most of `copies` agree on.
+pub(crate) fn majority(base: &[u8], copies: &[Bytes]) -> Vec<u8> {
     let mut result: Vec<u8> = base.to_vec();
     for (at, byte) in copies.iter().flat_map(|other| differences(base, other)) {
         if 2 * copies.iter().filter(|it| aligned(base, at, it) == Some(byte)).count() > copies.len() {

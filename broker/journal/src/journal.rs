@@ -11,12 +11,12 @@ use crate::Storage;
 use crate::base::PreviousLog;
 use crate::bypass::Bypasses;
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME};
-use crate::damage::{Damage, StoredFile};
+use crate::damage::StoredFile;
 use crate::draft::{Checkpointer, Finished, Obsolete};
 use crate::error::{Failure, JournalError, OpenError};
 use crate::locations::Location;
 use crate::peers::Peers;
-use crate::reader::{LogReader, ReadError, Segment, Shared, lock};
+use crate::reader::{LogReader, Segment, Shared, lock};
 use crate::recovery::{self, Progress, Recovery, Visit, create_segment};
 use crate::segment::{SegmentId, encode_mark};
 use crate::state::{Base, LogState};
@@ -114,11 +114,6 @@ impl Journal {
     ) -> Result<(Self, Recovery), OpenError> {
         let options = Options { segment_bytes: options.segment_bytes.max(MIN_SEGMENT_BYTES), ..options };
         let opened = recovery::open(&*storage, fresh, progress, &bypasses, visit)?;
-        let mut damage: Damage = Damage::default();
-        for (id, offset) in bypasses.places() {
-            let error = ReadError::Damaged { segment: id.name(), offset, reason: "no good copy at startup".into() };
-            damage.note(StoredFile::Segment(id), &error);
-        }
         let state = opened.state;
         let recovery = Recovery {
             store: opened.meta.id,
@@ -150,7 +145,7 @@ impl Journal {
             last: state.head.last,
             epochs: state.epochs.clone(),
             log_id: opened.meta.log_id,
-            damage,
+            damage: bypasses.damage(),
             bypasses,
             peers: None,
             previous: None,
@@ -238,6 +233,11 @@ impl Journal {
     /// crash discards entirely. They must not count towards a commit (rule 3).
     pub fn base_in_progress(&self) -> bool {
         self.previous.is_some()
+    }
+
+    /// Whether recovery needs the whole snapshot of a full resync or a restore, because no checkpoint has followed.
+    pub fn depends_on_snapshot(&self) -> bool {
+        self.meta.generation > 0 && lock(&self.shared).checkpoint.is_none()
     }
 
     /// The total size of the log's segments in bytes, without kept segments. A checkpoint can free up to this much.

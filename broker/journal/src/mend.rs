@@ -1,21 +1,26 @@
 //! Makes a store that recovery has refused fit to open. `docs/storage-format.md` lists the remedies under "Damage".
 
 mod bits;
+mod search;
 mod supply;
 mod walk;
 
 use std::io::{self, IoSlice};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use understudy_record::{Index, StoreId};
+use understudy_record::{Index, LogId, Position, StoreId};
 
+use self::search::Contents;
 use self::walk::Walk;
 use crate::bypass::Bypasses;
-use crate::checkpoint::CHECKPOINT_NAME;
-use crate::peers::{CopyRequest, Peers, bytes_of};
+use crate::checkpoint::{self, CHECKPOINT_NAME};
+use crate::order::SequenceCheck;
+use crate::peers::{CopyRequest, MAX_WANTED_MESSAGES, Peers, bytes_of};
 use crate::salvage::Salvage;
-use crate::segment::{MARK_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentId, SegmentKind, encode_mark};
+use crate::segment::{
+    HeaderError, MARK_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentId, SegmentKind, encode_mark,
+};
 use crate::store::{STORE_NAME, StoreMeta};
 use crate::{Failure, Storage, StorageFile};
 
@@ -24,6 +29,7 @@ pub struct DamagedStore {
     storage: Arc<dyn Storage>,
     /// `None` if the `store` file is damaged.
     meta: Option<StoreMeta>,
+    contents: OnceLock<Contents>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +47,7 @@ pub enum Means {
 pub struct Mended {
     /// Places that were written again.
     pub restored: usize,
-    /// Flipped bits.
+    /// Flipped bits and segment headers.
     pub corrected: usize,
     /// Places that stay damaged, but no longer stop recovery.
     pub bypassed: usize,
@@ -77,7 +83,7 @@ impl LogEnd {
 
 impl DamagedStore {
     pub fn new(storage: Arc<dyn Storage>) -> Self {
-        Self { meta: StoreMeta::read(&*storage).ok(), storage }
+        Self { meta: StoreMeta::read(&*storage).ok(), storage, contents: OnceLock::new() }
     }
 
     /// Treats the [damaged file](crate::OpenError::damaged_file), up to the first place for which that is impossible.
@@ -85,9 +91,10 @@ impl DamagedStore {
         let walk = || Walk::new(&*self.storage, self.meta.as_ref()?, self.header_of(name)?);
         match walk() {
             Some(walk) => walk.run(peers, means, bypasses),
-            None => {
-                Mended { corrected: (means == Means::LastResort && self.correct(name)).into(), ..Mended::default() }
-            }
+            None => Mended {
+                corrected: (means == Means::LastResort && self.correct(name, bypasses)).into(),
+                ..Mended::default()
+            },
         }
     }
 
@@ -114,12 +121,23 @@ impl DamagedStore {
         cut.map_err(Failure::of(storage, "cut", &name))
     }
 
-    /// Answers a peer's request for a record. `None` for any other request.
+    /// Answers a peer. `None` if the store cannot be read now. The first request for messages reads all of it.
     pub fn copies(&self, request: &CopyRequest) -> Option<Bytes> {
-        let (CopyRequest::Records { log, from: index } | CopyRequest::Unverified { log, index }) = *request else {
-            return None;
+        // Without its ID, the log cannot be shown to be the peer's.
+        let Some(meta) = &self.meta else { return Some(Bytes::new()) };
+        let (storage, names): (&dyn Storage, Vec<String>) = (&*self.storage, self.storage.list().ok()?);
+        let (log, index): (LogId, Index) = match *request {
+            CopyRequest::Records { log, from: index } | CopyRequest::Unverified { log, index } => (log, index),
+            CopyRequest::Messages { log, .. } if meta.log_id != Some(log) => return Some(Bytes::new()),
+            CopyRequest::Messages { ref positions, .. } => {
+                let contents: &Contents = self.contents.get_or_init(|| Contents::read(storage, meta));
+                return Some(bytes_of(&contents.find(
+                    storage,
+                    meta,
+                    &positions[..positions.len().min(MAX_WANTED_MESSAGES)],
+                )));
+            }
         };
-        let (names, meta): (Vec<String>, &StoreMeta) = (self.storage.list().ok()?, self.meta.as_ref()?);
         let headers = names.iter().filter_map(|name| self.header_of(name));
         let earlier = headers.filter(|header| meta.log_id == Some(log) && header.before.index < index);
         let Some(id) = earlier.map(|header| header.id).max() else { return Some(Bytes::new()) };
@@ -131,14 +149,36 @@ impl DamagedStore {
         })
     }
 
-    /// Corrects a bit in what no peer has: the `store` file, the checkpoint or a segment's header.
-    fn correct(&self, name: &str) -> bool {
+    /// Corrects what no peer has: the `store` file, the checkpoint or a segment's header.
+    fn correct(&self, name: &str, bypasses: &Bypasses) -> bool {
         let Ok(file) = self.storage.open(name) else { return false };
         match (name, &self.meta) {
             (STORE_NAME, _) => bits::correct_store(&file),
             (CHECKPOINT_NAME, Some(meta)) => bits::correct_checkpoint(&file, meta.id),
-            (_, Some(meta)) => self.segment_of(name).is_some_and(|id| bits::correct_header(&file, meta.id, id)),
+            (_, Some(meta)) => {
+                let is_bad =
+                    |id: &SegmentId| matches!(SegmentHeader::read(&*file, meta.id, *id), Ok(Err(HeaderError::Bad(_))));
+                let id: Option<SegmentId> = self.segment_of(name).filter(is_bad);
+                let header =
+                    id.and_then(|id| Some(SegmentHeader { store: meta.id, id, before: self.before(id, bypasses)? }));
+                header.is_some_and(|it| write_durably(&*file, &it.encode(), 0).is_ok())
+                    && self.header_of(name).is_some()
+            }
             (_, None) => false,
+        }
+    }
+
+    /// The last record before a segment, as its header must name it.
+    fn before(&self, id: SegmentId, bypasses: &Bypasses) -> Option<Position> {
+        let Some(sequence) = id.sequence.checked_sub(1) else { return Some(Position::default()) };
+        let (storage, meta): (&dyn Storage, &StoreMeta) = (&*self.storage, self.meta.as_ref()?);
+        match checkpoint::find(storage, meta.id) {
+            Ok(found) if SegmentId::log(found.manifest.generation, found.manifest.log_start) == id => {
+                let index: Index = found.manifest.first_record.previous();
+                let order: SequenceCheck = SequenceCheck::of_checkpoint::<()>(&found, &mut |_, _| Ok(())).ok()?;
+                Some(Position::new(order.state.epoch_at(index)?, index))
+            }
+            _ => Walk::new(storage, meta, self.header_of(&SegmentId { sequence, ..id }.name())?)?.last_record(bypasses),
         }
     }
 

@@ -98,6 +98,31 @@ impl Salvage {
         (found, first_error)
     }
 
+    /// Passes all intact frames to `each`, in any order of indexes. Those after a search must lead to a sync mark or the end.
+    pub(crate) fn visit(mut self, each: &mut dyn FnMut(&Frame)) {
+        let mut cursor: Cursor = self.cursor_at(self.range.start);
+        // Where the last search ended.
+        let mut unproven: Option<u64> = None;
+        loop {
+            let offset: u64 = cursor.offset();
+            match cursor.next() {
+                Ok(Some(Item::Frame(frame))) if unproven.is_none() => each(&frame),
+                Ok(Some(Item::Frame(_))) => {}
+                Ok(_) if let Some(start) = unproven.take() => cursor.seek(start),
+                Ok(Some(Item::Mark)) => {}
+                Ok(None) => return,
+                Err(_) => {
+                    let next: Option<u64> = self.after_item(offset).or_else(|| {
+                        unproven = self.search(offset + 1).ok()?;
+                        unproven
+                    });
+                    let Some(next) = next else { return };
+                    cursor.seek(next);
+                }
+            }
+        }
+    }
+
     /// `None` for a snapshot piece in a log segment, where those are not in order.
     fn index_of(&self, frame: &Frame) -> Option<Index> {
         match frame.kind {

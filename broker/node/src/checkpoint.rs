@@ -91,7 +91,12 @@ impl Checkpoints {
     }
 
     pub(crate) fn note_written(&mut self, bytes: usize) {
-        self.written += bytes as u64;
+        self.written = self.written.saturating_add(bytes as u64);
+    }
+
+    /// No peer can supply a damaged snapshot piece at startup. After a checkpoint, recovery no longer needs the pieces.
+    pub(crate) fn note_snapshot(&mut self) {
+        (self.written, self.last_bytes) = (self.written.max(self.interval), 0);
     }
 
     pub(crate) fn observe_damage(&mut self, damage: DamageReport) {
@@ -221,7 +226,7 @@ impl Checkpoints {
 
     fn note_failed(&mut self) {
         self.may_free_more = true;
-        self.written += std::mem::take(&mut self.covered);
+        self.written = self.written.saturating_add(std::mem::take(&mut self.covered));
     }
 
     fn begin(&mut self, role: &Role, sets: &RecordedSets, cx: &mut Context) {

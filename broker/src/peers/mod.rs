@@ -43,7 +43,7 @@ pub(crate) use older_backups::OlderBackups;
 pub(crate) use relay::{RelayRoute, relay};
 pub(crate) use relay_pool::RelayPool;
 pub(crate) use relayed::RelayTarget;
-pub(crate) use repairs::{ClusterPeers, RepairService, SourcePeer};
+pub(crate) use repairs::{Answer, ClusterPeers, RepairService, SourcePeer};
 pub(crate) use replica::ReplicaService;
 pub(crate) use source::Source;
 pub(crate) use tls::{Incoming, RELAY_STREAMS, Tls, relay_server_builder, server_builder};

@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const MAX_READS: usize = 1;
 
 /// `None` if it cannot answer now.
-type Answer = dyn Fn(&CopyRequest) -> Option<Bytes> + Send + Sync;
+pub(crate) type Answer = dyn Fn(&CopyRequest) -> Option<Bytes> + Send + Sync;
 
 pub(crate) struct RepairService {
     name: ReplicaName,

@@ -145,6 +145,19 @@ fn startup_fails_if_records_are_destroyed_and_another_one_is_given_up() {
 }
 
 #[test]
+fn a_damaged_message_that_names_no_queue_counts_as_destroyed() {
+    let (broker, data) = used_place();
+    let mut bytes = fs::read(last_segment(&data)).unwrap();
+    let body = (0..).find(|at| bytes[*at..].starts_with(b"100100100")).unwrap();
+    // The tag of a publish, and a list of one queue.
+    let tag = (0..body).rfind(|at| bytes[*at..].starts_with(&[9, 1, 0, 0, 0])).unwrap();
+    bytes[tag + 8] = 0xff;
+    fs::write(last_segment(&data), bytes).unwrap();
+    assert!(broker.settings.fails().contains("set --give-up-log-from="));
+    assert!(fs::read_to_string(&broker.settings.log).unwrap().contains("a damaged message has wrong metadata"));
+}
+
+#[test]
 fn startup_fails_if_a_segment_is_missing() {
     let (broker, data) = used_place();
     fs::remove_file(last_segment(&data)).unwrap();

@@ -10,7 +10,7 @@ use understudy_record::StoreId;
 
 use crate::StorageFile;
 use crate::checkpoint::{self, FindError};
-use crate::segment::{Cursor, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentId};
+use crate::segment::{Cursor, SegmentId};
 use crate::storage::read_full;
 use crate::store;
 use crate::unverified::{CHECKSUM_BYTES, MAX_FRAME_BYTES, Unverified};
@@ -32,10 +32,6 @@ type File = Arc<dyn StorageFile>;
 /// Like the functions below, returns whether a correction is durable.
 pub(super) fn correct_store(file: &File) -> bool {
     correct(file, bits_of(0..file.len().unwrap_or(0)), |file| store::is_valid(&*file))
-}
-
-pub(super) fn correct_header(file: &File, store: StoreId, id: SegmentId) -> bool {
-    correct(file, bits_of(0..SEGMENT_HEADER_BYTES), |file| matches!(SegmentHeader::read(&*file, store, id), Ok(Ok(_))))
 }
 
 pub(super) fn correct_frame(file: &File, store: StoreId, id: SegmentId, offset: u64) -> bool {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use understudy_record::{Frame, FrameKind, Index, LogId, Position};
 
 use crate::StorageFile;
-use crate::combine::combine;
+use crate::combine::{combine, majority};
 use crate::peers::{CopyRequest, Peers, bytes_of, frames_in};
 use crate::storage::read_full;
 use crate::unverified::{CHECKSUM_BYTES, Unverified};
@@ -19,11 +19,12 @@ pub(super) struct Supply<'a> {
     log: Option<LogId>,
     lacks_answer: bool,
     has_met_damage: bool,
+    voted_head: Option<Vec<u8>>,
 }
 
 impl<'a> Supply<'a> {
     pub(super) fn new(peers: &'a dyn Peers, log: Option<LogId>) -> Self {
-        Self { peers, log, lacks_answer: false, has_met_damage: false }
+        Self { peers, log, lacks_answer: false, has_met_damage: false, voted_head: None }
     }
 
     pub(super) fn lacks_answer(&self) -> bool {
@@ -33,6 +34,11 @@ impl<'a> Supply<'a> {
     /// Whether a peer's copy was damaged too.
     pub(super) fn has_met_damage(&self) -> bool {
         self.has_met_damage
+    }
+
+    /// After [`Self::single`] has failed: the header and metadata as most copies have them, if that differs from the own.
+    pub(super) fn voted_head(&self) -> Option<&[u8]> {
+        self.voted_head.as_deref()
     }
 
     /// The record `index`, of which `file` has a damaged form at `offset`.
@@ -45,7 +51,13 @@ impl<'a> Supply<'a> {
         let all: Vec<usize> = (0..self.peers.count()).collect();
         all.iter().find_map(|peer| own_form(self.records(*peer, index).remove(&index)?)).or_else(|| {
             let mut copies: Vec<Bytes> = self.stored(&all, index);
-            copies.extend(Unverified::read(file, offset).map(|own| own.bytes()));
+            if let Some(own) = Unverified::read(file, offset) {
+                let own_bytes: Bytes = own.bytes();
+                copies.push(own_bytes.clone());
+                let head: Vec<u8> = majority(&own_bytes, &copies)[..own.head_len()].to_vec();
+                let is_same_record: bool = head[..CHECKSUM_BYTES] == own_bytes[..CHECKSUM_BYTES];
+                self.voted_head = Some(head).filter(|head| is_same_record && !own_bytes.starts_with(head));
+            }
             own_form(combine(&copies, |frame| own_form(frame.clone()).is_some())?)
         })
     }

@@ -66,8 +66,11 @@ impl<'a> Walk<'a> {
                 mended.bypassed += 1;
             } else if is_last_resort && bits::correct_frame(&self.file, self.meta.id, self.id, offset) {
                 mended.corrected += 1;
-            } else if is_last_resort && self.is_message(offset) {
-                bypasses.add(self.id, offset, Bypass::Message);
+            } else if is_last_resort
+                && !bypasses.has(self.id, offset)
+                && let Some(index) = self.message_at(offset)
+            {
+                bypasses.add(self.id, offset, Bypass::Message(index));
                 mended.bypassed += 1;
             } else {
                 (mended.lacks_answer, mended.is_damaged_on_peer) = (supply.lacks_answer(), supply.has_met_damage());
@@ -78,6 +81,11 @@ impl<'a> Walk<'a> {
             cursor.seek(offset);
         }
         mended
+    }
+
+    /// `None` if damage hides it.
+    pub(super) fn last_record(mut self, bypasses: &Bypasses) -> Option<Position> {
+        self.next_damage(&mut self.cursor_at(SEGMENT_HEADER_BYTES), bypasses).is_none().then_some(self.last)
     }
 
     /// `None` at the end of the segment, or at a torn tail, which was never confirmed.
@@ -97,8 +105,11 @@ impl<'a> Walk<'a> {
             }
         }
         self.may_be_in_snapshot &= self.floor.is_none_or(|floor| self.last.index <= floor);
-        let offset: u64 = cursor.offset();
-        (!self.is_tail || has_mark_after(&*self.file, self.meta.id, self.id, offset, self.len).ok()?).then_some(offset)
+        Some(cursor.offset()).filter(|offset| self.is_synced(*offset))
+    }
+
+    fn is_synced(&self, offset: u64) -> bool {
+        !self.is_tail || has_mark_after(&*self.file, self.meta.id, self.id, offset, self.len).unwrap_or(false)
     }
 
     /// Writes a sync mark, a record or several records again in their place.
@@ -108,6 +119,9 @@ impl<'a> Walk<'a> {
             .then(|| mark.to_vec())
             .or_else(|| supply.single(self.last.index.next(), &*self.file, offset))
             .or_else(|| self.fill_hole(offset, supply));
+        if let (None, Some(head)) = (&bytes, supply.voted_head()) {
+            _ = write_durably(&*self.file, head, offset); // the frame stays damaged either way
+        }
         bytes.is_some_and(|it| write_durably(&*self.file, &it, offset).is_ok() && self.cursor_at(offset).next().is_ok())
     }
 
@@ -134,16 +148,22 @@ impl<'a> Walk<'a> {
         Some(Bypass::Covered { last, end })
     }
 
-    /// Whether the damaged frame still reads as the next record or a snapshot piece, with a message or a part of one.
-    fn is_message(&self, offset: u64) -> bool {
-        let Some(frame) = Unverified::read(&*self.file, offset).and_then(|it| it.outline()) else { return false };
+    /// The index of the message or part, if the damaged frame still reads as the next record or a snapshot piece with one.
+    fn message_at(&self, offset: u64) -> Option<Index> {
+        let frame: Frame = Unverified::read(&*self.file, offset)?.outline()?;
+        // A wrong length would hide the items after it.
+        let end: u64 = offset + frame.len() as u64;
+        let hides_record: bool = self.next_record(offset).is_some_and(|(start, _)| start < end);
+        if hides_record || !self.is_synced(end - 1) {
+            return None;
+        }
         // An epoch never begins with a message.
         let expected: Position = Position::new(self.last.epoch, self.last.index.next());
         let fits: bool = match frame.kind {
             FrameKind::Record => frame.position == expected && frame.decode_record().is_ok(),
             FrameKind::Base => frame.position <= self.last && frame.decode_base().is_ok(),
         };
-        fits && frame.message_index().is_some()
+        frame.message_index().filter(|_| fits)
     }
 
     /// The offset and position of the first intact record after the damage.

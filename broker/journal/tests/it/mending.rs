@@ -191,3 +191,56 @@ fn records_without_any_trace_stop_recovery_until_the_log_is_truncated() {
     assert_eq!(repair(&mut journal, |index| *index < 3), 0);
     check(&storage, &journal, |index| *index < 3);
 }
+
+#[test]
+fn a_damaged_length_hides_no_later_record() {
+    let (original, name) = (replica(1, 20).0, "log-00000000-00000000.seg");
+    for value in 2..=255 {
+        let (storage, mut bytes) = (original.fork(), original.read(name).unwrap());
+        bytes[64 + 4 * sized(1, 1, 300).len() + 13] = value;
+        bytes.resize(100_000, 0); // preallocated
+        storage.overwrite(name, &bytes);
+        let outcome = alone(&storage).map(|it| it.frames.len()).map_err(|it| it.end.map(|end| end.record()));
+        assert_eq!(outcome, if (value ^ 1).is_power_of_two() { Ok(20) } else { Err(Some(Index(5))) }, "{value}");
+    }
+}
+
+#[test]
+fn two_peers_outvote_the_damaged_metadata_of_an_unreadable_message() {
+    let (disks, lost) = ([(); 3].map(|()| replica(1, 20).0), sized(1, 2, 300));
+    disks.iter().for_each(|disk| damage(disk, &lost, 200));
+    disks[0].flip(&segments(&disks[0])[0], 8 * (64 + lost.len() + 46));
+    let found = start(&disks[0], &unopened(&disks[1..]), Means::LastResort).unwrap();
+    assert_eq!(found.frames[1].pieces().next().unwrap()[40..], lost.pieces().next().unwrap()[40..]);
+}
+
+#[test]
+fn a_destroyed_segment_header_is_written_again() {
+    let (original, mut journal) = replica(1, 120);
+    for at in [0, 1, 2, 3] {
+        if at == 3 {
+            checkpoint(&mut journal, ALL).unwrap();
+        }
+        let (storage, name) = (original.fork(), format!("log-00000000-{:08x}.seg", at.min(2)));
+        zero(&storage, &name, 0..64);
+        assert!(alone(&storage).unwrap().frames == open(original.fork()).frames);
+        assert!(storage.read(&name).unwrap().starts_with(&original.read(&name).unwrap()));
+    }
+}
+
+#[test]
+fn a_store_that_does_not_open_supplies_its_intact_messages_of_the_same_epoch() {
+    let (broken, mut journal) = resynced(5, 70, true);
+    journal.persist_log_id(LOG).unwrap();
+    checkpoint(&mut journal, ALL).unwrap();
+    zero(&broken, "checkpoint", 0..200);
+    zero(&broken, &segments(&broken)[0], 0..512);
+    for (epoch, is_supplied) in [(1, true), (2, false)] {
+        let (storage, mut journal) = replica(epoch, 140);
+        journal.set_peers(Arc::new(unopened(std::slice::from_ref(&broken))));
+        for index in [30, 31, 80, 139] {
+            damage(&storage, &sized(epoch, index, 300), 200);
+            assert_eq!(journal.reader().messages(&[Index(index)]).is_ok(), is_supplied, "{epoch}:{index}");
+        }
+    }
+}

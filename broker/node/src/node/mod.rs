@@ -129,6 +129,11 @@ impl Node {
         self.cx.avoids_outliers = true;
     }
 
+    /// The log begins with a snapshot and has no checkpoint, so one is due.
+    pub fn note_snapshot(&mut self) {
+        self.checkpoints.note_snapshot();
+    }
+
     /// Replaces the default size of a slice. A simulation uses a small one, so that small workloads are sliced too.
     pub fn set_slice_work(&mut self, units: usize) {
         self.cx.slice_work = units.max(1);
@@ -323,10 +328,13 @@ impl Node {
                 backup.handle_durable(session, index, out);
                 Ok(())
             }),
-            JournalEvent::BaseCompleted(session) => self.step_backup(|backup, _, out| {
-                backup.handle_base_completed(session, out);
-                Ok(())
-            }),
+            JournalEvent::BaseCompleted(session) => {
+                self.note_snapshot();
+                self.step_backup(|backup, _, out| {
+                    backup.handle_base_completed(session, out);
+                    Ok(())
+                });
+            }
             JournalEvent::Rebuilt(recovered) => self.become_backup(*recovered),
             JournalEvent::Installed(installed) => {
                 self.checkpoints.handle_installed(*installed, &mut self.role, &mut self.recorded_sets, &mut self.cx);

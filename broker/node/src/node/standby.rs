@@ -33,6 +33,8 @@ impl Node {
             Some(_) if self.cx.shutdown.is_requested() || self.cx.shutdown.has_ended() => {
                 Err("the standby is shutting down".into())
             }
+            // Only the source can repair the damage, so the copy does not count as complete yet.
+            Some(standby) if required.is_some() && !standby.is_promoted() && self.cx.io.damage().files > 0 => Ok(false),
             Some(standby) => standby.promote(required, self.cx.core.is_sealed()),
         };
         if outcome != Ok(true) {

@@ -312,3 +312,50 @@ fn a_full_resync_waits_for_the_replica_with_the_good_copy() {
     (0..MESSAGES).for_each(|number| assert_eq!(number_of(&client.get("work", true).unwrap().body), number));
     assert!(client.get("work", true).is_none());
 }
+
+#[test]
+fn a_quarantined_log_supplies_the_only_good_copy() {
+    let mut cluster = on_disk(0);
+    let (primary, [holder, other]) = (cluster.primary(), cluster.backups());
+    cluster.brokers[holder].kill();
+    cluster.await_set(&[primary, other]);
+    [primary, other].into_iter().for_each(|at| _ = damage(&cluster.brokers[at].settings.data, DAMAGED));
+    std::fs::write(cluster.brokers[holder].settings.data.join("checkpoint"), [0; 200]).unwrap();
+    cluster.brokers[holder].restart();
+    cluster.brokers[holder].await_log("moved the damaged log");
+    receive(&mut consumer(&cluster), 0..MESSAGES);
+    cluster.await_all_in_sync();
+}
+
+#[test]
+fn a_member_whose_last_confirmed_message_looks_torn_lets_another_be_elected() {
+    let mut cluster = Cluster::start_with(|settings| {
+        without_checkpoints(settings);
+        settings.lease_duration_ms = 4000;
+    });
+    fill(&cluster);
+    cluster.brokers.iter().for_each(Broker::freeze);
+    cluster.brokers.iter_mut().for_each(Broker::kill);
+    let file = damage(&cluster.brokers[0].settings.data, MESSAGES - 1);
+    let (mut bytes, last) = (std::fs::read(&file).unwrap(), body(MESSAGES - 1));
+    let at = (0..).find(|at| bytes[*at..].starts_with(&last[..100])).unwrap();
+    bytes[at..].fill(0);
+    std::fs::write(file, bytes).unwrap();
+    cluster.brokers[0].restart();
+    cluster.brokers[0].await_log("truncated an incomplete write");
+    // The others stay away until the Lease has expired.
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    cluster.brokers[1..].iter_mut().for_each(Broker::restart);
+    cluster.await_all_in_sync();
+    receive(&mut consumer(&cluster), 0..MESSAGES);
+}
+
+#[test]
+fn a_checkpoint_follows_even_a_small_snapshot() {
+    let mut cluster = Cluster::start_with(|settings| settings.extra.push("--resume-records=1".into()));
+    fill(&cluster);
+    let (mut client, [wiped, _]) = (cluster.client(), cluster.backups());
+    (1..MESSAGES).for_each(|_| _ = client.get("work", true).unwrap());
+    cluster.brokers[wiped].restart_empty();
+    cluster.brokers[wiped].await_metric("checkpoints_total", 1);
+}
