@@ -202,7 +202,7 @@ impl Row {
                 Metric::Rate
             }
             Self::Latency => Metric::ConfirmMedianMs,
-            Self::ShortStalls | Self::LongStalls | Self::SlowBackup | Self::SlowPrimary => Metric::ConfirmedRate,
+            Self::ShortStalls | Self::LongStalls | Self::SlowBackup | Self::SlowPrimary => Metric::Rate,
             Self::Frozen => Metric::LongestWaitMs,
             Self::Kill => Metric::GapMs,
             Self::Reconnect => Metric::ReconnectMs,

@@ -55,7 +55,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, side: Side, row: Row) -> Resu
     }
     delete_queue(&peer.target(), &queue).await.ok(); // a leftover queue does not affect later rounds
     let (sick, mut sample): (f64, Sample) = (sick?, Sample::default());
-    sample.set(Metric::ConfirmedRate, sick);
+    sample.set(Metric::Rate, sick);
     sample.set(Metric::RetainedShare, sick / healthy);
     sample.set(Metric::LongestWaitMs, milliseconds(longest));
     sample.add_account(&ledger.account());

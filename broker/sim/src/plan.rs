@@ -413,7 +413,7 @@ impl Plan {
 
     /// Whether a script runs, which counts on the processes that it leaves running.
     pub(crate) fn is_scripted(&self) -> bool {
-        self.absence || self.hung || self.volume.is_some()
+        self.absence || self.hung || self.volume.is_some() || self.extra == Some(Extra::SlowReplicas)
     }
 
     /// Whether the network, the processes, the disks and the Lease are left alone.

@@ -323,6 +323,7 @@ const SITUATION_COUNT: usize = SITUATIONS.len()
     + XA_SITUATIONS.len()
     + MEMORY_SITUATIONS.len()
     + ROT_SITUATIONS.len()
+    + SLOW_SITUATIONS.len()
     + VOLUME_SITUATIONS.len();
 
 /// How often the situations of the additional scenarios occurred.
@@ -468,6 +469,7 @@ impl fmt::Display for Counts {
             .chain(XA_SITUATIONS)
             .chain(MEMORY_SITUATIONS)
             .chain(ROT_SITUATIONS)
+            .chain(SLOW_SITUATIONS)
             .chain(VOLUME_SITUATIONS);
         let situations: Vec<_> =
             situations.map(|(it, _, name)| format!("{} {name}", self.situations.0[it as usize])).collect();

@@ -17,8 +17,9 @@ use crate::world::World;
 const REMOVAL_WITHIN: Duration = Duration::from_millis(1400);
 const SWITCHOVER_WITHIN: Duration = Duration::from_secs(5);
 
-/// A stalling backup is frozen for this long, which is below the backup timeout, and then runs briefly.
-const STALL: Duration = Duration::from_millis(300);
+/// A stalling backup is frozen for this long, and then runs briefly. Two stalls without an acknowledgement between them
+/// stay below the backup timeout.
+const STALL: Duration = Duration::from_millis(200);
 const BETWEEN_STALLS: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -95,13 +95,19 @@ impl Outliers {
         if at == 0 { balance() > 0 } else { test(&self.replicas[0]) && balance() >= 0 }
     }
 
+    /// The lowest figure that the replicas with which this one is compared do not exceed.
+    fn of_others(&self, at: usize, figure: fn(&Gauge) -> Duration) -> Duration {
+        let all = self.replicas.iter().map(|it| figure(&it.gauge));
+        all.filter(|limit| self.holds_for_others(at, |it| figure(&it.gauge) <= *limit)).min().unwrap_or_default()
+    }
+
     fn tick(&mut self, now: Duration) {
         let elapsed: Duration = now.saturating_sub(std::mem::replace(&mut self.checked, now));
         for at in 0..self.replicas.len() {
-            let latencies = self.replicas.iter().map(|it| it.gauge.latency());
-            let others = latencies.filter(|limit| self.holds_for_others(at, |it| it.gauge.latency() <= *limit)).min();
+            let (latency, waits): (Duration, Duration) =
+                (self.of_others(at, Gauge::latency), self.of_others(at, Gauge::recent_waits));
             let replica: &mut Replica = &mut self.replicas[at];
-            replica.gauge.handle_tick(self.clock, elapsed, others.unwrap_or_default());
+            replica.gauge.handle_tick(self.clock, elapsed, latency, waits);
             if replica.is_removed && replica.gauge.is_slow() {
                 replica.exclusion.renew(now);
             }
@@ -118,7 +124,7 @@ impl Outliers {
     /// How many members, other than this replica, keep pace.
     fn steady_without(&self, at: usize) -> usize {
         let others = self.replicas.iter().enumerate().filter(|(other, it)| *other != at && it.is_member);
-        others.filter(|(_, it)| it.gauge.is_steady() && it.gauge.stall(self.clock).is_none()).count()
+        others.filter(|(_, it)| !it.is_outlier(self.clock)).count()
     }
 }
 

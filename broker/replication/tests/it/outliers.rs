@@ -1,5 +1,7 @@
 //! Commits stop waiting for a replica that is much slower than the others, and for no other.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use understudy_record::{Epoch, Index};
 use understudy_replication::{InSyncSet, Primary, PrimaryOutput, StreamId, SwapOutcome};
 
@@ -17,6 +19,12 @@ const LONG_STALLS: Disk = |now| stalling(now, 300, 320);
 /// Stopped for the first `stall` of each `period`.
 fn stalling(now: u64, stall: u64, period: u64) -> u64 {
     (now + 1).max(now / period * period + stall)
+}
+
+/// One batch in forty takes up to 80 ms.
+fn erratic(now: u64, replica: u64) -> u64 {
+    let random = BuildHasherDefault::<DefaultHasher>::default().hash_one((now, replica));
+    now + 1 + if random.is_multiple_of(40) { random / 40 % 80 } else { 0 }
 }
 
 /// A primary (1), two backups (2 and 3), and a publisher that keeps `window` messages in flight.
@@ -138,6 +146,7 @@ fn jitter_distance_and_shared_slowness_remove_nobody() {
         ("both backups", [HEALTHY, SLOW, SLOW]),
         ("the primary and one backup", [SLOW, HEALTHY, SLOW]),
         ("all, one twice as much", [SLOW, SLOW, |now| now + 60]),
+        ("all at random", [|now| erratic(now, 1), |now| erratic(now, 2), |now| erratic(now, 3)]),
         ("all stall together", [LONG_STALLS; 3]),
         ("both backups in turn", [HEALTHY, |now| stalling(now, 40, 100), |now| stalling(now + 50, 40, 100) - 50]),
     ] {

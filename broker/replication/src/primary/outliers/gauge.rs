@@ -17,6 +17,10 @@ const DELAY_LIMIT: Duration = Duration::from_millis(500);
 const LONGEST_WAIT: Duration = Duration::from_millis(200);
 /// The delay decays by this fraction of the time without a wait, so it grows if waits take over a fifth of all time.
 const DECAY_DIVISOR: u32 = 4;
+/// Disks that all jitter delay commits in turn. So a replica is slow only if its waits of about this period add up to
+/// [`DOMINANCE`] times those of the others, and stays so down to half of that factor.
+const RECENT: Duration = Duration::from_secs(4);
+const DOMINANCE: u32 = 4;
 /// The average latency covers about this many records.
 const AVERAGED: u32 = 8;
 
@@ -27,6 +31,8 @@ pub(super) struct Gauge {
     latency: Duration,
     others_latency: Duration,
     delay: Duration,
+    recent_waits: Duration,
+    others_waits: Duration,
     is_slow: bool,
 }
 
@@ -48,9 +54,8 @@ impl Gauge {
         self.is_slow
     }
 
-    /// Whether it has added little delay lately.
-    pub(super) fn is_steady(&self) -> bool {
-        self.delay < DELAY_LIMIT / 2
+    pub(super) fn recent_waits(&self) -> Duration {
+        self.recent_waits
     }
 
     /// The length of the current wait, if that is a stall.
@@ -72,7 +77,8 @@ impl Gauge {
         if let Some(probe) = self.probe.filter(|probe| probe.index <= held) {
             if let Some(wait) = self.wait_above(TOLERATED, now) {
                 self.delay = DELAY_LIMIT.min(self.delay + wait.min(LONGEST_WAIT));
-                self.is_slow |= self.delay == DELAY_LIMIT;
+                self.recent_waits += wait.min(DELAY_LIMIT);
+                self.is_slow |= self.delay == DELAY_LIMIT && self.recent_waits > self.others_waits * DOMINANCE;
             }
             // One stall must not raise the others' limits much.
             let took: Duration = (now - probe.began).min((self.latency + TOLERATED) * AVERAGED);
@@ -83,11 +89,18 @@ impl Gauge {
         }
     }
 
-    pub(super) fn handle_tick(&mut self, now: Duration, elapsed: Duration, others_latency: Duration) {
-        self.others_latency = others_latency;
+    pub(super) fn handle_tick(
+        &mut self,
+        now: Duration,
+        elapsed: Duration,
+        others_latency: Duration,
+        others_waits: Duration,
+    ) {
+        (self.others_latency, self.others_waits) = (others_latency, others_waits);
+        self.recent_waits = self.recent_waits.mul_f64(1.0 - elapsed.div_duration_f64(RECENT).min(1.0));
         if self.wait_above(TOLERATED, now).is_none() {
             self.delay = self.delay.saturating_sub(elapsed / DECAY_DIVISOR);
-            self.is_slow &= !self.is_steady();
+            self.is_slow &= self.delay >= DELAY_LIMIT / 2 && self.recent_waits > others_waits * DOMINANCE / 2;
         }
     }
 
