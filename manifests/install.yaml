@@ -1092,6 +1092,17 @@ spec:
                           rule: duration(self) >= duration('30s') && duration(self)
                             <= duration('10080m')
                     type: object
+                  slowReplicas:
+                    description: |-
+                      What the primary does about a replica that is much slower than the others. `Avoid` removes such a backup from the
+                      in-sync set at once if `minInSync` allows, and switches over if the primary's own disk is slow. `Tolerate` waits for
+                      it within `backupTimeout` and `stallTimeout`. A change restarts the brokers. Default: `Avoid`.
+                    enum:
+                    - Avoid
+                    - Tolerate
+                    - null
+                    nullable: true
+                    type: string
                   stallTimeout:
                     default: 10s
                     description: |-

@@ -212,6 +212,16 @@ impl StoppedProcess {
         Ok((Self { pid: Some(pid) }, failure))
     }
 
+    /// Resumes the process, and then stops it again.
+    ///
+    /// # Errors
+    /// If the process is gone.
+    pub async fn run_for(&self, time: std::time::Duration) -> Result<()> {
+        self.pid.map_or(Ok(()), |pid| send(pid, Signal::CONT))?;
+        tokio::time::sleep(time).await;
+        self.pid.map_or(Ok(()), |pid| send(pid, Signal::STOP))
+    }
+
     /// # Errors
     /// If the process is gone.
     pub fn end(mut self) -> Result<()> {

@@ -274,6 +274,8 @@ spec:
     backupTimeout: 2s
     # Replace a primary that makes no progress in writing its log for this long.
     stallTimeout: 10s
+    # Avoid stops waiting for a replica that is much slower than the others. Tolerate keeps it in sync for longer.
+    slowReplicas: Avoid
     # With Manual, the cluster is unavailable after losing its primary until an administrator chooses a new one.
     promotion: Automatic
     # Delete the pod and volume of a backup whose node has been unavailable for this long, and resync a new one.

@@ -21,6 +21,8 @@ pub struct Additions {
     #[serde(default, skip_serializing_if = "is_default")]
     pub storage: Storage,
     #[serde(default, skip_serializing_if = "is_default")]
+    pub failover: Failover,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub topology: Topology,
     #[serde(default, skip_serializing_if = "is_default")]
     pub service: NodePorts,
@@ -75,6 +77,25 @@ pub struct Storage {
     /// `minInSync`. Default: `false`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replace_volumes: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Failover {
+    /// What the primary does about a replica that is much slower than the others. `Avoid` removes such a backup from the
+    /// in-sync set at once if `minInSync` allows, and switches over if the primary's own disk is slow. `Tolerate` waits for
+    /// it within `backupTimeout` and `stallTimeout`. A change restarts the brokers. Default: `Avoid`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub slow_replicas: Option<SlowReplicas>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+#[non_exhaustive]
+pub enum SlowReplicas {
+    Avoid,
+    Tolerate,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

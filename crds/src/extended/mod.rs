@@ -12,7 +12,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
-pub use fields::{Additions, DisruptionBudget, NodePorts, Promote, Sidecars, Tenant};
+pub use fields::{Additions, DisruptionBudget, NodePorts, Promote, Sidecars, SlowReplicas, Tenant};
 pub use schema::definition;
 
 use crate::BrokerCluster;

@@ -44,6 +44,7 @@ mod stopped;
 mod storage;
 mod switchover;
 mod tampering;
+mod throttled;
 mod topology;
 mod twenty;
 mod upgraded;

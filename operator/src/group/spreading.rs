@@ -78,7 +78,9 @@ pub(super) fn decide<'a>(members: &'a [Member<'a>], nodes: &Nodes, now: jiff::Ti
 fn candidate<'a>(member: &'a Member<'a>, nodes: &Nodes, now: jiff::Timestamp) -> Option<Candidate<'a>> {
     let (cluster, ready) = (member.cluster?, member.condition("Ready")?);
     let node = member.primary()?.1?;
+    let last_change = cluster.status.as_ref()?.last_failover.as_ref();
     let is_pinned = cluster.spec.primary.preferred.is_some()
+        || last_change.is_some_and(|it| it.reason == understudy_election::Cause::SLOW_DISK.name())
         || has_annotation(cluster, [MAINTENANCE_ANNOTATION, RECONCILE_ANNOTATION]);
     let is_usable = |node: &&str| !is_pinned && !nodes.is_cordoned(node) && nodes.is_lost(node) != Some(true);
     let backups = cluster.status.as_ref()?.replica_statuses.iter();

@@ -63,6 +63,16 @@ async fn a_node_that_has_just_returned_gets_no_primary() {
 }
 
 #[tokio::test]
+async fn a_primary_that_has_replaced_one_with_a_slow_disk_stays() {
+    for (reason, moves) in [("Switchover", 1), ("DiskSlow", 0)] {
+        let mut world =
+            uneven(|_, status| status["lastFailover"] = json!({"to": "", "epoch": 2, "reason": reason})).await;
+        world.pass(600).await;
+        assert_eq!(requests(&world).len(), moves, "{reason}");
+    }
+}
+
+#[tokio::test]
 async fn a_refused_switchover_is_not_repeated_at_once() {
     let mut world = uneven(|_, _| {}).await;
     world.pass(1).await;

@@ -1,8 +1,8 @@
-//! Applies the settings for node ports and disruption budgets to built objects. The released builders cannot take them.
+//! Applies the settings that were added after 0.2.0 to built objects. The released builders cannot take them.
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use understudy_crds::ValidatedCluster;
-use understudy_crds::extended::{Additions, DisruptionBudget, NodePorts};
+use understudy_crds::extended::{Additions, DisruptionBudget, NodePorts, SlowReplicas};
 
 use super::{BuildError, Mode, Prepared, absent, common_metadata, disruption_budget, prepare};
 use crate::model::names::Names;
@@ -25,10 +25,23 @@ pub(crate) fn apply(objects: &mut [Prepared], cluster: &ValidatedCluster, given:
                 common_metadata::add(std::slice::from_mut(object), &cluster.common_metadata);
                 set_budget(object, budget, cluster.replicas.saturating_sub(cluster.min_in_sync).max(1).into());
             }
+            ("StatefulSet", _) if given.failover.slow_replicas == Some(SlowReplicas::Tolerate) => {
+                set_variable(object, "UNDERSTUDY_SLOW_REPLICAS", "tolerate");
+            }
             _ => {}
         }
     }
     Ok(())
+}
+
+/// Brokers of earlier releases ignore an unknown variable, but refuse an unknown flag.
+fn set_variable(stateful_set: &mut Prepared, name: &str, value: &str) {
+    let containers = stateful_set.value.pointer_mut("/spec/template/spec/containers").and_then(|it| it.as_array_mut());
+    let broker = containers.into_iter().flatten().find(|container| container["name"] == "broker");
+    if let Some(variables) = broker.and_then(|broker| broker["env"].as_array_mut()) {
+        variables.retain(|variable| variable["name"] != name);
+        variables.push(serde_json::json!({"name": name, "value": value}));
+    }
 }
 
 fn set_client_ports(service: &mut Prepared, given: &NodePorts) {

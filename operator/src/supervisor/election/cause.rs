@@ -11,6 +11,8 @@ pub(super) enum Cause {
     Meanwhile,
     /// The previous primary started a switchover itself, as it does on a graceful shutdown.
     HandedOver { pod_goes: bool },
+    /// The same because its disk was slow.
+    SlowDisk,
     /// The brokers held an election, because the previous primary was unreachable or there was none.
     Brokers,
 }
@@ -21,6 +23,7 @@ impl Cause {
             Self::Own { reason, .. } => reason,
             Self::Meanwhile => "ElectedMeanwhile",
             Self::HandedOver { .. } => "Switchover",
+            Self::SlowDisk => understudy_election::Cause::SLOW_DISK.name(),
             Self::Brokers => "ElectedByBrokers",
         }
     }
@@ -31,6 +34,7 @@ impl Cause {
             Self::Meanwhile => "elected while no operator was active",
             Self::HandedOver { pod_goes: true } => "the old primary switched over because its pod is being deleted",
             Self::HandedOver { pod_goes: false } => "the old primary switched over",
+            Self::SlowDisk => "the old primary switched over because its disk was slow",
             Self::Brokers => "elected by the brokers",
         }
     }

@@ -124,6 +124,7 @@ impl PrimaryChanges {
             self.history.missed_since().is_none_or(|since| is_terminating && cx.now() < since + WATCH_LAG);
         let cause = match (expected, &from) {
             (Some(ExpectedChange { reason, why, .. }), _) => Cause::Own { reason, why },
+            (None, _) if observer.follows_slow_disk() => Cause::SlowDisk,
             (None, _) if !watched => Cause::Meanwhile,
             (None, Some(_)) if was_running => Cause::HandedOver { pod_goes: !was_requested && is_terminating },
             (None, _) => Cause::Brokers,

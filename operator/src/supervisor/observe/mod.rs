@@ -107,6 +107,11 @@ impl Observer {
         }
     }
 
+    /// Whether the previous primary gave up the role because its disk was slow.
+    pub(crate) fn follows_slow_disk(&self) -> bool {
+        self.lease().and_then(|lease| lease.cause()).is_some_and(|cause| cause.is_slow_disk())
+    }
+
     /// The Lease holder, whether or not it serves.
     pub(crate) fn holder(&self) -> Option<&ReplicaName> {
         self.lease()?.holder().map(|holder| &holder.name)

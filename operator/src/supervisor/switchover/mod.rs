@@ -78,7 +78,11 @@ impl Switchover {
             holder: observer.holder().cloned(),
             serves: observer.serving(now).is_some(),
             in_sync: cx.replicas().filter(|name| observer.is_active_member(name, now)).collect(),
-            preferred: cluster.preferred_primary.as_deref().map(ReplicaName::new),
+            preferred: cluster
+                .preferred_primary
+                .as_deref()
+                .map(ReplicaName::new)
+                .filter(|_| !observer.follows_slow_disk()),
             leaving: leaving(cx, observer),
             is_quiet: *rollout == RolloutStep::Done
                 && !cx.workload().is_behind
