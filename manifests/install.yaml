@@ -4700,6 +4700,13 @@ spec:
                               rule: duration(self) >= duration('30s') && duration(self)
                                 <= duration('10080m')
                         type: object
+                      slowReplicas:
+                        enum:
+                        - Avoid
+                        - Tolerate
+                        - null
+                        nullable: true
+                        type: string
                       stallTimeout:
                         default: 10s
                         maxLength: 10

@@ -1167,6 +1167,13 @@ spec:
                             - message: failover.replaceLostBackups.after must be between 30s and 10080m
                               rule: duration(self) >= duration('30s') && duration(self) <= duration('10080m')
                         type: object
+                      slowReplicas:
+                        enum:
+                        - Avoid
+                        - Tolerate
+                        - null
+                        nullable: true
+                        type: string
                       stallTimeout:
                         default: 10s
                         maxLength: 10
