@@ -95,13 +95,15 @@ impl Mender<'_> {
             self.serve(open_log::copies(self.config, journal.reader()), tls, listener)?;
         let (from, began): (Index, Instant) = (journal.last().index.next(), Instant::now());
         tracing::info!("comparing the end of the log with the other replicas");
-        while began.elapsed() < PEER_TIMEOUT.min(self.config.lease_duration * LEASES_UNTIL_REMOVAL)
-            && open_log::membership(self.config, self.lease).await == Membership::Possible
-        {
+        let limit: Duration = PEER_TIMEOUT.min(self.config.lease_duration * LEASES_UNTIL_REMOVAL);
+        while began.elapsed() < limit && open_log::membership(self.config, self.lease).await == Membership::Possible {
             let (peers, request): (Arc<dyn Peers>, CopyRequest) =
                 (self.peers.clone(), CopyRequest::Records { log, from });
-            let is_longest =
-                move || (0..peers.count()).all(|peer| peers.ask(peer, &request).is_some_and(|it| it.is_empty()));
+            // Giving up on silent peers earlier lets the longest of several torn logs go first.
+            let awaits_all: bool = began.elapsed() < limit / LEASES_UNTIL_REMOVAL;
+            let is_longest = move || {
+                (0..peers.count()).all(|peer| peers.ask(peer, &request).map_or(!awaits_all, |it| it.is_empty()))
+            };
             if tokio::task::spawn_blocking(is_longest).await? {
                 break;
             }

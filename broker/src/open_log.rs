@@ -148,7 +148,11 @@ pub(crate) fn copies(config: &Config, reader: LogReader) -> Arc<Answer> {
         let own: Bytes = reader.clone().copies(request).ok()?;
         // Only this request names the epochs. The answers to the others must all come from one log.
         let is_for_messages: bool = matches!(request, CopyRequest::Messages { .. });
-        if is_for_messages && own.is_empty() && quarantine.path().exists() { old.copies(request) } else { Some(own) }
+        if is_for_messages && own.is_empty() && quarantine.path().exists() {
+            old.copies(request).or(Some(own))
+        } else {
+            Some(own)
+        }
     })
 }
 

@@ -123,8 +123,7 @@ impl DamagedStore {
 
     /// Answers a peer. `None` if the store cannot be read now. The first request for messages reads all of it.
     pub fn copies(&self, request: &CopyRequest) -> Option<Bytes> {
-        // Without its ID, the log cannot be shown to be the peer's.
-        let Some(meta) = &self.meta else { return Some(Bytes::new()) };
+        let meta: &StoreMeta = self.meta.as_ref()?;
         let (storage, names): (&dyn Storage, Vec<String>) = (&*self.storage, self.storage.list().ok()?);
         let (log, index): (LogId, Index) = match *request {
             CopyRequest::Records { log, from: index } | CopyRequest::Unverified { log, index } => (log, index),
