@@ -11,6 +11,7 @@ mod memory;
 #[cfg(test)]
 mod reference;
 mod settings;
+mod slow_replicas;
 mod standby;
 mod tokens;
 
@@ -95,7 +96,7 @@ pub struct Config {
     pub promotion: Promotion,
     pub exit_with_parent: bool,
     pub seed: u64,
-    pub(crate) avoids_outliers: bool,
+    pub(crate) slow_replicas: slow_replicas::SlowReplicaPolicy,
     pub(crate) give_up_log_from: Option<understudy_record::Index>,
     pub(crate) auto_delete_grace: AutoDeleteGrace,
     pub(crate) memory: MemoryFlags,
@@ -178,6 +179,7 @@ impl TryFrom<Arguments> for Config {
             min_in_sync,
             consumer_timeout: Duration::from_millis(given.consumer_timeout_ms),
         };
+        let slow_replicas = slow_replicas::SlowReplicaPolicy::new(given.slow_replicas, given.settings_file.as_deref());
         let settings_file = given.settings_file.map(|path| SettingsFile {
             path,
             cluster: given.cluster.clone(),
@@ -262,7 +264,7 @@ impl TryFrom<Arguments> for Config {
             resume_records: given.resume_records,
             scrub_interval: Duration::from_millis(given.scrub_interval_ms),
             accept_differences: given.accept_differences,
-            avoids_outliers: given.slow_replicas == arguments::SlowReplicas::Avoid,
+            slow_replicas,
             give_up_log_from: given.give_up_log_from.map(understudy_record::Index),
             announce_own_product: given.announce_own_product,
             catch_up_bandwidth: bandwidth(given.catch_up_bandwidth, given.max_catch_ups)?,

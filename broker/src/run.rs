@@ -127,9 +127,6 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
         if has_snapshot {
             node.note_snapshot();
         }
-        if config.avoids_outliers {
-            node.avoid_outliers();
-        }
         if is_standby {
             node.set_standby();
         }
@@ -470,6 +467,7 @@ impl Broker {
 
     /// Starts the elector, and the watches of the Lease and the settings file, which also feed the core thread.
     fn start_elector(&self, lease: Arc<dyn LeaseStore>) {
+        tokio::spawn(self.config.slow_replicas.clone().apply_to(self.shared.clone()));
         tokio::spawn(lease_requests::watch(lease.clone(), self.events.clone()));
         let (settings, changes) = (self.settings.clone(), self.settings.subscribe());
         if let Some(file) = self.config.settings_file.clone() {

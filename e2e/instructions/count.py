@@ -145,7 +145,9 @@ def main() -> None:
     exceeded = []
     with tempfile.TemporaryDirectory(prefix="understudy-instructions-") as directory:
         counter = Counter(Path(directory))
-        arguments = [f"--broker-bin={counter.wrapper}", *(f"--broker-arg={it}" for it in BROKER_ARGUMENTS)]
+        # With all replicas required, none that Callgrind has stalled leaves the in-sync set.
+        arguments = ["--min-in-sync=3", f"--broker-bin={counter.wrapper}"]
+        arguments += [f"--broker-arg={it}" for it in BROKER_ARGUMENTS]
         with Understudy(lambda _, brokers: brokers[0], arguments) as cluster:
             print(f"{'instructions per message':24} {'primary':>9} {'backups':>9} {'total':>9} {'budget':>9}")
             idle = idle_rates(cluster, counter)

@@ -16,7 +16,6 @@ const TOPOLOGY_ITEM_WORK: usize = 8;
 pub(crate) struct Context {
     pub(crate) config: NodeConfig,
     pub(crate) transient: TransientOptions,
-    pub(crate) avoids_outliers: bool,
     /// When this process last gave up the role because its disk was slow.
     pub(crate) left_for_slow_disk: Option<Duration>,
     pub(crate) me: Identity,

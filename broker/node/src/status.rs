@@ -236,6 +236,7 @@ pub struct Shared {
     sessions: [AtomicU64; 2],
     workers_may_publish: AtomicBool,
     hibernating: AtomicBool,
+    avoids_outliers: AtomicBool,
     failure: Mutex<Option<String>>,
     waits: Mutex<Option<String>>,
     slow_backups: Mutex<Vec<ReplicaName>>,
@@ -286,6 +287,7 @@ impl Shared {
             sessions: Default::default(),
             workers_may_publish: AtomicBool::new(false),
             hibernating: AtomicBool::new(false),
+            avoids_outliers: AtomicBool::new(false),
             failure: Mutex::new(None),
             waits: Mutex::new(None),
             slow_backups: Mutex::default(),
@@ -408,6 +410,15 @@ impl Shared {
     /// The backups that this primary counts as slow. Empty in any other role.
     pub fn slow_backups(&self) -> Vec<ReplicaName> {
         self.slow_backups.lock().map(|slow| slow.clone()).unwrap_or_default()
+    }
+
+    /// Whether a primary stops waiting for a replica that is much slower than the others. It is off at first.
+    pub fn set_avoids_outliers(&self, is_on: bool) {
+        self.avoids_outliers.store(is_on, Ordering::Relaxed);
+    }
+
+    pub(crate) fn avoids_outliers(&self) -> bool {
+        self.avoids_outliers.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_slow_backups(&self, names: Vec<ReplicaName>) {

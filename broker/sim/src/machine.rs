@@ -248,9 +248,7 @@ impl Machine {
         if let Some(transient) = plan.transient {
             node.set_transient_options(transient.options_of(key));
         }
-        if !seed.is_multiple_of(3) || plan.extra == Some(crate::Extra::SlowReplicas) {
-            node.avoid_outliers();
-        }
+        shared.set_avoids_outliers(!seed.is_multiple_of(3) || plan.extra == Some(crate::Extra::SlowReplicas));
         // Every other process defers most requests of more than one command.
         if key.is_multiple_of(2) {
             node.set_slice_work(3);

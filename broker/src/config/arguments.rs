@@ -81,7 +81,8 @@ pub struct Arguments {
     /// accumulated delay at which a backup counts as slow.
     #[arg(long, default_value_t = 10_000)]
     pub(super) stall_timeout_ms: u64,
-    /// What the primary does about a replica that is much slower than the others.
+    /// What the primary does about a replica that is much slower than the others. A file `slow-replicas` beside
+    /// --settings-file overrides it without a restart.
     #[arg(long, value_enum, value_name = "POLICY", env = "UNDERSTUDY_SLOW_REPLICAS", default_value_t = SlowReplicas::Avoid)]
     pub(super) slow_replicas: SlowReplicas,
     /// Directory with ca.crt, tls.crt and tls.key for mutual TLS between the replicas and the operator.

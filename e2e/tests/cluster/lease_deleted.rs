@@ -13,9 +13,9 @@ use crate::{PATIENCE, recovered, small};
 async fn a_running_primary_recreates_a_deleted_lease() {
     with_temp_ns("lease_deleted", |space| async move {
         let cluster = space.ready_cluster(small()).await?;
+        let (primary, epoch, set) = (cluster.primary().await?, cluster.epoch().await?, cluster.in_sync().await?);
         let load = Load::start(&cluster.target().await?, "work").await?;
         load.confirms(100, PATIENCE).await?;
-        let (primary, epoch, set) = (cluster.primary().await?, cluster.epoch().await?, cluster.in_sync().await?);
         for _ in 0..2 {
             delete_lease(&cluster).await?;
             eventually("the Lease as it was", PATIENCE, async || {

@@ -7,8 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::EvictParams;
 use serde_json::json;
 use tokio::time::sleep;
-use understudy_e2e::faults::StoppedProcess;
-use understudy_e2e::{Cluster, Load, eventually, with_temp_ns};
+use understudy_e2e::{Cluster, Load, StoppedProcess, eventually, with_temp_ns};
 
 use crate::kubectl::kubectl;
 use crate::mistakes::condition;
@@ -33,24 +32,21 @@ async fn a_throttled_backup_leaves_the_set_and_uses_up_the_disruption_budget() {
                 let evicted = cluster.api::<Pod>().evict(member.name.as_str(), &EvictParams::default()).await;
                 ensure!(evicted.is_err_and(|it| it.to_string().contains("disruption budget")), "{member} was evicted");
             }
-            load.confirms(400, PATIENCE).await
+            load.confirms(400, PATIENCE).await?;
+            cluster.patch(json!({ "failover": { "slowReplicas": "Tolerate" } })).await?;
+            // The kubelet can take over a minute to deliver the setting.
+            eventually("the backup to be tolerated", PATIENCE * 3, async || {
+                ensure!(cluster.in_sync().await?.len() == 3, "it is outside the set");
+                Ok(())
+            })
+            .await
         })
         .await?;
         ensure!(cluster.ready().await?.in_sync_replicas == 3 && cluster.epoch().await? == epoch);
         let aftermath = load.finish().await?;
         ensure!(aftermath.reconnects == 0, "{aftermath:?}");
         println!("throttled backup: longest pause {:?}", aftermath.longest_silence);
-
-        cluster.patch(json!({ "failover": { "slowReplicas": "Tolerate" } })).await?;
-        cluster.ready_after(epoch).await?;
-        let load = Load::start_patient(&cluster.target().await?, "tolerant").await?;
-        while_throttled(&cluster, &cluster.backup().await?, async {
-            load.confirms(1000, PATIENCE).await?;
-            ensure!(cluster.in_sync().await?.len() == 3, "the backup was removed");
-            Ok(())
-        })
-        .await?;
-        load.finish().await.map(drop)
+        Ok(())
     })
     .await;
 }

@@ -76,7 +76,6 @@ impl Node {
             cx: Context {
                 config,
                 transient,
-                avoids_outliers: false,
                 left_for_slow_disk: None,
                 me,
                 core,
@@ -122,11 +121,6 @@ impl Node {
         if let (true, Role::Backup(backup, _)) = (options.confirm_from_memory, &mut self.role) {
             backup.enable_confirms_from_memory();
         }
-    }
-
-    /// As the primary, stop waiting for a replica that is much slower than the others. Call it before the first turn.
-    pub fn avoid_outliers(&mut self) {
-        self.cx.avoids_outliers = true;
     }
 
     /// The log begins with a snapshot and has no checkpoint, so one is due.

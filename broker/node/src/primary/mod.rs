@@ -145,9 +145,6 @@ impl PrimaryRole {
         let continuous_from = first_continuous.map_or(log.history.last().index.next(), |start| start.index);
         let mut replication = Primary::new(cx.now, config, epoch, log, lease.in_sync().clone());
         replication.set_continuity(lease.continuity());
-        if cx.avoids_outliers {
-            replication.avoid_outliers();
-        }
         if cx.transient.confirm_from_memory {
             replication.enable_confirms_from_memory();
         }

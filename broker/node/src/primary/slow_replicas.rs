@@ -35,6 +35,8 @@ impl SlowDisk {
 
 impl PrimaryRole {
     pub(super) fn tick_slow_replicas(&mut self, cx: &Context) {
+        // Hibernation keeps the set for the next election, so it should be complete.
+        self.replication.set_avoids_outliers(cx.shared.avoids_outliers() && !cx.shared.is_hibernating());
         self.replication.check_pace(cx.now, &mut self.outputs);
         publish_slow_backups(&self.replication, &cx.shared);
         self.check_own_disk(cx);

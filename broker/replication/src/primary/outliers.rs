@@ -129,9 +129,12 @@ impl Outliers {
 }
 
 impl Primary {
-    /// From now on, [`Self::check_pace`] removes a backup as soon as it delays commits much more than the others.
-    pub fn avoid_outliers(&mut self) {
-        self.outliers.replicas = vec![Replica::new(&self.config.me, &self.member)];
+    /// While this is on, [`Self::check_pace`] removes a backup as soon as it delays commits much more than the others.
+    pub fn set_avoids_outliers(&mut self, is_on: bool) {
+        if is_on == self.outliers.replicas.is_empty() {
+            let own: Option<Replica> = is_on.then(|| Replica::new(&self.config.me, &self.member));
+            self.outliers = Outliers { replicas: own.into_iter().collect(), ..Outliers::default() };
+        }
     }
 
     /// Since when the local disk has been the outlier. `None` unless enough backups keep pace to confirm without it.

@@ -45,7 +45,7 @@ impl Run {
     fn new(min_in_sync: usize) -> Self {
         let (mut primary, mut out) = three_in_sync();
         primary.set_min_in_sync(at(2), min_in_sync, &mut out);
-        primary.avoid_outliers();
+        primary.set_avoids_outliers(true);
         let (lease_answer_at, sets, last_publish, longest_wait) = Default::default();
         let batches = [(None, 1); 3];
         let mut run =

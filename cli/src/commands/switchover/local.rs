@@ -24,6 +24,8 @@ use crate::prompt;
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Until the new primary sends confirms. Its predecessor replays its log meanwhile.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a backup that has stalled may take to return to the in-sync set.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest interval between status reports from the new primary.
 const INTERVAL_MS: u32 = 20;
 /// A concurrent change of primary causes another attempt.
@@ -38,6 +40,7 @@ pub(super) async fn switchover(dir: &Path, to: Option<&str>) -> anyhow::Result<O
     let local = Local::read(dir)?;
     if let Some(to) = to {
         local.entry(to)?;
+        _ = tokio::time::timeout(REJOIN_TIMEOUT, local.await_rejoin(to)).await; // the primary gives the refusal
     }
     let mut first = None;
     let mut refusal = String::new();
@@ -117,6 +120,19 @@ pub(super) async fn force(dir: &Path, to: &str, yes: bool) -> anyhow::Result<Out
 }
 
 impl Local {
+    /// Waits while the backup follows the primary from outside the in-sync set.
+    async fn await_rejoin(&self, backup: &str) {
+        loop {
+            let replies = query::statuses(&self.file, &self.tls).await;
+            let Some((_, status)) = query::primary(&self.file, &replies) else { return };
+            let outside = status.followers.iter().filter(|it| !it.in_sync && it.catch_up.is_none());
+            if outside.filter_map(|it| it.identity.as_ref()).all(|it| it.name != backup) {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(INTERVAL_MS.into())).await;
+        }
+    }
+
     fn read(dir: &Path) -> anyhow::Result<Self> {
         let file = ClusterFile::read(dir)?;
         let tls = Tls::read(&file.tls_dir)?;

@@ -812,7 +812,7 @@ spec:
                     description: |-
                       What the primary does about a replica that is much slower than the others. `Avoid` removes such a backup from the
                       in-sync set at once if `minInSync` allows, and switches over if the primary's own disk is slow. `Tolerate` waits for
-                      it within `backupTimeout` and `stallTimeout`. A change restarts the brokers. Default: `Avoid`.
+                      it within `backupTimeout` and `stallTimeout`. A change needs no restart. Default: `Avoid`.
                     enum:
                     - Avoid
                     - Tolerate

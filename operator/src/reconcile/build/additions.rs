@@ -25,23 +25,15 @@ pub(crate) fn apply(objects: &mut [Prepared], cluster: &ValidatedCluster, given:
                 common_metadata::add(std::slice::from_mut(object), &cluster.common_metadata);
                 set_budget(object, budget, cluster.replicas.saturating_sub(cluster.min_in_sync).max(1).into());
             }
-            ("StatefulSet", _) if given.failover.slow_replicas == Some(SlowReplicas::Tolerate) => {
-                set_variable(object, "UNDERSTUDY_SLOW_REPLICAS", "tolerate");
+            ("ConfigMap", name)
+                if *name == names.settings() && given.failover.slow_replicas == Some(SlowReplicas::Tolerate) =>
+            {
+                object.value["data"]["slow-replicas"] = "tolerate\n".into();
             }
             _ => {}
         }
     }
     Ok(())
-}
-
-/// Brokers of earlier releases ignore an unknown variable, but refuse an unknown flag.
-fn set_variable(stateful_set: &mut Prepared, name: &str, value: &str) {
-    let containers = stateful_set.value.pointer_mut("/spec/template/spec/containers").and_then(|it| it.as_array_mut());
-    let broker = containers.into_iter().flatten().find(|container| container["name"] == "broker");
-    if let Some(variables) = broker.and_then(|broker| broker["env"].as_array_mut()) {
-        variables.retain(|variable| variable["name"] != name);
-        variables.push(serde_json::json!({"name": name, "value": value}));
-    }
 }
 
 fn set_client_ports(service: &mut Prepared, given: &NodePorts) {

@@ -189,8 +189,11 @@ fn health(cx: &Context, observer: &Observer, name: &ReplicaName) -> ReplicaHealt
     let is_slow = primary.is_some_and(|primary| primary.slow_backups.iter().any(|slow| slow == name.as_str()));
     match replica.health(name, observer.lease(), primary.is_some(), now) {
         _ if matches!(observer.register(), Register::Unread) => ReplicaHealth::Busy,
-        // The primary removed this backup from the set for being slow. The update may be the remedy.
-        ReplicaHealth::Busy if is_slow => ReplicaHealth::Stuck,
+        // The primary removed this backup from the set for being slow. The update may be the remedy. One stall is too
+        // short to make its pod unready.
+        ReplicaHealth::Busy if is_slow && observer.pods().get(name).is_some_and(|pod| !pod.ready) => {
+            ReplicaHealth::Stuck
+        }
         // Manual promotion has no deadline.
         ReplicaHealth::Leaderless if cx.cluster().promotion == Promotion::Manual => ReplicaHealth::Busy,
         health => health,

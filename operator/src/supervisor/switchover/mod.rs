@@ -73,11 +73,13 @@ impl Switchover {
 
     pub(crate) fn view(&self, cx: &Context, observer: &Observer, rollout: &RolloutStep) -> ClusterView {
         let (cluster, now) = (cx.cluster(), cx.now());
+        let role_of = |name: &ReplicaName| Some(observer.state().replica(name)?.live_status(now)?.role());
         ClusterView {
             pods: cx.replicas().collect(),
             holder: observer.holder().cloned(),
             serves: observer.serving(now).is_some(),
             in_sync: cx.replicas().filter(|name| observer.is_active_member(name, now)).collect(),
+            following: cx.replicas().filter(|name| role_of(name) == Some(wire::Role::Backup)).collect(),
             preferred: cluster
                 .preferred_primary
                 .as_deref()

@@ -44,6 +44,8 @@ pub(crate) struct ClusterView {
     pub(crate) serves: bool,
     /// The active members of the in-sync set, including the holder.
     pub(crate) in_sync: BTreeSet<ReplicaName>,
+    /// The backups that follow the primary without a resync. One outside the set usually returns within seconds.
+    pub(crate) following: BTreeSet<ReplicaName>,
     pub(crate) preferred: Option<ReplicaName>,
     /// Replicas that should not be primary if another one can be.
     pub(crate) leaving: BTreeMap<ReplicaName, Leaving>,
@@ -235,7 +237,7 @@ impl Planner {
         let from = view.holder.clone().filter(|_| view.serves);
         match (from, view.in_sync.contains(&to), request.kind) {
             (Some(from), true, _) => Step::HandOver { from, to, why: Reason::Requested },
-            (Some(_), false, RequestKind::Switchover) => {
+            (Some(_), false, RequestKind::Switchover) if is_late || !view.following.contains(&to) => {
                 let message = format!(
                     "{to} is not in sync and may lack confirmed messages: wait until it is in sync, or set the \
                      annotation {} to promote it and lose those messages",
@@ -295,6 +297,7 @@ mod tests {
             holder: Some(name(0)),
             serves: true,
             in_sync: (0..3).map(name).collect(),
+            following: BTreeSet::new(),
             preferred: None,
             leaving: BTreeMap::new(),
             is_quiet: true,
@@ -339,6 +342,15 @@ mod tests {
         switchover
             .note_request(secs(105), Some(Request { kind: RequestKind::Switchover, to: ReplicaName::new("orders-1") }));
         check(&mut switchover, 105, &view, expect!["done: orders-1 is already the primary"]);
+    }
+
+    #[test]
+    fn a_request_waits_for_a_backup_that_has_left_the_set_but_still_follows() {
+        let outside = ClusterView { in_sync: [name(0), name(2)].into(), following: [name(1)].into(), ..view() };
+        let mut switchover = asked(RequestKind::Switchover, "orders-1");
+        check(&mut switchover, 101, &outside, expect!["nothing"]);
+        check(&mut switchover, 102, &view(), expect!["orders-0 hands over to orders-1: requested by an administrator"]);
+        assert!(tell(&switchover.step(secs(130), &outside)).starts_with("refused: orders-1 is not in sync"));
     }
 
     #[test]
