@@ -203,7 +203,7 @@ fn copies_that_are_damaged_in_different_places_are_combined() {
         checkpoint(&mut journal, ALL).unwrap();
         (storage, journal)
     };
-    let kinds: [(&dyn Fn() -> (SimStorage, Journal), Frame); 2] =
+    let kinds: [(&dyn Fn() -> _, Frame); 2] =
         [(&|| replica(1, 60), sized(1, 10, 300)), (&snapshot, base_message(position(1, 60), 10))];
     // Two copies tolerate six damaged places together, and three any number.
     for ((make, frame), (copies, places)) in
