@@ -4,9 +4,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tokio::net::TcpListener;
 use tokio::sync::{RwLock, oneshot};
-use understudy_journal::{Bypasses, CopyRequest, DamagedStore, DirStorage, Journal, Means, Mended, OpenError, Peers};
+use understudy_journal::inspect::ReadOnlyDir;
+use understudy_journal::{
+    Bypasses, CopyRequest, DamagedStore, DirStorage, Journal, LogReader, Means, Mended, OpenError, Peers, Quarantine,
+};
 use understudy_lease::LeaseStore;
 use understudy_node::Shared;
 use understudy_record::Index;
@@ -91,8 +95,7 @@ impl Mender<'_> {
         listener: &TcpListener,
     ) -> anyhow::Result<()> {
         let Some(log) = journal.log_id() else { return Ok(()) };
-        let _serving: oneshot::Sender<()> =
-            self.serve(open_log::copies(self.config, journal.reader()), tls, listener)?;
+        let _serving: oneshot::Sender<()> = self.serve(copies(self.config, journal.reader()), tls, listener)?;
         let (from, began): (Index, Instant) = (journal.last().index.next(), Instant::now());
         tracing::info!("comparing the end of the log with the other replicas");
         let limit: Duration = PEER_TIMEOUT.min(self.config.lease_duration * LEASES_UNTIL_REMOVAL);
@@ -153,6 +156,22 @@ impl Mender<'_> {
         tokio::spawn(router.serve_with_incoming_shutdown(tls.incoming(listener), async { _ = stopped.await }));
         Ok(stop)
     }
+}
+
+/// Answers the peers' requests for copies. A quarantined log may have a message that the primary needs for the resync.
+pub(crate) fn copies(config: &Config, reader: LogReader) -> Arc<Answer> {
+    let quarantine: Quarantine = Quarantine::of(&config.data_dir);
+    let old: DamagedStore = DamagedStore::new(Arc::new(ReadOnlyDir::new(quarantine.path())));
+    Arc::new(move |request: &CopyRequest| {
+        let own: Bytes = reader.clone().copies(request).ok()?;
+        // Only this request names the epochs. The answers to the others must all come from one log.
+        let is_for_messages: bool = matches!(request, CopyRequest::Messages { .. });
+        if is_for_messages && own.is_empty() && quarantine.path().exists() {
+            old.copies(request).or(Some(own))
+        } else {
+            Some(own)
+        }
+    })
 }
 
 fn decide(mended: Mended, membership: Membership, waited: Duration, lease_duration: Duration) -> Next {

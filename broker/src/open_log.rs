@@ -4,18 +4,14 @@
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
-use understudy_journal::inspect::ReadOnlyDir;
 use understudy_journal::{
-    Bypasses, CopyRequest, DamagedStore, DirStorage, Journal, LogReader, OpenError, Options, Progress, Quarantine,
-    StandbyFilter, StandbyState,
+    Bypasses, DirStorage, Journal, OpenError, Options, Progress, Quarantine, StandbyFilter, StandbyState,
 };
 use understudy_lease::LeaseStore;
 use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared, fork};
 use understudy_record::{Epoch, Frame, Index, LogId, StoreId};
 
 use crate::config::Config;
-use crate::peers::Answer;
 
 /// Writing this many zeros delays one sync by about a millisecond.
 const PREALLOCATION_BYTES: u64 = 256 << 10;
@@ -138,22 +134,6 @@ pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: 
          in sync"
     );
     Ok(())
-}
-
-/// Answers the peers' requests for copies. A quarantined log may have a message that the primary needs for the resync.
-pub(crate) fn copies(config: &Config, reader: LogReader) -> Arc<Answer> {
-    let quarantine: Quarantine = Quarantine::of(&config.data_dir);
-    let old: DamagedStore = DamagedStore::new(Arc::new(ReadOnlyDir::new(quarantine.path())));
-    Arc::new(move |request: &CopyRequest| {
-        let own: Bytes = reader.clone().copies(request).ok()?;
-        // Only this request names the epochs. The answers to the others must all come from one log.
-        let is_for_messages: bool = matches!(request, CopyRequest::Messages { .. });
-        if is_for_messages && own.is_empty() && quarantine.path().exists() {
-            old.copies(request).or(Some(own))
-        } else {
-            Some(own)
-        }
-    })
 }
 
 /// Deletes a quarantined log once this replica is an in-sync backup. If a forced election (rule 1) makes it the primary

@@ -40,7 +40,7 @@ use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
 use crate::links::{LinkMetrics, Links};
 use crate::management::{Management, Process, QueueMetrics};
-use crate::mend_log::Mender;
+use crate::mend_log::{self, Mender};
 use crate::metrics::Metrics;
 use crate::node_io::{LogReads, ProcessIo};
 use crate::open_log::{self, OpenLog};
@@ -431,7 +431,7 @@ impl Broker {
         self.queue_metrics.get_or_init(|| management.queue_metrics());
 
         self.group.start(reader.clone());
-        let repairs = RepairService::server(config.name.clone(), open_log::copies(config, reader));
+        let repairs = RepairService::server(config.name.clone(), mend_log::copies(config, reader));
         if let Some(listener) = ports.group {
             grpc_ports::serve_group(listener, &link_host, management.clone());
         }
