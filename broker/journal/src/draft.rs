@@ -3,6 +3,7 @@
 //! that, recovery deletes them.
 
 mod copies;
+mod removal;
 mod repair;
 mod snapshot;
 mod sources;
@@ -30,7 +31,7 @@ use crate::locations::LocationTable;
 use crate::reader::{LogReader, ReadError, Shared, lock};
 use crate::segment::SegmentId;
 use crate::store_map::{KeptSegment, StoreMap};
-use crate::{Storage, StorageFile, index_file};
+use crate::{Storage, StorageFile};
 
 /// The most messages that compaction reads in one batch.
 const COPY_MESSAGES: usize = 256;
@@ -48,11 +49,8 @@ const COPIES_PER_CHECKPOINT_BYTE: u64 = 8;
 /// The log that is kept for a backup may take the volume's size divided by this.
 const VOLUME_PER_RETAINED_BYTE: u64 = 10;
 
-/// Bytes freed per step when a file is deleted.
-const SHRINK_BYTES: u64 = 4 << 20;
-
 /// Bytes written between two syncs. Small enough that a concurrent sync of the journal does not wait long.
-const SYNC_BYTES: u64 = 4 << 20;
+const SYNC_BYTES: u64 = 512 << 10;
 
 /// The reason why a checkpoint was not written. The log is unaffected.
 #[derive(Debug, thiserror::Error)]
@@ -196,33 +194,6 @@ impl Checkpointer {
             space: self.space(),
             damaged: BTreeMap::new(),
         })
-    }
-
-    /// Deletes the segments that [`Journal::install`](crate::Journal::install) returned. Calls `pause` between steps,
-    /// so that the journal's syncs are not starved. First writes the index files of the segments that stay.
-    pub fn remove(&self, obsolete: Obsolete, pause: &mut dyn FnMut()) -> Result<(), CheckpointError> {
-        index_file::unload_all(&*self.storage, &self.shared);
-        for id in obsolete.0 {
-            index_file::remove(&*self.storage, id);
-            let name = id.name();
-            self.shrink(&name, pause)?;
-            self.remove_file(&name)?;
-        }
-        // The directory is not synced. If a file reappears after a power loss, recovery deletes it.
-        Ok(())
-    }
-
-    /// Frees a file's space in steps. Freeing it at once would delay the journal's next sync.
-    fn shrink(&self, name: &str, pause: &mut dyn FnMut()) -> Result<(), Failure> {
-        // The file can still be removed if opening fails, as with too many open files. Removal reports other faults.
-        let Ok(file) = self.storage.open(name) else { return Ok(()) };
-        let mut len = file.len().map_err(Failure::of(&*self.storage, "measure", name))?;
-        while len > SHRINK_BYTES {
-            len -= SHRINK_BYTES;
-            file.truncate(len).map_err(Failure::of(&*self.storage, "shorten", name))?;
-            pause();
-        }
-        Ok(())
     }
 
     /// Deletes the files of a checkpoint that will not be installed. Leaves the files of a newer draft alone.

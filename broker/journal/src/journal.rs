@@ -159,7 +159,7 @@ impl Journal {
         ))
     }
 
-    /// Extends the last segment by this many zero bytes at a time while batches are small, which makes syncs faster.
+    /// Extends the last segment by up to this many zero bytes at a time while batches are small, which makes syncs faster.
     /// The default is 0. The storage must implement [`write_at`](crate::StorageFile::write_at).
     pub fn set_preallocation(&mut self, bytes: u64) {
         self.preallocation_bytes = bytes;

@@ -81,13 +81,16 @@ impl Tail {
         self.file.truncate(len)
     }
 
-    /// Call this before a sync. Appends up to `step` zeros if batches are small and a similar batch would not fit.
-    pub(crate) fn preallocate(&mut self, step: u64, segment_bytes: u64) -> io::Result<()> {
+    /// Call this before a sync. Appends up to `max_step` zeros if batches are small and a similar batch would not fit. That
+    /// sync waits for the zeros, so smaller batches get a smaller step.
+    pub(crate) fn preallocate(&mut self, max_step: u64, segment_bytes: u64) -> io::Result<()> {
         let batch = self.len - self.synced_len;
         self.usual_batch = (self.usual_batch * 7 + batch) / 8;
         let limit = if is_broken(Variant::PreallocateBeyondSegment) { u64::MAX } else { segment_bytes };
+        let needed: u64 = batch.max(self.usual_batch).saturating_mul(BATCHES_PER_STEP);
+        let step: u64 = needed.max(ZEROS.len() as u64).min(max_step);
         let bytes = step.min(limit.saturating_sub(self.file_len));
-        if bytes == 0 || batch.max(self.usual_batch) > step / BATCHES_PER_STEP || self.file_len - self.len > batch {
+        if bytes == 0 || needed > max_step || self.file_len - self.len > batch {
             return Ok(());
         }
         let starts = (0..bytes).step_by(ZEROS.len());

@@ -1,10 +1,11 @@
 //! Preallocated zeros after the log's end: when they are written, and how recovery and inspection treat them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use understudy_journal::inspect::{Depth, inspect};
 use understudy_journal::sim::{Faults, SimStorage};
-use understudy_journal::{DirStorage, Journal, Storage};
+use understudy_journal::{DirStorage, Journal, Options, Storage};
 
 use crate::story::*;
 
@@ -50,6 +51,20 @@ fn a_large_batch_is_not_followed_by_zeros() {
     journal.append(&[sized(1, 1, 200)]).unwrap();
     journal.sync().unwrap();
     assert_eq!(tail(&storage).1.len() as u64, journal.log_bytes());
+}
+
+#[test]
+fn the_zeros_grow_with_the_batch() {
+    let zeros_after = |bytes| {
+        let storage = SimStorage::new();
+        let (mut journal, _) =
+            Journal::open(Arc::new(storage.clone()), Options::default(), STORE, &mut |_| Ok(())).unwrap();
+        journal.set_preallocation(256 << 10);
+        journal.append(&[sized(1, 1, bytes)]).unwrap();
+        journal.sync().unwrap();
+        (tail(&storage).1.len() as u64 - journal.log_bytes()).div_ceil(16 << 10) * 16
+    };
+    assert_eq!([1000, 15_000, 32_000, 33_000].map(zeros_after), [64, 128, 256, 0]);
 }
 
 #[test]
