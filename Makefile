@@ -393,7 +393,7 @@ apple-check: need ## Type-check the command line, the broker, the gateway and th
 ##@ Benchmarks (docs/benchmarks.md)
 .PHONY: bench bench-amqp10 bench-backup bench-cold bench-cold-standby bench-console bench-gateway bench-group bench-growth
 .PHONY: bench-instructions bench-latency bench-links bench-management bench-perftest bench-recovery bench-routes
-.PHONY: bench-standby bench-storage bench-streams bench-xa failovers scale
+.PHONY: bench-standby bench-storage bench-streams bench-tail bench-xa failovers scale
 
 bench: release ## Compare this build with the newest release, RabbitMQ, NATS and the machine's limit: BENCH="--rows latency --sides understudy,released"
 	target/release/understudy-bench compare $(BENCH)
@@ -452,6 +452,9 @@ bench-storage: release ## Measure log throughput, restart time, memory and disk 
 
 bench-streams: release ## Compare streams with queues and RabbitMQ, and measure a large stream: BENCH="large --bytes 10GiB --replicas 1"
 	target/release/understudy-bench streams $(BENCH)
+
+bench-tail: release ## Compare p99 at 10,000 msg/s for a minute with that of the other sides: BENCH="--sides understudy,limit"
+	target/release/understudy-bench compare --rows tail --duration 60 $(BENCH)
 
 bench-xa: release ## Compare two-phase commits per second with a replicated pair of Artemis: BENCH="--rounds 10"
 	e2e/xa/run bench $(BENCH)

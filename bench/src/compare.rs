@@ -208,6 +208,8 @@ async fn measure(stage: &mut Stage<'_>, row: Row, side: Side, round: usize) -> R
         Row::Memory => clients::memory(stage, side).await,
         Row::Catchup => loads::catch_up(stage, side).await,
         Row::Curve => curve::measure(stage, side).await,
+        Row::Tail if side == Side::Limit => loads::limit_at(stage, row.load(), curve::TAIL_RATE).await,
+        Row::Tail => curve::measure_tail(stage, side).await,
         Row::Perftest => perftest::measure(stage, side).await,
     };
     measured.map_err(|failure| failure.of(side))

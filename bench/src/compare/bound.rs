@@ -4,6 +4,8 @@
 //! The writers overwrite a file that is already on the disk, which is the cheapest durable write. There is no client
 //! connection, consumer, protocol, checksum or queue, and no work is done per message.
 
+mod scheduled;
+
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead as _, Read as _, Write as _};
@@ -61,6 +63,19 @@ struct Writer {
     acknowledged_bytes: u64,
     /// Returns the number of bytes that it has synced.
     thread: JoinHandle<io::Result<u64>>,
+}
+
+impl Writer {
+    /// Waits for one read.
+    fn read_acks(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+        let ended = || io::Error::other("a writer has stopped; check the disk's free space");
+        // Each acknowledgement is a TLS record of its own, so it arrives whole.
+        let length: usize = self.channel.receive(buffer)?.ok_or_else(ended)?;
+        if let Some(latest) = buffer[..length].last_chunk() {
+            self.acknowledged_bytes = u64::from_be_bytes(*latest);
+        }
+        Ok(())
+    }
 }
 
 impl Writers {
@@ -136,15 +151,14 @@ impl Writers {
     fn await_acks(&mut self, bytes: u64, buffer: &mut [u8]) -> io::Result<u64> {
         for writer in &mut self.0 {
             while writer.acknowledged_bytes < bytes {
-                let ended = || io::Error::other("a writer has stopped; check the disk's free space");
-                // Each acknowledgement is a TLS record of its own, so it arrives whole.
-                let length = writer.channel.receive(buffer)?.ok_or_else(ended)?;
-                if let Some(latest) = buffer[..length].last_chunk() {
-                    writer.acknowledged_bytes = u64::from_be_bytes(*latest);
-                }
+                writer.read_acks(buffer)?;
             }
         }
-        Ok(self.0.iter().map(|writer| writer.acknowledged_bytes).min().unwrap_or(0))
+        Ok(self.acknowledged_bytes())
+    }
+
+    fn acknowledged_bytes(&self) -> u64 {
+        self.0.iter().map(|writer| writer.acknowledged_bytes).min().unwrap_or(0)
     }
 
     /// Checks that every writer has synced all that was sent.

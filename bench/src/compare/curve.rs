@@ -21,6 +21,7 @@ const RATES: [u64; 17] = [
     500, 1000, 2000, 3000, 5000, 7000, 10_000, 15_000, 20_000, 30_000, 40_000, 50_000, 70_000, 100_000, 140_000,
     200_000, 280_000,
 ];
+pub(super) const TAIL_RATE: u64 = 10_000;
 /// Bounds the broker's memory under overload. Time spent waiting for room counts as latency.
 const WINDOW: usize = 10_000;
 /// A load is sustained if its last confirm and delivery are late by at most this share of its duration.
@@ -42,6 +43,15 @@ pub(super) async fn measure(stage: &Stage<'_>, side: Side) -> Result<Sample, Fai
         sample.set(Metric::SustainedRate, rate as f64);
         sample.add_point(point);
     }
+    Ok(sample)
+}
+
+pub(super) async fn measure_tail(stage: &Stage<'_>, side: Side) -> Result<Sample, Failure> {
+    let (mut sample, duration): (Sample, Duration) = (Sample::default(), stage.plan().duration);
+    let point: Option<Point> = offer(stage.peer(side), TAIL_RATE, duration, &mut sample).await?;
+    let point: Point = point.ok_or_else(|| Failure::other(format!("{TAIL_RATE} msg/s were not sustained")))?;
+    sample.set(Metric::ConfirmMedianMs, point.median_ms);
+    sample.set(Metric::ConfirmP99Ms, point.p99_ms);
     Ok(sample)
 }
 

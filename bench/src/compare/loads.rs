@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use understudy_loadgen::{Account, ConsumerPlan, LoadPlan, QueuePlan, run_load};
 
+use super::bound::{Measured, Writers, Writes};
 use super::report::Sample;
 use super::rows::{Load, Metric};
 use super::stage::{Stage, new_queue};
-use super::{Failure, Row, Side, bound};
+use super::{Failure, Row, Side};
 use crate::peers::NatsLoad;
 use crate::storage::catch_up::{self, CatchUpPlan};
 
@@ -95,25 +96,39 @@ async fn nats(stage: &mut Stage<'_>, load: Load) -> Result<Sample, Failure> {
     Ok(sample)
 }
 
-/// Tries each way of writing for half of the duration, and keeps the faster.
 async fn limit(stage: &Stage<'_>, load: Load) -> Result<Sample, Failure> {
-    let mut best = Sample::default();
-    for writes in bound::Writes::ALL {
+    let run = move |writers: Writers, time| writers.measure(load.message_bytes, load.window * load.publishers, time);
+    best_limit(stage, run, |result| result.rate).await
+}
+
+/// The limit's latency at `rate` messages per second.
+pub(super) async fn limit_at(stage: &Stage<'_>, load: Load, rate: u64) -> Result<Sample, Failure> {
+    let run = move |writers: Writers, time| writers.measure_scheduled(load.message_bytes, rate, time);
+    best_limit(stage, run, |result| -result.latency.p99_ms).await
+}
+
+/// Tries each way of writing for half of the duration, and keeps the one with the higher `score`.
+async fn best_limit(
+    stage: &Stage<'_>,
+    run: impl FnOnce(Writers, Duration) -> std::io::Result<Measured> + Copy + Send + 'static,
+    score: fn(&Measured) -> f64,
+) -> Result<Sample, Failure> {
+    let mut best: (f64, Sample) = (f64::NEG_INFINITY, Sample::default());
+    for writes in Writes::ALL {
         let (dir, duration) = (stage.plan().dir.clone(), stage.plan().duration / 2);
-        let Some(writers) = blocking(move || bound::Writers::start(&dir, writes)).await? else { continue };
+        let Some(writers) = blocking(move || Writers::start(&dir, writes)).await? else { continue };
         let meter = stage.start_cpu_meter(Side::Limit).await?;
-        let in_flight = load.window * load.publishers;
-        let result = blocking(move || writers.measure(load.message_bytes, in_flight, duration)).await?;
+        let result: Measured = blocking(move || run(writers, duration)).await?;
         let mut sample = Sample::default();
         meter.finish(result.confirmed as f64, &mut sample);
         sample.set_rates(result.rate, None);
         sample.set(Metric::ConfirmMedianMs, result.latency.p50_ms);
         sample.set(Metric::ConfirmP99Ms, result.latency.p99_ms);
-        if sample.get(Metric::Rate) > best.get(Metric::Rate) {
-            best = sample;
+        if score(&result) > best.0 {
+            best = (score(&result), sample);
         }
     }
-    Ok(best)
+    Ok(best.1)
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> std::io::Result<T> + Send + 'static) -> Result<T, Failure> {

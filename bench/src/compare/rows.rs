@@ -63,6 +63,8 @@ pub enum Row {
     SlowBackup,
     /// One in flight, while the leader's disk is throttled; needs root
     SlowPrimary,
+    /// Confirm latency at 10,000 msg/s; needs a --duration that covers several checkpoints
+    Tail,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,6 +157,7 @@ impl Row {
             Self::Frozen => ("frozen", "one in flight; a backup is frozen"),
             Self::SlowBackup => ("slow-backup", "one in flight; a backup's disk is throttled"),
             Self::SlowPrimary => ("slow-primary", "one in flight; the leader's disk is throttled"),
+            Self::Tail => ("tail", "1 KiB at 10,000 msg/s"),
         }
     }
 
@@ -179,6 +182,7 @@ impl Row {
         match self {
             Self::Throughput | Self::Latency | Self::Publishers | Self::Large | Self::Small => true,
             Self::Kill => side != Side::Limit,
+            Self::Tail => side != Side::Nats,
             Self::Curve
             | Self::Perftest
             | Self::ShortStalls
@@ -202,6 +206,7 @@ impl Row {
                 Metric::Rate
             }
             Self::Latency => Metric::ConfirmMedianMs,
+            Self::Tail => Metric::ConfirmP99Ms,
             Self::ShortStalls | Self::LongStalls | Self::SlowBackup | Self::SlowPrimary => Metric::Rate,
             Self::Frozen => Metric::LongestWaitMs,
             Self::Kill => Metric::GapMs,
@@ -220,7 +225,7 @@ impl Row {
             Self::Throughput => &[
                 (Metric::Rate, Some(Released), AtLeast(1.8)),
                 (Metric::Rate, Some(Rabbitmq), AtLeast(15.0)),
-                (Metric::Rate, Some(Limit), AtLeast(0.6)),
+                (Metric::Rate, Some(Limit), AtLeast(0.7)),
                 (Metric::ServerCpuUs, Some(Released), AtMost(0.6)),
             ],
             Self::Latency => &[
@@ -250,6 +255,7 @@ impl Row {
                 &[(Metric::RetainedShare, None, AtLeast(0.8))]
             }
             Self::Frozen => &[(Metric::LongestWaitMs, None, AtMost(150.0))],
+            Self::Tail => &[(Metric::ConfirmP99Ms, Some(Limit), AtMost(3.0))],
             Self::Kill | Self::Curve | Self::Perftest => &[],
         }
     }
