@@ -13,7 +13,7 @@ use crate::link::{Link, LinkError};
 use crate::publisher::{Publisher, PublisherPlan};
 use crate::target::{QueuePlan, Target};
 
-/// Messages still unconfirmed or undelivered after this time are reported as such.
+/// Messages are reported as unconfirmed after this time, and as lost after this time without a delivery.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Publishing starts after this time even if a consumer is not ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -74,7 +74,8 @@ pub async fn run_load(target: &Target, plan: &LoadPlan) -> Result<LoadReport, Li
     let mut report = LoadReport::default();
     collect_publishers(publishers, &mut report).await;
     if plan.consumers > 0 {
-        ledger.drained(DRAIN_TIMEOUT).await;
+        let mut left: u64 = ledger.undelivered();
+        while !ledger.drained(DRAIN_TIMEOUT).await && std::mem::replace(&mut left, ledger.undelivered()) > left {}
     }
     collect_consumers(consumers, &mut report).await;
     report.account = ledger.account();
