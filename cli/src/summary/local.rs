@@ -18,6 +18,8 @@ pub(crate) async fn summary(dir: &Path) -> anyhow::Result<Summary> {
     Ok(summarize(&file, replies))
 }
 
+const SLOW: &str = "too slow to keep up with the primary; check its disk, CPU and network";
+
 /// The in-sync set and other cluster-wide values come from the primary.
 fn summarize(file: &ClusterFile, replies: Vec<Reply>) -> Summary {
     let primary = query::primary(file, &replies);
@@ -57,6 +59,7 @@ fn summarize(file: &ClusterFile, replies: Vec<Reply>) -> Summary {
 fn replica(broker: &BrokerEntry, status: &proto::Status, in_sync: bool, primary: Option<&proto::Status>) -> Replica {
     let last_index = |status: &proto::Status| status.last.map(|last| last.index);
     let lag = primary.and_then(last_index).map(|last| last.saturating_sub(status.durable));
+    let is_slow: bool = primary.is_some_and(|primary| primary.slow_backups.contains(&broker.name));
     Replica {
         name: broker.name.clone(),
         role: if status.standby.is_some() { "standby" } else { role_name(status.role()) }.into(),
@@ -74,7 +77,7 @@ fn replica(broker: &BrokerEntry, status: &proto::Status, in_sync: bool, primary:
             remaining_seconds: catch_up.remaining_seconds,
         }),
         amqp: None,
-        message: not_empty(&status.message),
+        message: not_empty(&status.message).or_else(|| is_slow.then(|| SLOW.to_owned())),
         alarms: status.alarms.map(|alarms| alarms.describe(&broker.name)).unwrap_or_default(),
     }
 }

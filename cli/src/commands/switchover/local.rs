@@ -26,6 +26,8 @@ const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a backup that has stalled may take to return to the in-sync set.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between attempts within that time, each of which pauses publishers.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The longest interval between status reports from the new primary.
 const INTERVAL_MS: u32 = 20;
 /// A concurrent change of primary causes another attempt.
@@ -38,10 +40,25 @@ struct Local {
 
 pub(super) async fn switchover(dir: &Path, to: Option<&str>) -> anyhow::Result<Outcome> {
     let local = Local::read(dir)?;
-    if let Some(to) = to {
-        local.entry(to)?;
-        _ = tokio::time::timeout(REJOIN_TIMEOUT, local.await_rejoin(to)).await; // the primary gives the refusal
+    let Some(backup) = to else { return attempt(&local, None).await };
+    local.entry(backup)?;
+    let (deadline, mut has_left): (Instant, bool) = (Instant::now() + REJOIN_TIMEOUT, false);
+    loop {
+        // After the deadline, the primary gives the refusal.
+        while Instant::now() < deadline && local.is_outside(backup).await {
+            has_left = true;
+            tokio::time::sleep(Duration::from_millis(INTERVAL_MS.into())).await;
+        }
+        match attempt(&local, to).await {
+            // A backup that has stalled can do so again during the attempt.
+            Err(_) if Instant::now() < deadline && (has_left || local.is_outside(backup).await) => has_left = true,
+            outcome => return outcome,
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
+}
+
+async fn attempt(local: &Local, to: Option<&str>) -> anyhow::Result<Outcome> {
     let mut first = None;
     let mut refusal = String::new();
     for _ in 0..MAX_ATTEMPTS {
@@ -120,17 +137,12 @@ pub(super) async fn force(dir: &Path, to: &str, yes: bool) -> anyhow::Result<Out
 }
 
 impl Local {
-    /// Waits while the backup follows the primary from outside the in-sync set.
-    async fn await_rejoin(&self, backup: &str) {
-        loop {
-            let replies = query::statuses(&self.file, &self.tls).await;
-            let Some((_, status)) = query::primary(&self.file, &replies) else { return };
-            let outside = status.followers.iter().filter(|it| !it.in_sync && it.catch_up.is_none());
-            if outside.filter_map(|it| it.identity.as_ref()).all(|it| it.name != backup) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(INTERVAL_MS.into())).await;
-        }
+    /// Whether the backup follows the primary from outside the in-sync set.
+    async fn is_outside(&self, backup: &str) -> bool {
+        let replies = query::statuses(&self.file, &self.tls).await;
+        let Some((_, status)) = query::primary(&self.file, &replies) else { return false };
+        let outside = status.followers.iter().filter(|it| !it.in_sync && it.catch_up.is_none());
+        outside.filter_map(|it| it.identity.as_ref()).any(|it| it.name == backup)
     }
 
     fn read(dir: &Path) -> anyhow::Result<Self> {
