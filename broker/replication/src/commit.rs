@@ -4,7 +4,7 @@
 //! record that is durable on every member of every set that the Lease may hold: the current and the proposed one. This
 //! module knows no clock, network or Lease encoding.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Epoch, Index, Member};
@@ -47,8 +47,8 @@ pub struct Commit {
     primary: Member,
     /// The index of this epoch's first record. An earlier primary may have confirmed any record before it.
     epoch_start: Index,
-    /// The highest index that each store has acknowledged in this epoch, including stores outside the set.
-    durable: BTreeMap<Member, Index>,
+    /// The highest index that each store has acknowledged in this epoch, including stores outside the set. Sorted by member.
+    durable: Vec<(Member, Index)>,
     in_force: InSyncSet,
     /// A set that the Lease may already hold. Its members count in addition to the current ones (rule 3).
     proposed: Option<InSyncSet>,
@@ -64,7 +64,7 @@ impl Commit {
     /// If the primary is not a member of the set it was elected from (rule 1).
     pub fn new(epoch: Epoch, primary: Member, epoch_start: Index, in_force: InSyncSet) -> Self {
         assert!(in_force.contains(&primary), "{primary} was elected from outside the set {in_force:?} (rule 1)");
-        let (durable, committed) = (BTreeMap::new(), Index(0));
+        let (durable, committed) = (Vec::new(), Index(0));
         Self {
             epoch,
             primary,
@@ -105,7 +105,12 @@ impl Commit {
     }
 
     pub fn durable_on(&self, member: &Member) -> Index {
-        self.durable.get(member).copied().unwrap_or_default()
+        self.place_of(member).map_or(Index(0), |at| self.durable[at].1)
+    }
+
+    /// Comparing the stores first saves most comparisons of names.
+    fn place_of(&self, member: &Member) -> Option<usize> {
+        self.durable.iter().position(|(known, _)| known.store == member.store && known == member)
     }
 
     /// Every store that has acknowledged anything in this epoch, with its durable index.
@@ -125,16 +130,19 @@ impl Commit {
         if epoch != self.epoch {
             return;
         }
-        match self.durable.get_mut(member) {
-            Some(known) => *known = index.max(*known), // acknowledgements may arrive out of order
-            None => _ = self.durable.insert(member.clone(), index),
+        match self.place_of(member) {
+            Some(at) => self.durable[at].1 = index.max(self.durable[at].1), // acknowledgements may arrive out of order
+            None => {
+                self.durable.push((member.clone(), index));
+                self.durable.sort();
+            }
         }
     }
 
     /// Discards the acknowledgements of `member` beyond `index`, the last record that its log still shares (rule 9).
     pub fn limit_durable(&mut self, member: &Member, index: Index) {
-        if let Some(known) = self.durable.get_mut(member) {
-            *known = index.min(*known);
+        if let Some(at) = self.place_of(member) {
+            self.durable[at].1 = index.min(self.durable[at].1);
         }
     }
 

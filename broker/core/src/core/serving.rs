@@ -160,6 +160,11 @@ impl Core {
         self.on_primary(|primary| primary.deliver(out))
     }
 
+    /// Counts the deliveries of this term after which a queue's consumers could take no more, although messages were waiting.
+    pub fn limited_deliveries(&self) -> u64 {
+        self.primary().map_or(0, Primary::limited_deliveries)
+    }
+
     /// Queues that are over their limit now keep their messages. [`Self::promote`] does this; so does a primary that has
     /// closed all its clients for a reason of its own, before the step ends.
     pub fn keep_excess_messages(&mut self) {

@@ -27,8 +27,8 @@ use crate::shutdown::{Hibernation, Shutdown};
 use crate::standby::Standby;
 use crate::terms::Terms;
 use crate::{
-    ClientEvent, ControlEvent, ControlRequest, Event, Inspection, JournalCommand, JournalEvent, LeaseEvent, MemoryPlan,
-    NodeConfig, NodeIo, Outgoing, RecordedSets, Recovered, Shared, TransientOptions, Writer,
+    ClientEvent, ControlEvent, ControlRequest, Event, FollowerEvent, Inspection, JournalCommand, JournalEvent,
+    LeaseEvent, MemoryPlan, NodeConfig, NodeIo, Outgoing, RecordedSets, Recovered, Shared, TransientOptions, Writer,
 };
 
 /// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
@@ -55,6 +55,8 @@ pub struct Node {
     wall_ms: u64,
     terms: Terms,
     next_memory_report: Duration,
+    /// Whether all input since the last settle was replicas' durable positions. `None` if there was no input.
+    is_only_progress: Option<bool>,
 }
 
 impl Node {
@@ -100,6 +102,7 @@ impl Node {
             wall_ms: 0,
             terms: Terms::default(),
             next_memory_report: now,
+            is_only_progress: None,
         };
         let stopped = node.cx.io.stopped();
         if stopped.is_empty() {
@@ -172,6 +175,7 @@ impl Node {
     }
 
     pub fn handle_client(&mut self, event: ClientEvent) {
+        self.is_only_progress = Some(false);
         if !matches!(event, ClientEvent::Commands { .. }) {
             self.write_batch();
         }
@@ -183,6 +187,10 @@ impl Node {
     }
 
     pub fn handle(&mut self, event: Event) {
+        *self.is_only_progress.get_or_insert(true) &= matches!(
+            event,
+            Event::Journal(JournalEvent::Durable(..)) | Event::Follower(_, FollowerEvent::Acknowledge(_))
+        );
         self.write_batch();
         match event {
             Event::Journal(event) => self.handle_journal(event),
@@ -223,6 +231,7 @@ impl Node {
 
     /// Checks timeouts. Call it every few milliseconds.
     pub fn tick(&mut self) {
+        self.is_only_progress = Some(false);
         self.write_batch();
         match &mut self.role {
             Role::Restarting(restart) => restart.tick(&mut self.cx),
@@ -237,8 +246,9 @@ impl Node {
     /// Carries out the consequences of the batch, until nothing more follows from them.
     pub fn settle(&mut self) {
         self.write_batch();
+        let is_only_progress: bool = self.is_only_progress.take() == Some(true);
         match &mut self.role {
-            Role::Primary(role) => role.begin_settle(&mut self.cx),
+            Role::Primary(role) => role.begin_settle(is_only_progress, &mut self.cx),
             _ => self.cx.core.set_switchover(false),
         }
         while let Role::Primary(role) = &mut self.role {

@@ -4,7 +4,7 @@ use understudy_core::Time;
 use understudy_election::{Lease, Version};
 use understudy_record::Index;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_replication::{PrimaryMessage, Refusal, StreamId};
+use understudy_replication::{PrimaryMessage, PrimaryOutput, Refusal, StreamId};
 
 use super::Node;
 use crate::primary::{Demotion, FollowUp, PrimaryRole};
@@ -85,9 +85,14 @@ impl Node {
 
     pub(super) fn handle_backup_stream(&mut self, stream: StreamId, event: FollowerEvent) {
         if let Role::Primary(role) = &mut self.role {
+            let is_acknowledgement: bool = matches!(event, FollowerEvent::Acknowledge(_));
             role.handle_stream(stream, event, &mut self.divergences, &mut self.damaged_reads, &mut self.cx);
             // Some outputs refer to the state as of this event, so they must be carried out before the next one.
-            return self.settle();
+            if !is_acknowledgement || role.has_outputs() {
+                self.settle();
+                self.is_only_progress = is_acknowledgement.then_some(true);
+            }
+            return;
         }
         match event {
             FollowerEvent::Hello(_, sender) | FollowerEvent::Observer(ObserverEvent::Hello(_, _, sender)) => {
@@ -117,6 +122,7 @@ impl Node {
         let Role::Primary(role) = &mut self.role else { return false };
         let outputs = role.take_outputs();
         let had_outputs = !outputs.is_empty();
+        let concern_core: bool = outputs.iter().any(|output| !matches!(output, PrimaryOutput::Send(..)));
         for output in outputs {
             let Role::Primary(role) = &mut self.role else { return false };
             match role.carry_out(output, &mut self.cx) {
@@ -142,7 +148,7 @@ impl Node {
         let Role::Primary(role) = &mut self.role else { return false };
         role.publish_flow(&self.cx);
         role.grant_disk_room(&mut self.cx);
-        if had_outputs {
+        if concern_core {
             role.dispatch_and_deliver(&mut self.cx.core);
         }
         had_outputs

@@ -19,6 +19,7 @@ use understudy_record::{Index, ShortStr};
 
 use super::administration::{AdminJob, AdminReplies};
 use super::clients::Clients;
+use super::consumer_bias::ConsumerBias;
 use super::rotation::Rotation;
 
 /// Slices that may be uncommitted before deferred jobs wait.
@@ -71,6 +72,12 @@ impl Job {
         }
     }
 
+    /// The sender, if several commands are left and the next is a publish.
+    fn publisher(&self) -> Option<ConnectionId> {
+        let Self::Commands(id, commands) = self else { return None };
+        (commands.len() > 1 && matches!(commands.front(), Some((_, Command::BasicPublish(_))))).then_some(*id)
+    }
+
     fn must_wait(&self, core: &Core) -> bool {
         let Self::Commands(id, commands) = self else { return false };
         let Some((channel, command)) = commands.front() else { return false };
@@ -109,6 +116,7 @@ pub(super) struct Jobs {
     parked_count: usize,
     wakeups: u64,
     has_resumed_this_turn: bool,
+    bias: ConsumerBias,
     /// By virtual host; see [`BURST_SLICES`].
     bursts: BTreeMap<ShortStr, usize>,
     /// The last record and the expensive work of each slice that is not committed.
@@ -214,7 +222,8 @@ impl Jobs {
         due.take_if(|due| *due <= now).map(|_| *obstacle)
     }
 
-    pub(super) fn begin_turn(&mut self, slice_work: usize) {
+    pub(super) fn begin_turn(&mut self, slice_work: usize, core: &Core) {
+        self.bias.begin_turn(core.limited_deliveries(), slice_work);
         self.bursts.retain(|_, work| {
             *work = work.saturating_sub(slice_work.div_ceil(TURNS_PER_SLICE));
             *work > 0
@@ -255,6 +264,7 @@ impl Jobs {
             }
             _ => executor.slice_work,
         };
+        let limit: usize = limit.min(self.slice_for(&job, executor.slice_work));
         let before: usize = self.uncommitted_work;
         let (is_done, work) = self.run(&mut job, limit, executor);
         if self.uncommitted_work > before
@@ -276,7 +286,7 @@ impl Jobs {
         }
         let Some(sender) = self.rotation.pop() else { return };
         let mut waiting = self.deferred.remove(&sender).unwrap_or_default();
-        let mut left = executor.slice_work;
+        let mut left: usize = waiting.front().map_or(0, |job| self.slice_for(job, executor.slice_work));
         while left > 0
             && let Some(job) = waiting.front_mut().filter(|job| !job.must_wait(executor.core))
         {
@@ -292,6 +302,10 @@ impl Jobs {
         } else if let Sender::Client(id) = sender {
             executor.clients.pause_reading(id, false);
         }
+    }
+
+    fn slice_for(&self, job: &Job, slice_work: usize) -> usize {
+        job.publisher().map_or(slice_work, |publisher| self.bias.limit(publisher, slice_work))
     }
 
     fn exceeds_burst(&self, job: &Job, executor: &Executor) -> bool {
@@ -326,6 +340,7 @@ impl Jobs {
             core.write_batch(out);
         }
         core.take_work();
+        let publisher: Option<ConnectionId> = job.publisher();
         let (before, mut work, mut ordinary) = (core.last_index(), 0, 0);
         let is_done = loop {
             if job.must_wait(core) {
@@ -353,6 +368,7 @@ impl Jobs {
         if let Sender::Client(id) = job.sender() {
             clients.note_held_back(id, core);
         }
+        publisher.into_iter().for_each(|publisher| self.bias.note_work(publisher, work));
         let last = core.last_index();
         if last > before && work > ordinary {
             self.uncommitted.push_back((last, work - ordinary));

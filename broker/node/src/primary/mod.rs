@@ -5,6 +5,7 @@ mod allowance;
 mod catch_ups;
 mod chosen_queues;
 mod clients;
+mod consumer_bias;
 mod flow;
 mod jobs;
 mod lease_writer;
@@ -257,7 +258,7 @@ impl PrimaryRole {
     }
 
     pub(crate) fn begin_turn(&mut self, cx: &mut Context) {
-        self.jobs.begin_turn(cx.slice_work);
+        self.jobs.begin_turn(cx.slice_work, &cx.core);
         self.catch_ups.encode_slice(&mut self.streams, &mut self.replication, &mut self.outputs, cx);
     }
 
@@ -450,19 +451,23 @@ impl PrimaryRole {
         }
     }
 
-    pub(crate) fn begin_settle(&mut self, cx: &mut Context) {
+    /// `is_only_progress`: the turn has brought nothing but durable positions, which reach the core through their outputs.
+    pub(crate) fn begin_settle(&mut self, is_only_progress: bool, cx: &mut Context) {
         if let Some(stall) = cx.now.checked_sub(std::mem::replace(&mut self.last_turn, cx.now) + MAX_TURN_GAP) {
             cx.core.note_stall(stall);
         }
         cx.core.set_switchover(self.is_giving_up_role(cx));
         cx.core.set_serving(self.has_committed && !self.is_isolated && !cx.core.is_sealed());
         self.jobs.wake_parked(&cx.core, &self.clients);
+        let needs_step: bool = !is_only_progress || self.has_work(cx) || self.is_giving_up_role(cx);
         if self.has_runnable_jobs(cx) {
             self.run_jobs(cx, Jobs::resume);
             self.write_batch(&mut cx.core);
         }
         self.drive_moves(cx);
-        self.more_to_deliver = cx.core.deliver(&mut self.out);
+        if needs_step || !self.out.records.is_empty() {
+            self.more_to_deliver = cx.core.deliver(&mut self.out);
+        }
     }
 
     /// Call before anything other than a client's commands.
@@ -502,6 +507,10 @@ impl PrimaryRole {
         self.replication.handle_appended(cx.now, &frames, &mut self.outputs);
         self.log_sizes.note_written(self.replication.last().index, bytes);
         Some((frames, bytes))
+    }
+
+    pub(crate) fn has_outputs(&self) -> bool {
+        !self.outputs.is_empty()
     }
 
     pub(crate) fn take_outputs(&mut self) -> Vec<PrimaryOutput> {

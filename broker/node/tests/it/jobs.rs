@@ -49,6 +49,11 @@ fn publish(exchange: ShortStr) -> Command {
     })
 }
 
+fn consume(no_ack: bool) -> Command {
+    let (queue, consumer_tag, arguments) = (name(0), name(0), Bytes::new());
+    Command::BasicConsume { queue, consumer_tag, no_local: false, no_ack, exclusive: false, no_wait: true, arguments }
+}
+
 /// Takes turns, each committed, until there is no work.
 fn finish(scene: &mut Scene) {
     let mut turns = 0;
@@ -151,16 +156,7 @@ fn uncommitted_ordinary_publishes_do_not_hold_deferred_jobs_back() {
 #[test]
 fn a_client_that_has_closed_gets_no_deliveries_while_its_jobs_are_finished() {
     let (mut scene, client) = with_queues(QUEUES, false);
-    let consume = Command::BasicConsume {
-        queue: name(0),
-        consumer_tag: name(0),
-        no_local: false,
-        no_ack: true,
-        exclusive: false,
-        no_wait: true,
-        arguments: Bytes::new(),
-    };
-    client.send(&mut scene, std::iter::once(consume).chain(vec![publish(fanout()); PUBLISHES]));
+    client.send(&mut scene, std::iter::once(consume(true)).chain(vec![publish(fanout()); PUBLISHES]));
     client.close(&mut scene, 0);
     finish(&mut scene);
     assert_eq!(ready(&scene), QUEUES * PUBLISHES);
@@ -215,4 +211,44 @@ fn a_long_administrative_request_is_sliced_and_answered_as_a_whole() {
     assert!((1..QUEUES).contains(&scene.node.core().stats().queues));
     finish(&mut scene);
     assert_eq!(answer.try_recv(), Ok(Ok(vec![Ok(true); QUEUES])));
+}
+
+/// How many of 2,000 publishes one turn takes, after a consumer has got its first window of the backlog.
+fn burst_beside_consumer(prefetch_count: u16, backlog: usize) -> usize {
+    let (mut scene, publisher) = with_queues(1, false);
+    publisher.send(&mut scene, vec![publish(ShortStr::EMPTY); backlog]);
+    finish(&mut scene);
+    let qos = Command::BasicQos { prefetch_size: 0, prefetch_count, global: false };
+    Client::connect(&mut scene, 2).send(&mut scene, [qos, consume(false)]);
+    finish(&mut scene);
+    scene.wait(0);
+    let before = ready(&scene);
+    assert_eq!(before, backlog.saturating_sub(prefetch_count.into()));
+    (0..4).for_each(|_| publisher.send(&mut scene, vec![publish(ShortStr::EMPTY); 500]));
+    let taken = ready(&scene) - before;
+    finish(&mut scene);
+    assert_eq!(scene.node.core().stats().messages_unacked + ready(&scene), backlog + 2000);
+    assert!(!publisher.is_paused());
+    taken
+}
+
+#[test]
+fn publishers_get_small_slices_while_a_prefetch_limit_holds_a_consumer_back() {
+    assert_eq!(burst_beside_consumer(256, 200), 2000);
+    let taken = burst_beside_consumer(256, 300);
+    assert!((64..=260).contains(&taken), "{taken} in one turn");
+}
+
+#[test]
+fn a_stuck_consumer_does_not_slow_publishers() {
+    let (mut scene, publisher) = with_queues(1, false);
+    let qos = Command::BasicQos { prefetch_size: 0, prefetch_count: 10, global: false };
+    Client::connect(&mut scene, 2).send(&mut scene, [qos, consume(false)]);
+    for _ in 0..3 {
+        publisher.send(&mut scene, vec![publish(ShortStr::EMPTY); 1000]);
+        finish(&mut scene);
+        scene.wait(0);
+    }
+    publisher.send(&mut scene, vec![publish(ShortStr::EMPTY); 1000]);
+    assert_eq!(ready(&scene), 3990);
 }

@@ -53,6 +53,7 @@ pub(crate) struct Consumers {
     credit_drains: BTreeMap<ConsumerId, Index>,
     /// Ready consumers that cannot continue in the current turn.
     aside: Vec<(Place, ConsumerId)>,
+    limited_deliveries: u64,
 }
 
 /// What `basic.consume` asked for.
@@ -116,6 +117,8 @@ struct QueueConsumers {
     is_waiting: bool,
     /// Messages above this index were committed while consumers waited for them. They are offered before they can expire.
     fresh_above: Option<Index>,
+    /// The messages taken since a turn last ended for another reason than its size.
+    run: usize,
 }
 
 impl Consumers {
@@ -374,6 +377,20 @@ impl Consumers {
         }
         queue.is_runnable = false;
         queue.fresh_above.take_if(|_| offered_all);
+    }
+
+    /// Counts the messages of a turn. `is_limited`: the consumers could take no more, although a committed message is next.
+    /// `None` if the run continues in another turn.
+    pub(crate) fn note_run(&mut self, id: QueueId, taken: usize, is_limited: Option<bool>) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        queue.run += taken;
+        if let Some(is_limited) = is_limited {
+            self.limited_deliveries += std::mem::take(&mut queue.run) as u64 * u64::from(is_limited);
+        }
+    }
+
+    pub(crate) fn limited_deliveries(&self) -> u64 {
+        self.limited_deliveries
     }
 
     // ---- delivering

@@ -87,6 +87,10 @@ impl Primary {
             || self.expiries.are_due(&self.cx)
     }
 
+    pub(crate) fn limited_deliveries(&self) -> u64 {
+        self.consumers.limited_deliveries()
+    }
+
     pub(in crate::primary) fn begin_marks(&mut self, out: &mut Outputs) {
         if self.marks.begin(&mut self.state, &self.consumers, &self.cx, out) {
             self.follow_changed_rules();
@@ -134,6 +138,8 @@ impl Primary {
             if !queue.is_stream() {
                 let delivered = taken.saturating_sub(searched.browsed);
                 self.marks.note_delivered(queue, delivered, Some(end == TurnEnd::Unmarked), &self.cx);
+                let is_limited: bool = end == TurnEnd::Idle && queue.peek().is_some();
+                self.consumers.note_run(id, taken, (end != TurnEnd::Share).then_some(is_limited));
             }
             if searched.is_stalled {
                 self.marks.note_search_stalled(id);
