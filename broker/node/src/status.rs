@@ -240,6 +240,7 @@ pub struct Shared {
     failure: Mutex<Option<String>>,
     waits: Mutex<Option<String>>,
     slow_backups: Mutex<Vec<ReplicaName>>,
+    has_slow_disk: AtomicBool,
     remote: Mutex<RemoteStatus>,
     branches: Mutex<BranchFigures>,
     terms: Mutex<BTreeMap<Epoch, TermStart>>,
@@ -291,6 +292,7 @@ impl Shared {
             failure: Mutex::new(None),
             waits: Mutex::new(None),
             slow_backups: Mutex::default(),
+            has_slow_disk: AtomicBool::new(false),
             remote: Mutex::default(),
             branches: Mutex::default(),
             terms: Mutex::default(),
@@ -410,6 +412,15 @@ impl Shared {
     /// The backups that this primary counts as slow. Empty in any other role.
     pub fn slow_backups(&self) -> Vec<ReplicaName> {
         self.slow_backups.lock().map(|slow| slow.clone()).unwrap_or_default()
+    }
+
+    /// Whether this is the primary, and its disk has long been much slower than the backups'.
+    pub fn has_slow_disk(&self) -> bool {
+        self.has_slow_disk.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_has_slow_disk(&self, is_slow: bool) {
+        self.has_slow_disk.store(is_slow, Ordering::Relaxed);
     }
 
     /// Whether a primary stops waiting for a replica that is much slower than the others. It is off at first.

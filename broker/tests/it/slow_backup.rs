@@ -55,3 +55,26 @@ fn confirms_continue_without_a_frozen_backup_and_survive_the_primary() {
     cluster.await_set(&[slow, other]);
     assert_eq!(cluster.client().declare("work").unwrap().message_count, 100);
 }
+
+#[test]
+fn a_removed_backup_skips_the_log_of_consumed_messages() {
+    let cluster = Cluster::start_with(|settings| {
+        settings.backup_timeout_ms = 600_000;
+        let flags = ["--stall-timeout-ms=600000", "--slow-replicas=avoid", "--checkpoint-bytes=65536"];
+        settings.extra.extend(flags.map(String::from));
+    });
+    let (primary, [slow, _]) = (cluster.primary(), cluster.backups());
+    let mut client = cluster.client().publishing_to("work");
+    cluster.await_all_in_sync();
+    cluster.brokers[slow].freeze();
+    (0..50).for_each(|_| client.publish_confirmed("work", ".".repeat(20_000)).unwrap());
+    let reason = "a full resync is cheaper";
+    assert!(!cluster.brokers[primary].log().contains(reason), "a snapshot would have all of these");
+    let snapshots = || cluster.brokers[primary].log().matches("sending a snapshot").count();
+    let before = snapshots();
+    assert_eq!(client.purge("work").unwrap(), 50);
+    cluster.brokers[primary].await_log(reason);
+    cluster.brokers[slow].thaw();
+    cluster.await_all_in_sync();
+    assert_eq!(snapshots(), before + 1);
+}

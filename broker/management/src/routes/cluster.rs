@@ -187,6 +187,9 @@ impl Survey {
             }
             held.iter().for_each(|why| add(Reason::ConfirmsHeld, format!("Confirms are held: {why}")));
         }
+        if shared.has_slow_disk() {
+            add(Reason::SlowPrimary, "The primary's disk is much slower than the backups', and delays confirms".into());
+        }
         if let Flow::Blocked(why) = &*shared.flow.borrow() {
             add(Reason::PublishersBlocked, format!("Publishers are blocked: {why}"));
         }

@@ -393,6 +393,7 @@ impl Node {
         self.cx.io.hang_up();
         self.checkpoints.cancel(&mut self.cx);
         self.cx.shared.set_slow_backups(Vec::new());
+        self.cx.shared.set_has_slow_disk(false);
         self.role = Role::Recovering;
         self.cx.core = Core::new(0);
         if !self.has_ended() {

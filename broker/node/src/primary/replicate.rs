@@ -2,7 +2,7 @@
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Member, Record};
-use understudy_replication::{Hello, LogReadError, Primary, PrimaryOutput, StreamId};
+use understudy_replication::{LogReadError, PrimaryOutput, StreamId};
 
 use super::{Demotion, FollowUp, LogSizes, PrimaryRole, membership, names};
 use crate::context::{Context, Failure};
@@ -10,7 +10,7 @@ use crate::divergence::{DamagedReads, Divergences};
 use crate::{FollowerEvent, ObserverEvent};
 
 impl PrimaryRole {
-    /// See [`Primary::retain_for`].
+    /// See [`Primary::retain_for`](understudy_replication::Primary::retain_for).
     pub(crate) fn retain_for(&mut self, members: &[Member], committed: Index) {
         self.replication.retain_for(members, committed);
     }
@@ -26,7 +26,8 @@ impl PrimaryRole {
         let (now, replication, outputs) = (cx.now, &mut self.replication, &mut self.outputs);
         match event {
             FollowerEvent::Hello(hello, sender) => {
-                let snapshot_cost: u64 = snapshot_cost(&hello, replication, &self.log_sizes, cx);
+                let snapshot_cost: u64 =
+                    snapshot_cost(replication.history().common_prefix(&hello.history), &self.log_sizes, cx);
                 tracing::info!(backup = %hello.follower, last = %hello.history.last(), clean = hello.clean, "a backup connected");
                 self.streams.open(stream, hello.follower.clone(), sender);
                 replication.handle_hello(now, stream, &hello, snapshot_cost, outputs);
@@ -76,7 +77,8 @@ impl PrimaryRole {
         let (now, replication, outputs) = (cx.now, &mut self.replication, &mut self.outputs);
         match event {
             ObserverEvent::Hello(hello, filter, sender) => {
-                let snapshot_cost: u64 = snapshot_cost(&hello, replication, &self.log_sizes, cx);
+                let snapshot_cost: u64 =
+                    snapshot_cost(replication.history().common_prefix(&hello.history), &self.log_sizes, cx);
                 tracing::info!(?stream, observer = %hello.follower, last = %hello.history.last(), "a standby or backup file connected");
                 self.streams.open(stream, hello.follower.clone(), sender);
                 self.streams.set_filter(stream, filter.map(|filter| *filter));
@@ -153,10 +155,10 @@ impl PrimaryRole {
     }
 }
 
-/// The cost of a snapshot in the records that the sender of `hello` lacks: by count or by bytes, whichever is higher.
-fn snapshot_cost(hello: &Hello, replication: &Primary, sizes: &LogSizes, cx: &Context) -> u64 {
+/// The cost of a snapshot in the records after `common`, which a replica lacks: by count or by bytes, whichever is higher.
+pub(super) fn snapshot_cost(common: Index, sizes: &LogSizes, cx: &Context) -> u64 {
     let messages: u64 = cx.core.replicated_messages() + cx.core.parts();
-    match replication.history().common_prefix(&hello.history) {
+    match common {
         // An empty replica receives every queued byte either way.
         Index(0) => messages,
         common => messages.max(sizes.records_in(cx.core.message_bytes(), common)),

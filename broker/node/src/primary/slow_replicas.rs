@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use understudy_election::Cause;
-use understudy_record::ReplicaName;
 use understudy_record::variant::ExtraVariant;
+use understudy_record::{Index, ReplicaName};
 use understudy_replication::Primary;
 
-use super::PrimaryRole;
+use super::replicate::snapshot_cost;
+use super::{LogSizes, PrimaryRole};
 use crate::Shared;
 use crate::context::Context;
 
@@ -17,6 +18,9 @@ const QUIET_PERIOD: Duration = Duration::from_secs(3600);
 
 /// The time until the next attempt, if one was impossible or failed.
 const RETRY: Duration = Duration::from_secs(30);
+
+/// The allowance for a slow backup's lag is within this factor of the checkpoint interval.
+const LAG_RANGE: u64 = 4;
 
 pub(super) struct SlowDisk {
     /// Slowness before this time moves it.
@@ -38,14 +42,30 @@ impl PrimaryRole {
         // Hibernation keeps the set for the next election, so it should be complete.
         self.replication.set_avoids_outliers(cx.shared.avoids_outliers() && !cx.shared.is_hibernating());
         self.replication.check_pace(cx.now, &mut self.outputs);
+        self.bound_lags(cx);
         publish_slow_backups(&self.replication, &cx.shared);
         self.check_own_disk(cx);
+    }
+
+    /// A slow backup may lack twice as much as a snapshot would cost, and an allowance that depends on the free space.
+    fn bound_lags(&mut self, cx: &Context) {
+        let (last, sizes): (Index, &LogSizes) = (self.replication.last().index, &self.log_sizes);
+        let is_far_behind = |held: Index, is_awaited: bool| {
+            let watermark: u64 = cx.shared.usage.borrow().disk_free_watermark;
+            let room: u64 = if is_awaited { 0 } else { cx.io.free_bytes().saturating_sub(watermark) / 4 };
+            let interval: u64 = cx.config.checkpoint_bytes;
+            let allowance: u64 = room.clamp(interval / LAG_RANGE, interval.saturating_mul(LAG_RANGE));
+            let excess: u64 = last.0.saturating_sub(held.0).saturating_sub(sizes.records_in(allowance, held));
+            excess > 0 && excess / 2 > snapshot_cost(held, sizes, cx)
+        };
+        self.replication.resync_lagging_outliers(cx.now, is_far_behind, &mut self.outputs);
     }
 
     fn check_own_disk(&mut self, cx: &Context) {
         let (since, state): (Option<Duration>, &mut SlowDisk) =
             (self.replication.own_disk_slow_since(), &mut self.slow_disk);
         let is_slow: bool = since.is_some_and(|since| cx.now >= since + cx.config.stall_timeout / 2);
+        cx.shared.set_has_slow_disk(is_slow);
         if !is_slow || cx.now < state.next_attempt || self.switchover.is_some() {
             return;
         }

@@ -65,7 +65,8 @@ impl Primary {
             return self.refuse(stream, &why, out);
         }
         let missing = self.last().index.0 - common.0;
-        let cheap = counted || missing <= self.config.resume_records.max(snapshot_cost.saturating_mul(2));
+        let skips_log: bool = self.outliers.take_skip(&hello.follower);
+        let cheap = counted || !skips_log && missing <= self.config.resume_records.max(snapshot_cost.saturating_mul(2));
         let possible = hello.clean && common >= hello.floor && self.can_read_from(common.next());
         let unreadable = common.next() >= self.log_first && common.next() <= self.unreadable;
         if hello.clean && common >= hello.floor && unreadable && self.could_take_over(&member, common) {

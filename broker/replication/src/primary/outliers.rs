@@ -5,6 +5,7 @@
 //! `pace` has the much more tolerant rule that applies without this one, and to a set of two.
 
 mod gauge;
+mod lag;
 mod limits;
 
 use std::time::Duration;
@@ -47,6 +48,8 @@ struct Replica {
     is_member: bool,
     /// It was removed as an outlier, and has not rejoined.
     is_removed: bool,
+    /// Its next stream begins with a snapshot.
+    skips_log: bool,
     gauge: Gauge,
     exclusion: Exclusion,
 }
@@ -55,7 +58,7 @@ impl Replica {
     fn new(identity: &Identity, member: &Member) -> Self {
         let (held, gauge, exclusion) = Default::default();
         let (identity, member) = (identity.clone(), member.clone());
-        Self { identity, member, held, is_member: false, is_removed: false, gauge, exclusion }
+        Self { identity, member, held, is_member: false, is_removed: false, skips_log: false, gauge, exclusion }
     }
 
     fn is_outlier(&self, clock: Duration) -> bool {
@@ -142,16 +145,27 @@ impl Primary {
         self.outliers.own_slow_since.filter(|_| self.outliers.steady_without(0) >= self.members_needed())
     }
 
-    /// The connected backups that are kept out of the set.
-    pub(super) fn excluded_outliers(&self) -> impl Iterator<Item = &Identity> {
-        self.outliers.excluded().filter(|backup| self.followers.values().any(|it| it.identity == **backup))
+    /// The connected backups that were removed as outliers, and have not rejoined.
+    pub(super) fn removed_outliers(&self) -> impl Iterator<Item = &Identity> {
+        let removed = self.outliers.replicas.iter().filter(|it| it.is_removed).map(|it| &it.identity);
+        removed.filter(|backup| self.followers.values().any(|it| it.identity == **backup))
     }
 
-    /// Whether this is a removed outlier, and too many members are lost or have stalled to do without it.
+    pub(super) fn is_excluded_outlier(&self, backup: &Identity) -> bool {
+        self.outliers.excluded().any(|it| it == backup)
+    }
+
+    /// Whether this is a removed outlier without which too few members work: the others are lost, have stalled, or are slow
+    /// while it keeps pace.
     pub(super) fn needs_outlier(&self, backup: &Identity) -> bool {
         let Outliers { replicas, clock, .. } = &self.outliers;
-        let working = replicas.iter().filter(|it| it.is_member && it.gauge.stall(*clock) < Some(LONG_STALL));
-        replicas.iter().any(|it| it.is_removed && it.identity == *backup) && working.count() < self.members_needed()
+        let Some(removed) = replicas.iter().find(|it| it.is_removed && it.identity == *backup) else { return false };
+        let works = |it: &&Replica| {
+            it.is_member
+                && it.gauge.stall(*clock) < Some(LONG_STALL)
+                && (!it.gauge.is_slow() || removed.is_outlier(*clock))
+        };
+        replicas.iter().filter(works).count() < self.members_needed()
     }
 
     pub(super) fn check_outliers(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {

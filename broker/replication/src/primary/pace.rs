@@ -70,7 +70,7 @@ impl Primary {
     /// The backups that count as slow, whether they are in the set or not.
     pub fn slow_backups(&self) -> impl Iterator<Item = &Identity> {
         let slow = self.paces.backups.iter().filter(|(_, pace)| pace.slow_until.is_some()).map(|(backup, _)| backup);
-        slow.filter(|backup| !self.excluded_outliers().any(|it| it == *backup)).chain(self.excluded_outliers())
+        slow.filter(|backup| !self.removed_outliers().any(|it| it == *backup)).chain(self.removed_outliers())
     }
 
     /// Call every few milliseconds. Measures the backups, and proposes to remove a slow one if `minInSync` allows.
@@ -108,7 +108,8 @@ impl Primary {
 
     /// A slow backup does not join, unless nothing can be confirmed without it.
     pub(super) fn is_too_slow_to_join(&self, backup: &Identity) -> bool {
-        !self.is_below_min_in_sync() && !self.needs_outlier(backup) && self.slow_backups().any(|slow| slow == backup)
+        let is_slow: bool = self.paces.backups.get(backup).is_some_and(|pace| pace.slow_until.is_some());
+        (is_slow || self.is_excluded_outlier(backup)) && !self.is_below_min_in_sync() && !self.needs_outlier(backup)
     }
 
     /// The last record that the primary and the fastest member other than `backup` both hold.

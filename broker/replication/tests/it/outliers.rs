@@ -3,9 +3,9 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use understudy_record::{Epoch, Index};
-use understudy_replication::{InSyncSet, Primary, PrimaryOutput, StreamId, SwapOutcome};
+use understudy_replication::{InSyncSet, Primary, PrimaryMessage, PrimaryOutput, Resume, StreamId, SwapOutcome};
 
-use crate::fixtures::{ack, at, frame, id, set, three_in_sync};
+use crate::fixtures::{ack, at, frame, hello, id, set, three_in_sync};
 
 const LEASE_UPDATE_MS: u64 = 10;
 
@@ -212,4 +212,52 @@ fn the_primary_notices_its_own_slow_disk_if_the_others_suffice() {
         run.until(5000, [HEALTHY; 3]);
         assert_eq!((&run.sets[..], run.primary.own_disk_slow_since()), (&[][..], None));
     }
+}
+
+#[test]
+fn a_recovered_backup_replaces_a_member_that_has_become_slow() {
+    let mut run = Run::new(2);
+    for _ in 0..5 {
+        while run.has_members(&[1, 2, 3]) {
+            run.until(run.now + 20, [HEALTHY, HEALTHY, SLOW]);
+        }
+        run.until(run.now + 500, [HEALTHY, HEALTHY, SLOW]);
+        while run.has_members(&[1, 2]) {
+            run.until(run.now + 20, [HEALTHY; 3]);
+        }
+    }
+    run.until(run.now + 3000, [HEALTHY, HEALTHY, SLOW]);
+    run.until(run.now + 3000, [HEALTHY; 3]);
+    assert!(run.has_members(&[1, 2]), "the relapses keep it out");
+    run.until(run.now + 3000, [HEALTHY, LONG_STALLS, HEALTHY]);
+    assert_eq!(run.until(run.now + 3000, [HEALTHY, LONG_STALLS, HEALTHY]), 1000);
+    assert!(run.has_members(&[1, 3]));
+}
+
+#[test]
+fn only_a_removed_outlier_gets_a_snapshot_for_its_lag() {
+    let mut run = Run::new(2);
+    let resync = |run: &mut Run, is_far_behind| {
+        let mut out = Vec::new();
+        run.primary.resync_lagging_outliers(at(run.now), |_, _| is_far_behind, &mut out);
+        Vec::from_iter(
+            out.into_iter().filter_map(|it| if let PrimaryOutput::Close(id, _) = it { Some(id) } else { None }),
+        )
+    };
+    assert_eq!(resync(&mut run, true), []);
+    run.until(4000, [HEALTHY, HEALTHY, SLOW]);
+    assert_eq!(resync(&mut run, false), []);
+    assert_eq!(resync(&mut run, true), [StreamId(3)]);
+    run.primary.handle_log_start(Index(2));
+    assert_eq!(run.primary.retain_from(true).min(Index(run.last)), Index(run.last));
+    let resumes = [4, 5].map(|stream| {
+        let (hello, mut out) = (hello(3, 3, run.primary.history().clone()), Vec::new());
+        run.primary.handle_hello(at(run.now), StreamId(stream), &hello, 0, &mut out);
+        out.into_iter().find_map(|output| match output {
+            PrimaryOutput::Send(_, PrimaryMessage::Welcome(welcome)) => Some(welcome.resume),
+            _ => None,
+        })
+    });
+    assert_eq!(resumes, [Some(Resume::Base), Some(Resume::After(Index(run.last)))]);
+    assert!(run.primary.slow_backups().eq([&id(3, 3)]));
 }

@@ -55,6 +55,7 @@ reasons! {
     ReplicaUnreachable WARNING [ReplicaNotInSync] "Check its process, log and network. Run `understudy status`.";
     NotInSync WARNING [ReplicaNotInSync] "Wait for its catch-up, and do not restart the other replicas meanwhile.";
     SlowBackup WARNING [] "Check its disk, CPU and network.";
+    SlowPrimary WARNING [] "Check its volume, or switch over. Its log says why it has kept the role.";
     CatchUpStuck WARNING [CatchUpStuck] "Check its log and the primary's.";
     LeaseNotRenewed WARNING [LeaseNotRenewed] "Restore its access to the Lease. Confirms stop if a replica fails now.";
     ManyFailovers WARNING [ManyFailovers] "Look for a common reason on the Overview or in `understudy failovers`.";
