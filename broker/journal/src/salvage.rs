@@ -1,8 +1,9 @@
 //! Reads the intact frames that lie between the damaged parts of a segment.
 //!
-//! A damaged frame is passed by its length, if a valid item follows there. Otherwise its header is damaged, and the next item
-//! must be searched for. A message's body can contain valid frames, so those after a search count only if they lead to a
-//! sync mark or the end of the range, without another search and with ascending indexes.
+//! A damaged frame is passed by its length, if a valid item follows there. The checksum reveals a single wrong bit in that
+//! length. Otherwise its header is destroyed, and the next item must be searched for.
+//! A message's body can contain valid frames, so those after a search count only if they lead to a sync mark or the end
+//! of the range, without another search and with ascending indexes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -13,14 +14,17 @@ use bytes::Bytes;
 use understudy_record::{FRAME_HEADER_BYTES, Frame, FrameKind, Index, StoreId, peek_header};
 
 use crate::StorageFile;
-use crate::peers::bytes_of;
+use crate::peers::{bytes_of, frames_in};
 use crate::segment::{Cursor, Item, MARK_BYTES, MARK_KIND, ScanError, SegmentId, SegmentKind, encode_mark};
 use crate::storage::read_full;
-use crate::unverified::Unverified;
+use crate::unverified::{MAX_FRAME_BYTES, Unverified};
 
 /// Bounds the checksums that the searches of one range compute.
 const MAX_CANDIDATES: usize = 256;
 const SEARCH_BYTES: usize = 64 << 10;
+
+/// The bits of a header that hold its kind, its reserved part and its two lengths.
+const LAYOUT_BITS: Range<usize> = 32..128;
 
 pub(crate) struct Salvage {
     file: Arc<dyn StorageFile>,
@@ -146,11 +150,29 @@ impl Salvage {
             self.note_damaged(offset);
             let mut header: [u8; FRAME_HEADER_BYTES] = [0; FRAME_HEADER_BYTES];
             read_full(&*self.file, &mut header, offset).ok()?;
-            offset += if header[4] == MARK_KIND { MARK_BYTES } else { peek_header(&header).ok()? } as u64;
+            let mark = encode_mark(self.store, self.id, offset);
+            let wrong_bits: u32 = header.iter().zip(mark).map(|(byte, expected)| (byte ^ expected).count_ones()).sum();
+            offset += match header[4] == MARK_KIND || wrong_bits == 1 {
+                true => MARK_BYTES as u64,
+                false => self.corrected_len(header, offset).or(peek_header(&header).ok())? as u64,
+            };
             if self.cursor_at(offset).next().is_ok() {
                 return (offset <= self.range.end).then_some(offset);
             }
         }
+    }
+
+    /// The length of the frame at `offset`, if changing one bit of its kind or lengths makes it valid.
+    fn corrected_len(&self, header: [u8; FRAME_HEADER_BYTES], offset: u64) -> Option<usize> {
+        LAYOUT_BITS.into_iter().find_map(|bit| {
+            let mut header: [u8; FRAME_HEADER_BYTES] = header;
+            header[bit / 8] ^= 1 << (bit % 8);
+            let fits = |len: &usize| *len <= MAX_FRAME_BYTES && offset + *len as u64 <= self.range.end;
+            let mut bytes: Vec<u8> = vec![0; peek_header(&header).ok().filter(fits)?];
+            read_full(&*self.file, &mut bytes, offset).ok()?;
+            bytes[..FRAME_HEADER_BYTES].copy_from_slice(&header);
+            frames_in(bytes.into())?.first().map(Frame::len)
+        })
     }
 
     fn search(&mut self, mut start: u64) -> io::Result<Option<u64>> {
@@ -173,5 +195,37 @@ impl Salvage {
             start += passed as u64 + 1;
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use understudy_record::{Epoch, Position, Record};
+
+    use super::*;
+    use crate::Storage;
+    use crate::sim::SimStorage;
+
+    #[test]
+    fn frames_between_two_items_with_a_flipped_bit_are_found() {
+        let (store, id) = (StoreId(1), SegmentId::log(0, 0));
+        let frame = |index| {
+            let position = Position::new(Epoch(1), Index(index));
+            bytes_of(&[Frame::record(position, Index(0), &Record::Time { wall_ms: 1 }, &mut BytesMut::new())])
+        };
+        let len = frame(1).len();
+        let mut bytes = [frame(1), frame(2), frame(3), frame(4)].concat();
+        bytes.extend(encode_mark(store, id, bytes.len() as u64));
+        bytes.extend(frame(5));
+        for (bit, second) in (0..8 * FRAME_HEADER_BYTES).flat_map(|bit| [(bit, 2 * len), (bit, 4 * len)]) {
+            let storage = SimStorage::new();
+            storage.overwrite("log", &bytes);
+            storage.flip("log", bit);
+            storage.flip("log", 8 * second + bit);
+            let salvage = Salvage::new(storage.open("log").unwrap(), store, id, 0..bytes.len() as u64);
+            let (found, _) = salvage.find(&[Index(2), Index(4), Index(5)]);
+            assert_eq!(found.len(), 3, "bit {bit} of the items at 0 and {second}");
+        }
     }
 }

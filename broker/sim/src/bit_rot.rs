@@ -11,7 +11,9 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::StdRng;
 use understudy_journal::sim::{Faults, SimStorage};
-use understudy_journal::{CopyRequest, Journal, LogReader, OpenError, Options, Peers, Recovery, Scrub, Storage};
+use understudy_journal::{
+    CopyRequest, DamageReport, Journal, LogReader, OpenError, Options, Peers, Recovery, Scrub, Storage,
+};
 use understudy_record::{FRAME_HEADER_BYTES, Frame, FrameKind, Index, StoreId};
 
 use crate::extra::ExtraWorkload;
@@ -84,11 +86,13 @@ pub(crate) struct BitRot {
     scrubs: BTreeMap<u64, Scrub>,
     is_finishing: bool,
     is_checked: bool,
+    /// Of each running machine, once the run is finishing.
+    reports: Vec<DamageReport>,
 }
 
 impl BitRot {
     pub(crate) fn new(rng: StdRng) -> Self {
-        Self { rng, scrubs: BTreeMap::new(), is_finishing: false, is_checked: false }
+        Self { rng, scrubs: BTreeMap::new(), is_finishing: false, is_checked: false, reports: Vec::new() }
     }
 
     fn rot(&mut self, world: &mut World) -> Option<()> {
@@ -152,7 +156,10 @@ impl ExtraWorkload for BitRot {
             }
         }
         let readers = || world.machines.iter().filter_map(|machine| Some(&machine.process.as_ref()?.reader));
-        if self.is_finishing && !self.is_checked && readers().all(|it| it.damage().files == 0) {
+        if self.is_finishing {
+            self.reports = readers().map(LogReader::damage).collect();
+        }
+        if self.is_finishing && !self.is_checked && self.reports.iter().all(|it| it.files == 0) {
             self.is_checked = readers().all(is_intact);
             if self.is_checked && readers().any(|it| it.damage().fetched_total > 0) {
                 world.counts.situations.note(Situation::RepairedFromPeer);
@@ -170,7 +177,7 @@ impl ExtraWorkload for BitRot {
     }
 
     fn awaited(&self) -> Option<String> {
-        (!self.is_checked).then(|| "a damaged file is not repaired".into())
+        (!self.is_checked).then(|| format!("a damaged file is not repaired: {:?}", self.reports))
     }
 }
 
