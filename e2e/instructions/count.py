@@ -4,8 +4,8 @@ The brokers run under Callgrind. The client sends one batch in one write and wai
 deliveries. What idle brokers execute in the same time is subtracted, so the count depends little on the speed of the
 machine or its disk. It fails if a count exceeds its budget.
 
-Every few seconds the brokers exchange reports on new TLS connections, which cost as much as a hundred messages. Both
-counts are therefore the lowest of several short samples.
+Only the core and journal threads count. They do all the work for a message, while the others' periodic work is several
+times as much under Callgrind, and varies. Each count is the lowest of several samples.
 """
 
 import argparse
@@ -32,6 +32,8 @@ SAMPLES = 6
 # The budgets are for this architecture.
 MACHINE = "x86_64"
 BROKER_ARGUMENTS = ["--io-threads=0"]
+# A function of each thread that counts.
+COUNTED_THREADS = ("CoreThread::spawn", "Journal::append")
 
 # Callgrind slows the brokers about fifty times, which must not cause a failover. The supervisor passes the timeouts.
 WRAPPER = """#!/bin/sh
@@ -72,7 +74,8 @@ class Counter:
         self.taken_at = time.monotonic()
         self.wrapper = directory / "understudy-broker"
         broker = Path(os.environ["BIN_DIR"]).resolve() / "understudy-broker"
-        command = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={directory}/%p", str(broker)]
+        options = ["--quiet", "--tool=callgrind", "--separate-threads=yes", f"--callgrind-out-file={directory}/%p"]
+        command = ["valgrind", *options, str(broker)]
         self.wrapper.write_text(WRAPPER.format(command=shlex.join(command)))
         self.wrapper.chmod(0o755)
 
@@ -82,9 +85,15 @@ class Counter:
         for pid in pids.values():
             subprocess.run(["vgdb", f"--pid={pid}", "dump"], check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
         before, self.taken_at = self.taken_at, time.monotonic()
-        dumps = {name: (self.directory / f"{pid}.{self.dumps}").read_text() for name, pid in pids.items()}
-        counts = {name: int(dump.rsplit("\ntotals:", 1)[1].split()[0]) for name, dump in dumps.items()}
-        return counts, self.taken_at - before
+        return {name: self.total(pid) for name, pid in pids.items()}, self.taken_at - before
+
+    def total(self, pid: int) -> int:
+        """The instructions of a broker's counted threads in the last dump."""
+        dumps = [path.read_text() for path in self.directory.glob(f"{pid}.{self.dumps}-*")]
+        if not any(COUNTED_THREADS[0] in dump for dump in dumps):
+            sys.exit(f"no thread of broker {pid} runs {COUNTED_THREADS[0]}; update COUNTED_THREADS")
+        counted = (dump for dump in dumps if any(function in dump for function in COUNTED_THREADS))
+        return sum(int(dump.rsplit("\ntotals:", 1)[1].split()[0]) for dump in counted)
 
 
 def exchange(channel: Any, workload: Workload, batches: int) -> None:
