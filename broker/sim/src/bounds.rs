@@ -37,7 +37,11 @@ impl Bounds {
     /// If it has dropped more messages than were added, or has delivered one that was displaced.
     pub(crate) fn check_record(&mut self, epoch: Epoch, core: &Core, record: &Record) -> Result<(), String> {
         let term = self.terms.entry(epoch).or_default();
-        let displaced: &BTreeSet<Index> = term.displaced.get_or_insert_with(|| displaced_in(core));
+        let displaced: &mut BTreeSet<Index> = term.displaced.get_or_insert_with(|| displaced_in(core));
+        // At the first record, `core` has already applied this primary's whole first turn.
+        if let Some(ExtendedRecord::Displaced { messages }) = record.extended() {
+            displaced.retain(|index| messages.iter().all(|(_, own)| own != index));
+        }
         match record {
             Record::Dequeue { messages, .. } | Record::Requeue { messages, .. }
                 if let Some(index) = messages.iter().find(|index| displaced.contains(index)) =>
