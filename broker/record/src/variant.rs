@@ -323,6 +323,10 @@ pub enum ExtraVariant {
     RemoveNeededOutlier,
     /// The successor of a primary with a slow disk switches over for the same reason at once.
     PassSlowRoleOn,
+    /// A removed backup is sent the whole log, however far behind it is.
+    KeepLogForOutlier,
+    /// Backups are removed again and again although the others are then as slow.
+    KeepUselessRemoval,
 }
 
 impl ExtraVariant {
@@ -370,6 +374,8 @@ impl ExtraVariant {
         Self::SkipDamagedMessage,
         Self::RemoveNeededOutlier,
         Self::PassSlowRoleOn,
+        Self::KeepLogForOutlier,
+        Self::KeepUselessRemoval,
     ];
 
     /// Enables this variant on this thread.

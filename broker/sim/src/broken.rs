@@ -78,9 +78,12 @@ impl Bug {
                 | ExtraVariant::RepairOnlyFromIntactCopy
                 | ExtraVariant::SkipDamagedMessage,
             ) => Some((Scenario::Standard, Extra::BitRot)),
-            Self::Extra(ExtraVariant::RemoveNeededOutlier | ExtraVariant::PassSlowRoleOn) => {
-                Some((Scenario::Standard, Extra::SlowReplicas))
-            }
+            Self::Extra(
+                ExtraVariant::RemoveNeededOutlier
+                | ExtraVariant::PassSlowRoleOn
+                | ExtraVariant::KeepLogForOutlier
+                | ExtraVariant::KeepUselessRemoval,
+            ) => Some((Scenario::Standard, Extra::SlowReplicas)),
             Self::Extra(ExtraVariant::PublishWithoutDisk | ExtraVariant::ReleaseNeededLog) => {
                 Some((Scenario::Standard, Extra::SmallVolumes))
             }

@@ -12,6 +12,8 @@ use crate::world::{ForProcess, Happening, World};
 
 /// One sync of a slow disk: below the backup timeout, and long enough for the backup to count as slow.
 const SLOW_SYNC: Duration = Duration::from_millis(300);
+/// The time for each order on a disk that writes less than the clients publish.
+const UNBATCHED_SYNC: Duration = Duration::from_millis(40);
 
 impl World {
     pub(crate) fn begin_batch(&mut self, place: Place) {
@@ -21,6 +23,7 @@ impl World {
             _ => self.rng.random_range(100..2_500),
         });
         let takes = if now < self.machines[place.machine].slow_until { SLOW_SYNC } else { takes };
+        let takes = if now < self.machines[place.machine].unbatched_until { UNBATCHED_SYNC } else { takes };
         let at = (now + takes).max(self.machines[place.machine].stalled_until);
         if let Some(process) = self.process_at(place) {
             process.batch_since = Some(now);
@@ -34,6 +37,7 @@ impl World {
             self.schedule.at(stalled_until, Happening::To(place, ForProcess::Batch));
             return Ok(());
         }
+        let is_batched: bool = self.schedule.now >= self.machines[place.machine].unbatched_until;
         let Some(process) = self.process_at(place) else { return Ok(()) };
         process.batch_since = None;
         process.io.shelf().stalled_for = Duration::ZERO;
@@ -46,7 +50,7 @@ impl World {
         let who = process.identity.clone();
         let (orders, journal) = (&mut process.orders, &mut process.journal);
         let mut events = Vec::new();
-        let next = || (orders.len() > later).then(|| orders.pop_front())?;
+        let next = || (is_batched && orders.len() > later).then(|| orders.pop_front())?;
         let outcome = journal.batch(first, next, |_| {}, &mut |event| events.push(event));
         process.release_after = process.release_after.map(|_| process.orders.len() - later);
         if self.machines[place.machine].disk.is_dead() {

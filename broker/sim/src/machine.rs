@@ -49,6 +49,8 @@ pub(crate) struct Machine {
     pub(crate) stalled_until: Duration,
     /// Until then every sync is slow.
     pub(crate) slow_until: Duration,
+    /// Until then each of the journal's orders takes its own, longer sync.
+    pub(crate) unbatched_until: Duration,
     /// This clock against the world's.
     pub(crate) clock_offset: Duration,
     pub(crate) clock_rate: f64,
@@ -120,6 +122,7 @@ impl Machine {
             deferred: Vec::new(),
             stalled_until: Duration::ZERO,
             slow_until: Duration::ZERO,
+            unbatched_until: Duration::ZERO,
             clock_offset: Duration::ZERO,
             clock_rate: 1.0,
             ended_at: Duration::ZERO,

@@ -188,6 +188,8 @@ impl Plan {
         }
         (self.faults, self.lost_answers, self.watch_lag, self.replicated_only) =
             (Vec::new(), 0, Duration::from_millis(5), false);
+        // Both work queues are consumed, so that a snapshot becomes cheaper than the log.
+        self.consumers = self.consumers.max(2);
         Self { publish_every: Duration::from_millis(15), stormy: Duration::from_secs(10), ..self }
     }
 

@@ -1,11 +1,13 @@
 //! One replica becomes slow while nothing else fails. The cluster must soon confirm without it, keep `minInSync` members,
-//! and move the role at most once. In some runs the primary loses power just after it has removed a backup.
+//! and move the role at most once. In some runs the primary loses power just after it has removed a backup. A removed backup's
+//! lag must stay bounded, and a removal that gains nothing must be undone.
 
 use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::StdRng;
 use understudy_election::{Cause, Lease};
+use understudy_node::RoleStatus;
 use understudy_record::Epoch;
 
 use crate::extra::ExtraWorkload;
@@ -22,6 +24,11 @@ const SWITCHOVER_WITHIN: Duration = Duration::from_secs(5);
 const STALL: Duration = Duration::from_millis(200);
 const BETWEEN_STALLS: Duration = Duration::from_millis(20);
 
+/// A disk at its limit pauses for this long, which is less than a stall.
+const LIMIT_PAUSE: Duration = Duration::from_millis(60);
+/// How long equal limits may keep the set incomplete in a run: for one trial, and a few stalls.
+const INCOMPLETE_AT_MOST: Duration = Duration::from_millis(4500);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sickness {
     StallingBackup,
@@ -29,6 +36,10 @@ enum Sickness {
     PrimaryDisk,
     /// The disk of each primary in turn.
     Role,
+    /// A backup's disk writes less than the load.
+    OverloadedBackup,
+    /// All disks have the same limit. One backup reaches it first, and the others only while commits do not wait for that one.
+    EqualLimits,
 }
 
 pub(crate) struct SlowReplicas {
@@ -36,34 +47,77 @@ pub(crate) struct SlowReplicas {
     sickness: Sickness,
     /// The sick machine, and the time and epoch at which it became so.
     onset: Option<(usize, Duration, Epoch)>,
-    has_left: bool,
+    /// When it left the set or the role.
+    left_at: Option<Duration>,
+    has_reported_successor: bool,
+    has_resynced: bool,
     has_cut_power: bool,
+    last_step: Duration,
+    incomplete_for: Duration,
 }
 
 impl SlowReplicas {
     pub(crate) fn new(mut rng: StdRng) -> Self {
-        let all = [Sickness::StallingBackup, Sickness::BackupDisk, Sickness::PrimaryDisk, Sickness::Role];
-        Self { sickness: all[rng.random_range(0..all.len())], rng, onset: None, has_left: false, has_cut_power: false }
+        use Sickness::{BackupDisk, EqualLimits, OverloadedBackup, PrimaryDisk, Role, StallingBackup};
+        let all = [StallingBackup, BackupDisk, PrimaryDisk, Role, OverloadedBackup, EqualLimits];
+        let sickness: Sickness = all[rng.random_range(0..all.len())];
+        let (onset, left_at, has_reported_successor, has_resynced, has_cut_power, last_step, incomplete_for) =
+            Default::default();
+        Self {
+            rng,
+            sickness,
+            onset,
+            left_at,
+            has_reported_successor,
+            has_resynced,
+            has_cut_power,
+            last_step,
+            incomplete_for,
+        }
     }
 
     fn affects_primary(&self) -> bool {
         matches!(self.sickness, Sickness::PrimaryDisk | Sickness::Role)
     }
 
-    fn afflict(&self, world: &mut World, sick: usize, primary: usize) {
+    fn afflict(&self, world: &mut World, sick: usize, primary: usize, is_member: bool) {
         let now: Duration = world.schedule.now;
         match self.sickness {
             Sickness::StallingBackup if now < world.machines[sick].frozen_until + BETWEEN_STALLS => {}
             Sickness::StallingBackup => world.freeze(sick, now + STALL),
             Sickness::BackupDisk | Sickness::PrimaryDisk => world.machines[sick].slow_until = now + STALL,
             Sickness::Role => world.machines[primary].slow_until = now + STALL,
+            Sickness::OverloadedBackup => world.machines[sick].unbatched_until = now + STALL,
+            Sickness::EqualLimits if now < world.machines[sick].stalled_until + BETWEEN_STALLS => {}
+            Sickness::EqualLimits if is_member => world.machines[sick].stalled_until = now + LIMIT_PAUSE,
+            Sickness::EqualLimits => world.machines.iter_mut().for_each(|it| it.stalled_until = now + LIMIT_PAUSE),
         }
+    }
+}
+
+/// A removed backup gets a snapshot before it lacks four checkpoint intervals and twice the stored messages. Returns whether it
+/// is getting one.
+fn check_lag(world: &World, sick: usize, primary: usize) -> Result<bool, String> {
+    let Some(process) = &world.machines[primary].process else { return Ok(false) };
+    let status = process.shared.status.borrow();
+    let RoleStatus::Primary { followers, .. } = &status.role else { return Ok(false) };
+    let Some(follower) = followers.iter().find(|it| it.identity.name == world.machines[sick].name) else {
+        return Ok(false);
+    };
+    let (core, record_bytes) = (process.node.core(), world.witness.mean_record_bytes());
+    let snapshot: u64 = (core.replicated_messages() + core.parts()).max(core.message_bytes() / record_bytes);
+    let limit: u64 = 4 * world.plan.checkpoint_bytes / record_bytes + 2 * snapshot;
+    match status.last.index.0.saturating_sub(follower.durable.0) {
+        // The status is older than the core, and the primary checks only at each tick.
+        lag if follower.catching_up || lag <= limit * 5 / 4 + 50 => Ok(follower.catching_up),
+        lag => Err(format!("the primary keeps {lag} records for machine {sick}, which is not in the set")),
     }
 }
 
 impl ExtraWorkload for SlowReplicas {
     fn step(&mut self, sets: &mut [World]) -> Result<(), String> {
         let (now, world): (Duration, &mut World) = (sets[0].schedule.now, &mut sets[0]);
+        let step: Duration = now - std::mem::replace(&mut self.last_step, now);
         let current: Option<(Lease, usize)> = world.api.lease().cloned().zip(world.primary());
         let Some((lease, primary)) = current.filter(|_| !world.is_calm) else { return Ok(()) };
         let (members, replicas): (usize, usize) = (lease.in_sync().len(), world.machines.len());
@@ -72,7 +126,8 @@ impl ExtraWorkload for SlowReplicas {
             self.onset = (members == replicas).then_some((sick, now, lease.epoch()));
             return Ok(());
         };
-        self.afflict(world, sick, primary);
+        let is_member: bool = lease.in_sync().iter().any(|member| member.name == world.machines[sick].name);
+        self.afflict(world, sick, primary, is_member);
         if self.has_cut_power {
             return Ok(());
         }
@@ -82,9 +137,18 @@ impl ExtraWorkload for SlowReplicas {
         if lease.epoch().0 > epoch.0 + u64::from(self.affects_primary()) {
             return Err(format!("{:?}: the epoch has risen from {epoch} to {}", self.sickness, lease.epoch()));
         }
-        let is_member: bool = lease.in_sync().iter().any(|member| member.name == world.machines[sick].name);
-        if !self.has_left && (!is_member || lease.epoch() > epoch) {
-            self.has_left = true;
+        if self.sickness == Sickness::EqualLimits {
+            self.incomplete_for += if members < replicas { step } else { Duration::ZERO };
+            return match self.incomplete_for <= INCOMPLETE_AT_MOST {
+                true => Ok(()),
+                false => Err(format!("equal limits have kept the set incomplete for {:?}", self.incomplete_for)),
+            };
+        }
+        if self.sickness == Sickness::OverloadedBackup && !is_member && !self.has_resynced {
+            self.has_resynced = check_lag(world, sick, primary)?;
+        }
+        if self.left_at.is_none() && (!is_member || lease.epoch() > epoch) {
+            self.left_at = Some(now);
             if lease.cause().is_some_and(Cause::is_slow_disk) {
                 world.counts.situations.note(Situation::SlowPrimaryReplaced);
             } else if self.rng.random_bool(0.5) && world.may_end(primary) {
@@ -93,8 +157,14 @@ impl ExtraWorkload for SlowReplicas {
                 world.counts.situations.note(Situation::PrimaryLostAfterRemoval);
             }
         }
+        if let (Sickness::Role, Some(left_at)) = (self.sickness, self.left_at) {
+            self.has_reported_successor |= world.machines[primary].process.iter().any(|it| it.shared.has_slow_disk());
+            if !self.has_reported_successor && now > left_at + SWITCHOVER_WITHIN {
+                return Err("the successor keeps the role with a slow disk, and does not report that".into());
+            }
+        }
         let limit: Duration = if self.affects_primary() { SWITCHOVER_WITHIN } else { REMOVAL_WITHIN };
-        match self.has_left || now < since + limit || world.plan.min_in_sync == replicas {
+        match self.left_at.is_some() || now < since + limit || world.plan.min_in_sync == replicas {
             true => Ok(()),
             false => Err(format!("{:?}: commits still wait for machine {sick}", self.sickness)),
         }

@@ -81,6 +81,8 @@ pub(crate) struct Witness {
     abandoned: BTreeSet<RecordId>,
     /// The epoch of the last election that did not come from an in-sync set.
     continuous_since: Epoch,
+    /// The records that primaries have written, and their bytes.
+    written: (u64, u64),
 }
 
 /// A replica as it stands to the set: where it is, and who it is now.
@@ -130,6 +132,7 @@ impl Witness {
 
     /// The primary at `place` has made `record`. The other replicas get the same frame.
     pub(crate) fn note_record(&mut self, place: usize, frame: &Frame, record: &Record) {
+        self.written = (self.written.0 + 1, self.written.1 + frame.len() as u64);
         let Store { staged, forgotten, .. } = self.stores.entry(place).or_default();
         let mut enters =
             |id: MessageId| _ = self.places.entry(id).or_default().insert((frame.position.index, checksum(frame)));
@@ -147,6 +150,10 @@ impl Witness {
             Record::Transaction { .. } | Record::TransactionWithRejections { .. } => staged.drain(..).for_each(enters),
             _ => {}
         }
+    }
+
+    pub(crate) fn mean_record_bytes(&self) -> u64 {
+        self.written.1.checked_div(self.written.0).unwrap_or(1)
     }
 
     /// # Errors

@@ -78,3 +78,28 @@ fn a_removed_backup_skips_the_log_of_consumed_messages() {
     cluster.await_all_in_sync();
     assert_eq!(snapshots(), before + 1);
 }
+
+#[test]
+fn a_switchover_waits_for_a_backup_that_stalls_several_times() {
+    let cluster = Cluster::start_with(|settings| {
+        settings.backup_timeout_ms = 600_000;
+        settings.extra.extend(["--stall-timeout-ms=600000", "--slow-replicas=avoid"].map(String::from));
+    });
+    let (primary, [slow, other]) = (cluster.primary(), cluster.backups());
+    let load = Load::paced(vec![cluster.brokers[primary].amqp()], "work", 100);
+    cluster.await_all_in_sync();
+    cluster.brokers[slow].freeze();
+    cluster.await_set(&[primary, other]);
+    std::thread::scope(|scope| {
+        let switchover = scope.spawn(|| cluster.understudy(&["switchover", &cluster.name(slow)]));
+        for _ in 0..4 {
+            cluster.brokers[slow].freeze();
+            std::thread::sleep(Duration::from_millis(300));
+            cluster.brokers[slow].thaw();
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        switchover.join().unwrap().unwrap();
+    });
+    assert_eq!(cluster.primary(), slow);
+    load.stop();
+}

@@ -7,6 +7,7 @@
 mod gauge;
 mod lag;
 mod limits;
+mod trial;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use understudy_record::{Identity, Index, Member};
 
 use self::gauge::Gauge;
 use self::limits::{Exclusion, Removals};
+use self::trial::Trial;
 use super::{Primary, PrimaryOutput};
 
 /// Ticks are 20 ms apart. In a longer gap than this the primary itself did not run, so it counts against no replica.
@@ -35,6 +37,7 @@ pub(super) struct Outliers {
     observed: Duration,
     checked: Duration,
     removals: Removals,
+    trial: Trial,
     own_slow_since: Option<Duration>,
 }
 
@@ -48,6 +51,8 @@ struct Replica {
     is_member: bool,
     /// It was removed as an outlier, and has not rejoined.
     is_removed: bool,
+    /// It is removed, but that gained nothing. Commits wait for it to catch up.
+    is_recalled: bool,
     /// Its next stream begins with a snapshot.
     skips_log: bool,
     gauge: Gauge,
@@ -56,13 +61,13 @@ struct Replica {
 
 impl Replica {
     fn new(identity: &Identity, member: &Member) -> Self {
-        let (held, gauge, exclusion) = Default::default();
+        let (held, is_member, is_removed, is_recalled, skips_log, gauge, exclusion) = Default::default();
         let (identity, member) = (identity.clone(), member.clone());
-        Self { identity, member, held, is_member: false, is_removed: false, skips_log: false, gauge, exclusion }
+        Self { identity, member, held, is_member, is_removed, is_recalled, skips_log, gauge, exclusion }
     }
 
     fn is_outlier(&self, clock: Duration) -> bool {
-        self.gauge.is_slow() || self.gauge.stall(clock).is_some()
+        !self.is_recalled && (self.gauge.is_slow() || self.gauge.stall(clock).is_some())
     }
 }
 
@@ -111,11 +116,26 @@ impl Outliers {
                 (self.of_others(at, Gauge::latency), self.of_others(at, Gauge::recent_waits));
             let replica: &mut Replica = &mut self.replicas[at];
             replica.gauge.handle_tick(self.clock, elapsed, latency, waits);
-            if replica.is_removed && replica.gauge.is_slow() {
+            replica.gauge.tolerate(self.trial.tolerated_lag(now));
+            if replica.is_removed && !replica.is_recalled && replica.gauge.is_slow() {
                 replica.exclusion.renew(now);
             }
         }
+        self.review_removal(now);
         self.own_slow_since = self.replicas[0].gauge.is_slow().then(|| self.own_slow_since.unwrap_or(now));
+    }
+
+    fn review_removal(&mut self, now: Duration) {
+        // The primary's own trial would be a switchover.
+        if self.replicas[0].gauge.is_tolerated() {
+            self.trial.extend(now);
+        }
+        let members = self.replicas.iter().filter(|it| it.is_member).map(|it| it.gauge.lag());
+        if self.trial.handle_tick(now, members.max().unwrap_or_default()) {
+            for replica in self.replicas.iter_mut().filter(|it| it.is_removed) {
+                (replica.is_recalled, replica.exclusion) = (true, Exclusion::default());
+            }
+        }
     }
 
     /// The removed backups that may not return yet.
@@ -189,6 +209,9 @@ impl Primary {
             } else if self.outliers.removals.allows_one(now) && self.remove_slow(now, replica.member.clone(), out) {
                 let replica: &mut Replica = &mut self.outliers.replicas[at];
                 (replica.is_member, replica.is_removed) = (false, true);
+                if replica.gauge.is_slow() && !ExtraVariant::KeepUselessRemoval.is_enabled() {
+                    self.outliers.trial.begin(now, replica.gauge.lag());
+                }
                 if self.outliers.removals.count_one(now) {
                     replica.exclusion.renew(now);
                 }
@@ -218,8 +241,9 @@ impl Primary {
             replica.held = commit.durable_on(&replica.member);
             replica.is_member = commit.is_settled(&replica.member) && !lost.contains_key(&replica.member);
             replica.is_removed &= !replica.is_member;
-            if !is_measured {
-                replica.gauge = Gauge::default();
+            let has_returned: bool = replica.is_recalled && replica.is_member;
+            if !is_measured || has_returned {
+                (replica.gauge, replica.is_recalled) = (Gauge::default(), false);
             }
         }
     }

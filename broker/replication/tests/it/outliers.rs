@@ -27,6 +27,25 @@ fn erratic(now: u64, replica: u64) -> u64 {
     now + 1 + if random.is_multiple_of(40) { random / 40 % 80 } else { 0 }
 }
 
+/// A volume's limit, which is refilled every 100 ms.
+#[derive(Clone, Copy, Default)]
+struct Quota {
+    /// The milliseconds of quota that a batch and each of its records use.
+    cost: (u64, u64),
+    /// How many milliseconds of quota can be saved up.
+    burst: u64,
+    phase: u64,
+    paid_at: u64,
+}
+
+impl Quota {
+    /// When a batch may complete.
+    fn pay(&mut self, now: u64, records: u64) -> u64 {
+        self.paid_at = self.paid_at.max(now.saturating_sub(self.burst)) + self.cost.0 + self.cost.1 * records;
+        if self.paid_at <= now + 1 { now } else { (self.paid_at + self.phase).next_multiple_of(100) - self.phase }
+    }
+}
+
 /// A primary (1), two backups (2 and 3), and a publisher that keeps `window` messages in flight.
 struct Run {
     primary: Primary,
@@ -35,10 +54,12 @@ struct Run {
     last: u64,
     /// Each replica's last batch: when it is complete, unless that is past, and its last record.
     batches: [(Option<u64>, u64); 3],
+    quotas: [Quota; 3],
     lease_answer_at: Option<u64>,
     sets: Vec<InSyncSet>,
     last_publish: u64,
     longest_wait: u64,
+    incomplete_for: u64,
 }
 
 impl Run {
@@ -46,10 +67,19 @@ impl Run {
         let (mut primary, mut out) = three_in_sync();
         primary.set_min_in_sync(at(2), min_in_sync, &mut out);
         primary.set_avoids_outliers(true);
-        let (lease_answer_at, sets, last_publish, longest_wait) = Default::default();
-        let batches = [(None, 1); 3];
-        let mut run =
-            Self { primary, window: 1, now: 2, last: 1, batches, lease_answer_at, sets, last_publish, longest_wait };
+        let mut run = Self {
+            primary,
+            window: 1,
+            now: 2,
+            last: 1,
+            batches: [(None, 1); 3],
+            quotas: Default::default(),
+            lease_answer_at: None,
+            sets: Vec::new(),
+            last_publish: 0,
+            longest_wait: 0,
+            incomplete_for: 0,
+        };
         run.until(1000, [HEALTHY; 3]);
         run
     }
@@ -60,6 +90,7 @@ impl Run {
         while self.now < end {
             self.now += 1;
             self.step(disks);
+            self.incomplete_for += u64::from(self.primary.in_force().len() < 3);
         }
         (self.last - before) * 1000 / (end - start)
     }
@@ -81,10 +112,10 @@ impl Run {
             self.last += 1;
             primary.handle_appended(at(now), &[frame(self.last, 10, 0)], &mut out);
         }
-        for (batch, disk) in
-            self.batches.iter_mut().zip(disks).filter(|((end, last), _)| end.is_none() && *last < self.last)
-        {
-            *batch = (Some(disk(now)), self.last);
+        for ((batch, quota), disk) in self.batches.iter_mut().zip(&mut self.quotas).zip(disks) {
+            if batch.0.is_none() && batch.1 < self.last {
+                *batch = (Some(disk(now).max(quota.pay(now, self.last - batch.1))), self.last);
+            }
         }
         if now.is_multiple_of(20) {
             primary.handle_timeout(at(now), &mut out);
@@ -156,6 +187,33 @@ fn jitter_distance_and_shared_slowness_remove_nobody() {
             assert_eq!((&run.sets[..], run.primary.own_disk_slow_since()), (&[][..], None), "{case}, window {window}");
         }
     }
+}
+
+/// The third replica has the smallest burst, so it reaches the limit first and keeps the others below it.
+fn with_equal_limits(cost: (u64, u64), window: u64) -> Run {
+    let quota = |burst, phase| Quota { cost, burst, phase, paid_at: 0 };
+    Run { window, quotas: [quota(600, 0), quota(500, 30), quota(100, 70)], ..Run::new(2) }
+}
+
+#[test]
+fn a_removal_that_gains_nothing_is_undone_and_seldom_repeated() {
+    for (case, cost, window) in [("IOPS", (10, 0), 1), ("bytes", (0, 4), 1), ("bytes", (0, 4), 5)] {
+        let mut run = with_equal_limits(cost, window);
+        run.until(3_600_000, [HEALTHY; 3]);
+        let (updates, incomplete_for) = (run.sets.len(), run.incomplete_for);
+        assert!((2..=14).contains(&updates), "{case}, window {window}: {updates} updates");
+        assert!(incomplete_for < 20_000, "{case}, window {window}: incomplete for {incomplete_for} ms of an hour");
+        assert!(run.primary.slow_backups().next().is_none() && run.primary.own_disk_slow_since().is_none());
+    }
+}
+
+#[test]
+fn a_backup_still_leaves_if_it_is_much_slower_than_a_shared_limit() {
+    let mut run = with_equal_limits((10, 0), 1);
+    run.until(10_000, [HEALTHY; 3]);
+    assert_eq!(run.sets, [set(&[1, 2], false), set(&[1, 2, 3], false)]);
+    run.until(13_000, [HEALTHY, HEALTHY, |now| now + 400]);
+    assert!(run.until(20_000, [HEALTHY, HEALTHY, |now| now + 400]) >= 95 && run.has_members(&[1, 2]));
 }
 
 #[test]

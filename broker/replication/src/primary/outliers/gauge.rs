@@ -23,6 +23,8 @@ const RECENT: Duration = Duration::from_secs(4);
 const DOMINANCE: u32 = 4;
 /// The average latency covers about this many records.
 const AVERAGED: u32 = 8;
+/// The average lag covers about this period.
+const LAG_PERIOD: Duration = Duration::from_millis(500);
 
 /// All times are on the clock of [`Outliers`](super::Outliers).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -33,6 +35,8 @@ pub(super) struct Gauge {
     delay: Duration,
     recent_waits: Duration,
     others_waits: Duration,
+    lag: Duration,
+    tolerated_lag: Duration,
     is_slow: bool,
 }
 
@@ -50,8 +54,22 @@ impl Gauge {
         self.latency
     }
 
+    /// The age of the record being timed, averaged over time. Unlike the latency, it weighs each wait by its length.
+    pub(super) fn lag(&self) -> Duration {
+        self.lag
+    }
+
+    pub(super) fn tolerate(&mut self, lag: Duration) {
+        self.tolerated_lag = lag;
+    }
+
     pub(super) fn is_slow(&self) -> bool {
-        self.is_slow
+        self.is_slow && self.lag >= self.tolerated_lag
+    }
+
+    /// Whether only [`Self::tolerate`] keeps it from being slow.
+    pub(super) fn is_tolerated(&self) -> bool {
+        self.is_slow && !self.is_slow()
     }
 
     pub(super) fn recent_waits(&self) -> Duration {
@@ -98,6 +116,9 @@ impl Gauge {
     ) {
         (self.others_latency, self.others_waits) = (others_latency, others_waits);
         self.recent_waits = self.recent_waits.mul_f64(1.0 - elapsed.div_duration_f64(RECENT).min(1.0));
+        let age: Duration = self.probe.map_or(Duration::ZERO, |probe| now - probe.began);
+        let weight: f64 = elapsed.div_duration_f64(LAG_PERIOD).min(1.0);
+        self.lag = self.lag.mul_f64(1.0 - weight) + age.mul_f64(weight);
         if self.wait_above(TOLERATED, now).is_none() {
             self.delay = self.delay.saturating_sub(elapsed / DECAY_DIVISOR);
             self.is_slow &= self.delay >= DELAY_LIMIT / 2 && self.recent_waits > others_waits * DOMINANCE / 2;

@@ -6,10 +6,6 @@ use std::time::Duration;
 const BURST: u32 = 10;
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The range of an exclusion. It doubles at each relapse, and starts over once it has been past for the longest.
-const SHORTEST: Duration = Duration::from_secs(1);
-const LONGEST: Duration = Duration::from_secs(60);
-
 /// The removals of all backups together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Removals {
@@ -30,22 +26,27 @@ impl Removals {
 }
 
 /// How long one backup stays outside the set although it keeps pace.
+pub(super) type Exclusion = Backoff<1, 60>;
+
+/// A period in this range of seconds. It doubles each time it begins, and starts over once it has been past for the longest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Exclusion {
+pub(super) struct Backoff<const SHORTEST: u64, const LONGEST: u64> {
     length: Duration,
     until: Duration,
 }
 
-impl Exclusion {
+impl<const SHORTEST: u64, const LONGEST: u64> Backoff<SHORTEST, LONGEST> {
     pub(super) fn lasts(&self, now: Duration) -> bool {
         now < self.until
     }
 
-    /// Begins an exclusion, or restarts the current one.
+    /// Begins a period, or restarts the current one.
     pub(super) fn renew(&mut self, now: Duration) {
         if !self.lasts(now) {
+            let (shortest, longest): (Duration, Duration) =
+                (Duration::from_secs(SHORTEST), Duration::from_secs(LONGEST));
             self.length =
-                if now < self.until + LONGEST { (self.length * 2).clamp(SHORTEST, LONGEST) } else { SHORTEST };
+                if now < self.until + longest { (self.length * 2).clamp(shortest, longest) } else { shortest };
         }
         self.until = now + self.length;
     }
