@@ -16,6 +16,8 @@ COPY . .
 ARG TARGETARCH
 # The commit that --version reports. The context has no .git, so pass --build-arg UNDERSTUDY_COMMIT=$(tools/commit).
 ARG UNDERSTUDY_COMMIT
+# 0 omits profile-guided optimisation, which compiles the broker and the gateway twice more and loads a local cluster.
+ARG PGO=1
 # Cargo compares modification times. Without `touch`, it would reuse cached crates for a checkout with older files.
 RUN --mount=type=cache,id=understudy-registry-${TARGETARCH},target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,id=understudy-target-${TARGETARCH},target=/src/target,sharing=locked \
@@ -24,8 +26,9 @@ RUN --mount=type=cache,id=understudy-registry-${TARGETARCH},target=/usr/local/ca
       echo "RUST_IMAGE is not an image for $TARGETARCH; use one that is" >&2; exit 1; \
     fi; \
     find . -path ./target -prune -o -type f -exec touch {} +; \
-    UNDERSTUDY_STATIC=1 UNDERSTUDY_OPTIMISE_ALL=1 \
-      tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench; \
+    export UNDERSTUDY_STATIC=1 UNDERSTUDY_OPTIMISE_ALL=1; \
+    tools/release understudy understudy-operator understudy-bench; \
+    if [ "$PGO" = 0 ]; then tools/release understudy-broker understudy-gateway; else tools/optimise; fi; \
     for root in /out/operator /out/broker; do \
       mkdir -p $root/etc $root/tmp $root/usr/local/bin; \
       chmod 1777 $root/tmp; \

@@ -65,9 +65,9 @@ DEBUG_BUILD = $(CARGO) build --locked --workspace --example codec_speed
 debug: need ## Build understudy and understudy-broker in debug mode
 	$(DEBUG_BUILD) --bin understudy --bin understudy-broker
 
-release: need ## Build understudy, understudy-broker, understudy-gateway and understudy-bench in release mode; PGO=1 optimises the broker further
+release: need ## Build understudy, understudy-broker, understudy-gateway and understudy-bench in release mode; PGO=1 optimises the broker and the gateway further
 	tools/release understudy understudy-broker understudy-gateway understudy-bench
-	$(if $(filter 1,$(PGO)),tools/optimise-broker)
+	$(if $(filter 1,$(PGO)),tools/optimise)
 
 # Runs the first command, and meanwhile the second at the lowest priority. The output of the second follows at the end.
 meanwhile = log=$$(mktemp); status=0; \
@@ -86,6 +86,7 @@ made-up: need ## Build a broker with a simulated next cluster version, for the u
 
 dist: export UNDERSTUDY_STATIC = 1
 dist: export UNDERSTUDY_OPTIMISE_ALL ?= 1
+dist: PGO ?= 1
 dist: release ## Write a versioned archive and its checksum to target/dist
 	@tools/dist
 
@@ -129,7 +130,7 @@ clean: ## Delete the build output
 .PHONY: manifests-check monitoring-check
 
 GATE_TESTS = demo amqp10 combination overload-quick 'behaviours BEHAVIOURS="--only ours"' \
-	lint-scripts deny manifests-check interface-check 'dist-check UNDERSTUDY_OPTIMISE_ALL=' 'test RELEASE=1'
+	lint-scripts deny manifests-check interface-check 'dist-check UNDERSTUDY_OPTIMISE_ALL= PGO=0' 'test RELEASE=1'
 
 # Steps that a busy machine disturbs run alone. The others leave much CPU time unused, which goes to the simulator and the linters.
 check: need ## Run the checks required for every change
