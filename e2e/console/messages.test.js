@@ -59,6 +59,7 @@ browserTest("a redrive returns dead letters to their queues and reports the othe
   await ui.button("Messages").click();
   await ui.page.getByText("rejected in billing").waitFor();
   await ui.button("Redrive").click();
+  await ui.dialog.getByText("This takes 3 messages at present").waitFor();
   await ui.submit("Redrive");
   await ui.dialog.getByText("Finished. Moved 2 of 3 messages. Skipped 1.").waitFor();
   assert.equal(await ui.dialog.getByRole("listitem").count(), 1);

@@ -169,3 +169,33 @@ fn a_dry_run_imports_nothing_and_fails_if_the_import_would() {
     assert!(conflict.contains("differs: queue 'orders'"), "{conflict}");
     import(false, &[]).unwrap_err();
 }
+
+#[test]
+fn an_action_takes_all_exact_matches_and_no_others() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client().publishing_to("orders");
+    client.declare("parked").unwrap();
+    for tenant in std::iter::repeat_n(1, 120).chain(10..20) {
+        client.publish_confirmed("orders", format!("/pay?tenant={tenant}")).unwrap();
+    }
+    let find =
+        |options: &[&str]| cluster.understudy(&[&["queue", "find", "orders", "tenant=1"], options].concat()).unwrap();
+    let moved = find(&["--move-to", "parked"]);
+    assert!(moved.contains("20 more are not shown") && moved.contains("matches: 10 messages; --substring"), "{moved}");
+    assert_eq!([ready(&cluster, "orders"), ready(&cluster, "parked")], [10, 120]);
+    assert!(find(&["--delete", "--yes", "--substring", "--limit", "4"]).ends_with("deleted 4 of 4 messages\n"));
+}
+
+#[test]
+fn an_import_spares_other_virtual_hosts_and_says_that_it_deleted_guest() {
+    let (cluster, file) = (Cluster::start(), tempfile::NamedTempFile::new().unwrap());
+    let definitions =
+        r#"{"users": [{"name": "app", "password": "secret"}], "queues": [{"name": "orders", "vhost": "/"}]}"#;
+    std::fs::write(&file, definitions).unwrap();
+    let import = |flags: &[&str]| {
+        cluster.understudy(&[&["definitions", "import", file.path().to_str().unwrap()], flags].concat())
+    };
+    assert!(import(&["--vhost", "staging"]).unwrap_err().contains("would change virtual host '/'"));
+    assert_eq!(json(&cluster, &["queue", "list"]), serde_json::json!([]));
+    assert_eq!([(); 2].map(|()| import(&[]).unwrap().contains("deleted: the built-in user 'guest'")), [true, false]);
+}

@@ -406,9 +406,9 @@ pub(crate) enum DefinitionsCommand {
     Import {
         /// JSON file to import
         file: PathBuf,
-        /// Virtual host for entries that name none, as in an export of a single virtual host
-        #[arg(long, value_name = "VHOST", default_value = "/")]
-        vhost: String,
+        /// Virtual host for entries that name none, as in an export of a single virtual host (default: /)
+        #[arg(long, value_name = "VHOST")]
+        vhost: Option<String>,
         /// Show what would be created, changed or refused, and change nothing
         #[arg(long)]
         dry_run: bool,

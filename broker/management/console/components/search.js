@@ -16,7 +16,7 @@ import { Card } from "./page.js";
 const PLACES = {
   all: { label: "Everywhere", hint: "Find by ID, header or text" },
   id: { label: "ID", hint: "Exact message ID or correlation ID" },
-  header: { label: "Header", hint: "Exact name, or name=value" },
+  header: { label: "Header", hint: "Exact name or name=value, as in x-death.count=1" },
   body: { label: "Body", hint: "Text in the body" },
 };
 

@@ -65,11 +65,11 @@ function ProgressView({ kind, progress, outcome, onStop }) {
 
 /**
  * Closing the dialog stops the transfer.
- * @param {{kind: Kind, vhost: string, name: string, messages?: Listed[], set?: string, atOnce?: boolean,
- *   onEnd?: (all: boolean) => void}} props `set` selects the fragment of a fragmented queue. `atOnce` skips the form.
- *   `onEnd` is told whether all of the messages left the queue.
+ * @param {{kind: Kind, vhost: string, name: string, messages?: Listed[], ready?: number, set?: string, atOnce?: boolean,
+ *   onEnd?: (all: boolean) => void}} props Without `messages`, it takes the `ready` ones. `set` selects the fragment of a
+ *   fragmented queue. `atOnce` skips the form. `onEnd` is told whether all of the messages left the queue.
  */
-export function TransferDialog({ kind, vhost, name, messages, set, atOnce = false, onEnd }) {
+export function TransferDialog({ kind, vhost, name, messages, ready = 0, set, atOnce = false, onEnd }) {
   const { action, route } = KINDS[kind];
   const [progress, setProgress] = useState(NOT_STARTED);
   const [outcome, setOutcome] = useState(/** @type {Outcome | undefined} */ (undefined));
@@ -100,7 +100,7 @@ export function TransferDialog({ kind, vhost, name, messages, set, atOnce = fals
     if (atOnce) onSubmit({}).then(refresh);
   }, []);
 
-  const which = messages ? plural(messages.length, "message") : "ready messages";
+  const which = messages ? plural(messages.length, "message") : "all ready messages";
   const source = html`${which} from ${nameText(name)}${set && html` in ${nameText(set)}`}`;
   const where =
     kind === "move" ? "to another queue in the same virtual host" : "back to the queues that dead-lettered them";
@@ -110,6 +110,11 @@ export function TransferDialog({ kind, vhost, name, messages, set, atOnce = fals
       : html`Move ${source} ${where}. Each message moves atomically. Keep this dialog open until it finishes.`;
   const form = html`<${DialogForm} action=${action} danger=${kind === "delete"} onSubmit=${onSubmit}>
     <p>${text}</p>
+    ${
+      !messages &&
+      html`<p>This takes <strong>${plural(ready, "message")}</strong> at present, whichever are selected in
+        the list, unless you enter a number.</p>`
+    }
     ${kind === "move" && html`<${Field} label="Destination queue" name="destination" required />`}
     ${
       !messages &&

@@ -115,9 +115,10 @@ function Actions({ queue }) {
       run: () => request("DELETE", target).then(() => navigate("queues")),
       done: `Deleted the queue ${name}.`,
     });
+  const ready = queue.fragments?.find((fragment) => fragment.set === set)?.messages_ready ?? messages_ready;
   const transfers = html`
-    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "move", vhost, name, set })}>Move<//>
-    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "redrive", vhost, name, set })}>Redrive<//>`;
+    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "move", vhost, name, ready, set })}>Move<//>
+    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "redrive", vhost, name, ready, set })}>Redrive<//>`;
   const publish = () => openDialog(PublishDialog, { vhost, queue: name });
   return html`${write && html`<${Button} onClick=${publish}>Publish<//>`}
     ${set && html`<${FragmentSelector} queue=${queue} />`}

@@ -186,7 +186,8 @@ impl Routed<'_> {
             let page: Option<String> = qualify_slice(&text, positions[place], set, sets.get(place + 1).copied());
             return Ok(Some(response::json_body(page.ok_or_else(|| ApiError::unavailable(unreadable(set)))?.into())));
         }
-        Ok((first > 0).then(|| response::json(&json!({"items": [], "scanned": 0, "partial": 0, "cursor": null}))))
+        Ok((first > 0)
+            .then(|| response::json(&json!({"items": [], "scanned": 0, "partial": 0, "inexact": 0, "cursor": null}))))
     }
 
     /// `None`: the ID is plain.

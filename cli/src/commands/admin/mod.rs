@@ -6,6 +6,7 @@ pub(crate) mod backup;
 mod changes;
 mod client;
 mod direct;
+mod imports;
 pub(crate) mod links;
 mod lists;
 pub(crate) mod management;
@@ -187,6 +188,7 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
         }
         DefinitionsCommand::Import { file, vhost, dry_run, json, target } => {
             let text = read_file(&file)?;
+            let vhost: String = vhost.map_or(Ok("/".into()), |vhost| imports::check_vhost(&text, vhost))?;
             if dry_run {
                 return management::preview::definitions(&text, &vhost, json, target).await;
             }
@@ -199,10 +201,13 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
             hash_passwords(&mut plan, &current)?;
             let changes = plan.changes();
             let BatchResult { outcomes, sent, failure } = target.administer(&changes).await;
+            let notice: Option<&str> = imports::notice(&changes, &outcomes);
             let mut report = plan.report_of(outcomes, sent);
             if json {
+                notice.into_iter().for_each(output::warn);
                 output::print_line(serde_json::to_string_pretty(&report)?)?;
             } else {
+                notice.into_iter().try_for_each(output::print_line)?;
                 report.refused.iter_mut().for_each(|reason| *reason = wording::plain(reason));
                 output::print(&report.to_string())?;
             }

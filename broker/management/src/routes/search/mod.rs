@@ -38,11 +38,13 @@ struct Scan {
     item_bytes: usize,
     scanned: u64,
     partial: u64,
+    inexact: u64,
 }
 
 pub(super) async fn search(call: Call) -> Result<Response> {
     let source: Source = Source::open(&call).await?;
-    let pattern: Pattern = Pattern::parse(call.query("text").unwrap_or_default(), call.query("in").unwrap_or("all"))?;
+    let (text, place): (&str, &str) = (call.query("text").unwrap_or_default(), call.query("in").unwrap_or("all"));
+    let pattern: Pattern = Pattern::parse(text, place, call.flag("exact"))?;
     let (count, truncate): (usize, usize) = page_limits(&call)?;
     let left: Range<u64> = call.query("cursor").map_or(Ok(0..source.end()), |cursor| resume(cursor, &source))?;
     let mut scan: Scan = Scan {
@@ -54,17 +56,18 @@ pub(super) async fn search(call: Call) -> Result<Response> {
         item_bytes: 0,
         scanned: 0,
         partial: 0,
+        inexact: 0,
     };
     let began: Instant = Instant::now();
     while !scan.left.is_empty() && !scan.is_full() && began.elapsed() < SLICE_TIME {
         scan.advance(&call, &source).await?;
     }
-    let (Scan { left, items, scanned, partial, .. }, numbering): (Scan, String) = (scan, source.numbering());
+    let (Scan { left, items, scanned, partial, inexact, .. }, numbering): (Scan, String) = (scan, source.numbering());
     let cursor: Option<String> = (!left.is_empty()).then(|| format!("{}.{}.{numbering}", left.start, left.end));
     Ok(message::page(
         &call,
         &items,
-        json!({"scanned": scanned, "partial": partial, "cursor": cursor, "numbering": numbering}),
+        json!({"scanned": scanned, "partial": partial, "inexact": inexact, "cursor": cursor, "numbering": numbering}),
     ))
 }
 
@@ -94,6 +97,7 @@ impl Scan {
             };
             self.scanned += 1;
             self.partial += u64::from(verdict == Verdict::Partial);
+            self.inexact += u64::from(verdict == Verdict::Inexact);
             if verdict == Verdict::Match {
                 let item: String = listed.describe(call, self.truncate).await?;
                 self.item_bytes += item.len();

@@ -14,75 +14,120 @@ const MAX_TEXT_BYTES: usize = 1024;
 /// Stands for the value of a header that is a table.
 const TABLE: &str = "{…}";
 
-pub(super) enum Pattern {
+/// Between two letters or digits, these continue a word, as in `order-1-b` or `1.5`.
+const CONNECTORS: &[u8] = b"-_.";
+
+pub(super) struct Pattern {
+    place: Place,
+    /// Text matches only as whole words, and a nested field's `NAME=VALUE` only with its path.
+    is_exact: bool,
+}
+
+enum Place {
     /// A part of the routing key, of a property's or header's value, of an AMQP 1.0 envelope, or of the body. Names count
     /// only in a whole `NAME=VALUE`, because "delivery" would otherwise match every message that has a `delivery_mode`.
     All(Finder<'static>),
     Body(Finder<'static>),
     /// A whole message ID or correlation ID.
     Id(String),
-    /// A header at any depth, with exactly this value or with any.
+    /// A header, or a field in it by a path such as `x-death.count`, with exactly this value or with any.
     Header(String, Option<String>),
+}
+
+/// A value that is not a list, among the properties or headers.
+struct Field<'a> {
+    /// The names from the outermost table on, joined by dots.
+    path: &'a str,
+    name: &'a str,
+    value: &'a str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Match,
     NoMatch,
+    /// It would match if the search were not exact.
+    Inexact,
     /// There is no match in the part of the body that was searched.
     Partial,
 }
 
 impl Pattern {
-    pub(super) fn parse(text: &str, place: &str) -> Result<Self> {
+    pub(super) fn parse(text: &str, place: &str, is_exact: bool) -> Result<Self> {
         if !(1..=MAX_TEXT_BYTES).contains(&text.len()) {
             return Err(format!("the search text must have 1 to {MAX_TEXT_BYTES} bytes").into());
         }
         let finder: Finder<'static> = Finder::new(&text.to_ascii_lowercase()).into_owned();
-        match (place, text.split_once('=')) {
-            ("all", _) => Ok(Self::All(finder)),
-            ("body", _) => Ok(Self::Body(finder)),
-            ("id", _) => Ok(Self::Id(text.to_owned())),
-            ("header", Some((name, value))) => Ok(Self::Header(name.to_owned(), Some(value.to_owned()))),
-            ("header", None) => Ok(Self::Header(text.to_owned(), None)),
-            _ => Err(ApiError::bad_request("'in' must be 'all', 'id', 'header' or 'body'")),
-        }
+        let place: Place = match (place, text.split_once('=')) {
+            ("all", _) => Place::All(finder),
+            ("body", _) => Place::Body(finder),
+            ("id", _) => Place::Id(text.to_owned()),
+            ("header", Some((name, value))) => Place::Header(name.to_owned(), Some(value.to_owned())),
+            ("header", None) => Place::Header(text.to_owned(), None),
+            _ => return Err(ApiError::bad_request("'in' must be 'all', 'id', 'header' or 'body'")),
+        };
+        Ok(Self { place, is_exact })
     }
 
     pub(super) fn reads_bodies(&self) -> bool {
-        matches!(self, Self::All(_) | Self::Body(_))
+        matches!(self.place, Place::All(_) | Place::Body(_))
     }
 
     /// `payload` may be only the start of the body.
     pub(super) fn judge(&self, message: &Message, envelope: Option<&[u8]>, payload: Vec<u8>) -> Verdict {
-        let is_in_envelope: bool =
-            matches!((self, envelope), (Self::All(finder), Some(bytes)) if contains(finder, bytes.to_vec()));
-        if is_in_envelope || self.matches_properties(message) {
+        if !self.is_exact {
+            return self.place.judge(message, envelope, payload, false);
+        }
+        match self.place.judge(message, envelope, payload.clone(), false) {
+            Verdict::Match => match self.place.judge(message, envelope, payload, true) {
+                Verdict::NoMatch => Verdict::Inexact,
+                verdict => verdict,
+            },
+            verdict => verdict,
+        }
+    }
+}
+
+impl Place {
+    fn judge(&self, message: &Message, envelope: Option<&[u8]>, payload: Vec<u8>, is_exact: bool) -> Verdict {
+        // An envelope is binary, so any byte may seem to end a word.
+        let is_in_envelope: bool = !is_exact
+            && matches!((self, envelope), (Self::All(finder), Some(bytes)) if contains(finder, bytes.to_vec(), false));
+        if is_in_envelope || self.matches_properties(message, is_exact) {
             return Verdict::Match;
         }
         let (Self::All(finder) | Self::Body(finder)) = self else { return Verdict::NoMatch };
         let is_whole: bool = payload.len() as u64 == message.body_bytes();
-        let (content, is_all): (Vec<u8>, bool) = inflate(&payload, MAX_INFLATED_BYTES).unwrap_or((payload, true));
-        let is_in_unescaped: bool = unescape(&content).is_some_and(|text| contains(finder, text));
-        match (is_in_unescaped || contains(finder, content), is_whole && is_all) {
+        let (mut content, is_all): (Vec<u8>, bool) = inflate(&payload, MAX_INFLATED_BYTES).unwrap_or((payload, true));
+        if is_exact && !(is_whole && is_all) {
+            // The last word may continue in the part that was not read.
+            content.truncate(content.iter().rposition(|byte| !is_in_word(*byte)).map_or(0, |last| last + 1));
+        }
+        let is_found: bool = match unescape(&content) {
+            // The backslash of an escaped letter would seem to end a word.
+            Some(text) if is_exact => contains(finder, text, true),
+            text => text.is_some_and(|text| contains(finder, text, false)) || contains(finder, content, is_exact),
+        };
+        match (is_found, is_whole && is_all) {
             (true, _) => Verdict::Match,
             (false, true) => Verdict::NoMatch,
             (false, false) => Verdict::Partial,
         }
     }
 
-    fn matches_properties(&self, message: &Message) -> bool {
+    fn matches_properties(&self, message: &Message, is_exact: bool) -> bool {
         match self {
             Self::Body(_) => false,
             Self::All(finder) => {
                 let has_name: bool = finder.needle().contains(&b'=');
-                let test = |name: &str, value: &str| {
+                let test = |Field { path, name, value }: Field<'_>| {
+                    let is = |name: &str| [name, value].join("=").as_bytes().eq_ignore_ascii_case(finder.needle());
                     let is_named: bool =
-                        has_name && [name, value].join("=").as_bytes().eq_ignore_ascii_case(finder.needle());
-                    value != TABLE && (is_named || contains(finder, value.into()))
+                        has_name && (is(path.strip_prefix("headers.").unwrap_or(path)) || !is_exact && is(name));
+                    value != TABLE && (is_named || contains(finder, value.into(), is_exact))
                 };
-                contains(finder, message.routing_key.as_bytes().to_vec())
-                    || any_field(&properties_to_json(message), &test)
+                contains(finder, message.routing_key.as_bytes().to_vec(), is_exact)
+                    || any_field("", &properties_to_json(message), &test)
             }
             Self::Id(id) => {
                 let all: Value = properties_to_json(message).into();
@@ -93,18 +138,39 @@ impl Pattern {
                     .filter_map(Value::as_str)
                     .any(|own| own == id || own.strip_prefix("urn:uuid:") == Some(id))
             }
-            Self::Header(name, value) => {
-                let test = |own: &str, text: &str| own == name && value.as_ref().is_none_or(|value| value == text);
+            Self::Header(path, value) => {
+                let test = |own: Field<'_>| own.path == path && value.as_ref().is_none_or(|value| value == own.value);
                 let all: Map<String, Value> = properties_to_json(message);
-                all.get("headers").and_then(Value::as_object).is_some_and(|headers| any_field(headers, &test))
+                all.get("headers").and_then(Value::as_object).is_some_and(|headers| any_field("", headers, &test))
             }
         }
     }
 }
 
-fn contains(finder: &Finder<'_>, mut text: Vec<u8>) -> bool {
+fn contains(finder: &Finder<'_>, mut text: Vec<u8>, as_words: bool) -> bool {
     text.make_ascii_lowercase();
-    finder.find(&text).is_some()
+    let needle: &[u8] = finder.needle();
+    let is_whole = |at: usize| {
+        !continues_word(needle.first(), text[..at].iter().rev())
+            && !continues_word(needle.last(), text[at + needle.len()..].iter())
+    };
+    finder.find_iter(&text).any(|at| !as_words || is_whole(at))
+}
+
+/// Every character outside ASCII counts as a letter.
+fn is_letter_or_digit(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || !byte.is_ascii()
+}
+
+fn is_in_word(byte: u8) -> bool {
+    is_letter_or_digit(byte) || CONNECTORS.contains(&byte)
+}
+
+/// Whether the word at one edge of a match goes on in the bytes beyond that edge.
+fn continues_word<'a>(edge: Option<&u8>, mut beyond: impl Iterator<Item = &'a u8>) -> bool {
+    let next: Option<&u8> =
+        beyond.next().and_then(|byte| if CONNECTORS.contains(byte) { beyond.next() } else { Some(byte) });
+    edge.is_some_and(|byte| is_in_word(*byte)) && next.is_some_and(|byte| is_letter_or_digit(*byte))
 }
 
 /// Resolves the JSON escapes of printable characters, which many encoders use by default. `None` without a backslash.
@@ -131,17 +197,19 @@ fn code_unit(escape: &[u8]) -> Option<u16> {
     u16::from_str_radix(std::str::from_utf8(escape.strip_prefix(b"\\u")?).ok()?, 16).ok()
 }
 
-/// Tests each name and value. The decoder of properties has bounded their depth.
-fn any_field(fields: &Map<String, Value>, test: &impl Fn(&str, &str) -> bool) -> bool {
-    fields.iter().any(|(name, value)| any_value(name, value, test))
+/// `outer` is empty or ends with a dot. The decoder of properties has bounded their depth.
+fn any_field(outer: &str, fields: &Map<String, Value>, test: &impl Fn(Field<'_>) -> bool) -> bool {
+    fields.iter().any(|(name, value)| any_value(&[outer, name].concat(), name, value, test))
 }
 
-fn any_value(name: &str, value: &Value, test: &impl Fn(&str, &str) -> bool) -> bool {
+fn any_value(path: &str, name: &str, value: &Value, test: &impl Fn(Field<'_>) -> bool) -> bool {
     match value {
-        Value::Object(fields) => test(name, TABLE) || any_field(fields, test),
-        Value::Array(values) if !values.is_empty() => values.iter().any(|value| any_value(name, value, test)),
-        Value::String(text) => test(name, text),
-        other => test(name, &other.to_string()),
+        Value::Object(fields) => {
+            test(Field { path, name, value: TABLE }) || any_field(&format!("{path}."), fields, test)
+        }
+        Value::Array(values) if !values.is_empty() => values.iter().any(|value| any_value(path, name, value, test)),
+        Value::String(value) => test(Field { path, name, value }),
+        other => test(Field { path, name, value: &other.to_string() }),
     }
 }
 
@@ -151,11 +219,15 @@ mod tests {
     use understudy_protocol::{BasicProperties, FieldTable, FieldValue};
     use understudy_record::ShortStr;
 
-    use super::Verdict::{Match, NoMatch, Partial};
+    use super::Verdict::{Inexact, Match, NoMatch, Partial};
     use super::*;
     use crate::request::readable::tests::gzip;
 
     fn judge(place: &str, text: &str, body: &[u8], unread: usize) -> Verdict {
+        judge_with(Pattern::parse(text, place, false).unwrap(), body, unread)
+    }
+
+    fn judge_with(pattern: Pattern, body: &[u8], unread: usize) -> Verdict {
         let death = FieldValue::Table(FieldTable::new().with("reason", "rejected"));
         let headers = FieldTable::new().with("attempt", 12).with("x-death", FieldValue::Array(vec![death]));
         let properties = BasicProperties {
@@ -172,11 +244,7 @@ mod tests {
             parts: None,
             body: Bytes::copy_from_slice(body).into(),
         };
-        Pattern::parse(text, place).unwrap().judge(
-            &message,
-            Some(b"\xa1\x07subject"),
-            body[..body.len() - unread].to_vec(),
-        )
+        pattern.judge(&message, Some(b"\xa1\x07subject"), body[..body.len() - unread].to_vec())
     }
 
     #[test]
@@ -189,12 +257,37 @@ mod tests {
             ),
             ("body", "love", "cart-77 subject eu.paid"),
             ("id", "cart-77 0a-1b urn:uuid:0a-1b", "cart-7 Lovelace"),
-            ("header", "attempt attempt=12 x-death reason=rejected", "attempt=1 attempt= 12 message_id"),
+            (
+                "header",
+                "attempt attempt=12 x-death x-death.reason x-death.reason=rejected",
+                "attempt=1 attempt= 12 message_id reason reason=rejected",
+            ),
         ] {
             for (texts, expected) in [(matching, Match), (others, NoMatch)] {
                 texts.split(' ').for_each(|text| assert_eq!(judge(place, text, b"Lovelace", 0), expected, "{text}"));
             }
         }
+    }
+
+    #[test]
+    fn an_exact_search_takes_whole_words_and_tells_of_parts() {
+        let exact = |place, text, body: &str, unread| {
+            judge_with(Pattern::parse(text, place, true).unwrap(), body.as_bytes(), unread)
+        };
+        let body = r#"/pay?tenant=12&limit=100 order-1-b costs 1.5. M\u00fcller ERR_FULL"#;
+        for (texts, expected) in [
+            (
+                "tenant=12 ORDER-1-B 1.5 müller cart-77 eu.paid attempt=12 x-death.reason=rejected correlation_id=cart-77",
+                Match,
+            ),
+            ("tenant=1 t=1 order-1 1-b 5 ller m ERR_ cart-7 eu reason=rejected subject", Inexact),
+            ("tenant=2 attempt=1", NoMatch),
+        ] {
+            texts.split(' ').for_each(|text| assert_eq!(exact("all", text, body, 0), expected, "{text}"));
+        }
+        assert_eq!(exact("body", "order-1", "order-10 order-1", 0), Match);
+        assert_eq!(exact("body", "order-1", "for order-10", 1), Partial);
+        assert_eq!(exact("header", "attempt=12", "", 0), Match);
     }
 
     #[test]

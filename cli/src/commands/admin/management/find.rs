@@ -23,12 +23,17 @@ use crate::{output, prompt};
 /// The most matches that the API returns at once.
 const PAGE_SIZE: u64 = 500;
 
+/// The matches that are printed before an action without `--limit`.
+const SHOWN_BEFORE_ACTION: usize = 100;
+
 /// One answer of the API. Its IDs are valid only in its numbering.
 #[derive(Deserialize)]
 struct Slice {
     items: Vec<Value>,
     scanned: u64,
     partial: u64,
+    /// Absent if the broker ignores `exact`.
+    inexact: Option<u64>,
     cursor: Option<String>,
     #[serde(default)]
     numbering: String,
@@ -43,6 +48,7 @@ struct Search<T> {
     matches: u64,
     scanned: u64,
     partial: u64,
+    inexact: u64,
     is_complete: bool,
     note: Option<String>,
 }
@@ -55,9 +61,11 @@ pub(super) async fn run(queue: OneQueue, options: FindOptions) -> anyhow::Result
     let mut search: Search<Grpc> = Search::new(api, queue);
     search.scan(&options).await?;
     let (mut result, found): (Value, u64) = (search.to_json(), search.matches);
+    let listing = || search.listing(if options.limit.is_some() { usize::MAX } else { SHOWN_BEFORE_ACTION });
     if !as_json {
-        let listing: String = if search.matches > 0 { readable(&result) + "\n" } else { String::new() };
-        output::print(&(listing + &search.summary()))?;
+        output::print(&listing())?;
+    } else if options.delete && !options.yes {
+        eprint!("{}", listing());
     }
     if let Some(file) = &options.download {
         search.download(file).await.with_context(|| format!("cannot save {}; nothing was changed", file.display()))?;
@@ -70,7 +78,10 @@ pub(super) async fn run(queue: OneQueue, options: FindOptions) -> anyhow::Result
     let report: Option<Report> = search.act(&options).await?;
     result["action"] = serde_json::to_value(&report)?;
     print(as_json, &result, || report.as_ref().map(Report::to_text).unwrap_or_default())?;
-    Ok(if gone == 0 && report.as_ref().is_none_or(Report::is_clean) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let unfinished: Option<&str> = search.unfinished(&options);
+    unfinished.into_iter().for_each(output::warn);
+    let is_clean: bool = gone == 0 && unfinished.is_none() && report.as_ref().is_none_or(Report::is_clean);
+    Ok(if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// A page of messages as text, with their decoded bodies.
@@ -90,16 +101,31 @@ pub(super) fn readable(page: &Value) -> String {
 
 impl<T: Transport> Search<T> {
     fn new(api: Api<T>, queue: QueueName) -> Self {
-        Self { api, queue, slices: Vec::new(), matches: 0, scanned: 0, partial: 0, is_complete: false, note: None }
+        Self {
+            api,
+            queue,
+            slices: Vec::new(),
+            matches: 0,
+            scanned: 0,
+            partial: 0,
+            inexact: 0,
+            is_complete: false,
+            note: None,
+        }
     }
 
     async fn scan(&mut self, options: &FindOptions) -> anyhow::Result<()> {
-        let FindOptions { text, place, limit, truncate, .. } = options;
+        let FindOptions { text, place, truncate, .. } = options;
+        let (limit, is_exact): (u64, bool) = (options.most_matches(), options.has_action() && !options.substring);
         let queue: Value = self.api.read(&self.queue.path()).await.map_err(|error| self.queue.explain(error))?;
-        let path: String =
-            format!("{}/search?text={}&in={place}&truncate={truncate}&decode=true", self.queue.path(), encode(text));
+        let path: String = format!(
+            "{}/search?text={}&in={place}&truncate={truncate}&decode=true{}",
+            self.queue.path(),
+            encode(text),
+            if is_exact { "&exact=true" } else { "" }
+        );
         let (mut progress, mut cursor): (Progress, String) = (Progress::new(), String::new());
-        while !self.is_complete && self.matches < *limit {
+        while !self.is_complete && self.matches < limit {
             let path: String =
                 format!("{path}&count={}&cursor={}", PAGE_SIZE.min(limit - self.matches), encode(&cursor));
             let answer: Value = self.api.read(&path).await.map_err(|error| match Refusal::is_not_found(&error) {
@@ -107,6 +133,12 @@ impl<T: Transport> Search<T> {
                 false => error,
             })?;
             let mut slice: Slice = serde_json::from_value(answer).context("cannot understand the broker's response")?;
+            ensure!(
+                !is_exact || place == "id" || slice.inexact.is_some() || slice.items.is_empty(),
+                "the broker's release cannot match exactly, and nothing was changed; upgrade it, or check the matches without \
+                 an action and then pass --substring"
+            );
+            self.inexact += slice.inexact.unwrap_or(0);
             self.matches += slice.items.len() as u64;
             self.scanned += slice.scanned;
             self.partial += slice.partial;
@@ -124,14 +156,45 @@ impl<T: Transport> Search<T> {
         let items: Value = self.slices.iter().flat_map(|slice| &slice.items).cloned().collect();
         json!({
             "items": items, "scanned": self.scanned, "partial": self.partial, "complete": self.is_complete,
-            "note": self.note,
+            "inexact": self.inexact, "note": self.note,
         })
+    }
+
+    /// Up to `most` matches, and the summary.
+    fn listing(&self, most: usize) -> String {
+        let shown: Vec<&Value> = self.slices.iter().flat_map(|slice| &slice.items).take(most).collect();
+        match self.matches - shown.len() as u64 {
+            _ if shown.is_empty() => self.summary(),
+            0 => format!("{}\n{}", readable(&json!({"items": shown})), self.summary()),
+            others => {
+                format!("{}\n{others} more are not shown\n{}", readable(&json!({"items": shown})), self.summary())
+            }
+        }
+    }
+
+    /// Why an action may have left matches in the queue, although the user set no limit that explains it.
+    fn unfinished(&self, options: &FindOptions) -> Option<&'static str> {
+        match options.has_action() {
+            true if !self.is_complete && options.limit.is_none() => {
+                Some("more messages may match; run the command again")
+            }
+            true if self.partial > 0 => {
+                Some("the messages that were searched only in part may match, and stay in the queue")
+            }
+            _ => None,
+        }
     }
 
     fn summary(&self) -> String {
         let mut text: String = format!("found {} among {}\n", self.matches, count(self.scanned, "message"));
         if self.partial > 0 {
             text += &format!("searched only in part, as too large or damaged: {}\n", count(self.partial, "message"));
+        }
+        if self.inexact > 0 {
+            let others: String = count(self.inexact, "message");
+            text += &format!(
+                "left out, as only a part of a word or a nested field matches: {others}; --substring includes them\n"
+            );
         }
         if !self.is_complete {
             text += "stopped at --limit; more messages may match\n";
@@ -214,6 +277,38 @@ impl<T: Transport> Search<T> {
 mod tests {
     use super::super::script::{answer, ok, orders, scripted};
     use super::*;
+
+    fn options(arguments: &str) -> FindOptions {
+        let command = <FindOptions as clap::Args>::augment_args(clap::Command::new("find").no_binary_name(true));
+        clap::FromArgMatches::from_arg_matches(&command.get_matches_from(arguments.split(' '))).unwrap()
+    }
+
+    #[tokio::test]
+    async fn an_action_is_refused_if_the_broker_cannot_match_exactly() {
+        for (arguments, is_refused) in
+            [("a --delete", true), ("a --delete --substring", false), ("a --in id --redrive", false), ("a", false)]
+        {
+            let slice = json!({"items": [{"id": "1"}], "scanned": 1, "partial": 0});
+            let mut search = Search::new(scripted([ok(json!({})), ok(slice)]), orders());
+            let error = search.scan(&options(arguments)).await.err();
+            assert_eq!(error.is_some_and(|error| error.to_string().contains("upgrade it")), is_refused, "{arguments}");
+            assert_eq!(search.matches, u64::from(!is_refused), "{arguments}");
+        }
+    }
+
+    #[test]
+    fn an_action_that_may_have_left_matches_fails_unless_a_limit_was_given() {
+        for (arguments, is_complete, partial, fails) in [
+            ("a --delete", true, 0, false),
+            ("a --delete", false, 0, true),
+            ("a --delete --limit 5", false, 0, false),
+            ("a --redrive", true, 1, true),
+            ("a", false, 1, false),
+        ] {
+            let search = Search { is_complete, partial, ..Search::new(scripted([]), orders()) };
+            assert_eq!(search.unfinished(&options(arguments)).is_some(), fails, "{arguments}");
+        }
+    }
 
     #[tokio::test]
     async fn a_download_skips_a_consumed_match_and_leaves_it_out_of_the_action() {
