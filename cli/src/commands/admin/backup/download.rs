@@ -13,6 +13,7 @@ use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 use understudy_proto::{self as proto, BackupPart};
 use understudy_text::escape;
 
+use super::stall::Stall;
 use crate::backup_file;
 use crate::commands::admin::client::{Primary, Target, administrator};
 use crate::commands::admin::retry::read_from_primary;
@@ -86,9 +87,13 @@ pub(super) async fn download(
         DisasterRecoveryClient::new(channel).create_backup(request).await
     };
     let started = start(target, series, create).await?;
-    let (_connection, parts) = started.ok_or_else(|| Failure::Permanent(anyhow!(OUTDATED)))?;
-    let mut progress = Progress::new();
-    copy(parts.inspect_ok(|part| progress.update(|| describe_progress([part.progress]))), destination).await
+    let (primary, parts) = started.ok_or_else(|| Failure::Permanent(anyhow!(OUTDATED)))?;
+    let (mut progress, stall): (Progress, Stall) = (Progress::new(), Stall::default());
+    let parts = parts.inspect_ok(|part| {
+        stall.note(part, false);
+        progress.update(|| describe_progress([part.progress]));
+    });
+    stall.guard("the cluster", &primary, copy(parts, destination)).await
 }
 
 /// Makes the call that starts a backup on the primary. `None` if its release does not have the call.

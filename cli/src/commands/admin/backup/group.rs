@@ -16,6 +16,7 @@ use understudy_proto::{self as proto, CutReply, CutRequest, CutStep, SetBackupPa
 
 use super::archive::Archive;
 use super::download::{Failure, copy, current_series, describe_progress, download, start};
+use super::stall::Stall;
 use crate::backup_file::{GroupFiles, GroupSummary};
 use crate::commands::admin::client::{Primary, Target, administrator};
 use crate::object_storage::Series;
@@ -91,15 +92,17 @@ async fn copy_together(
 ) -> Result<Vec<Contents>, Failure> {
     let (primaries, streams): (Vec<_>, Vec<_>) = started.into_iter().unzip();
     let (can_end, progress) = (watch::Sender::new(vec![false; sets.len()]), GroupProgress::new(sets.len()));
-    let copies = sets.iter().zip(streams).enumerate().map(|(at, (set, parts))| {
-        let (can_end, progress) = (&can_end, &progress);
-        let parts = parts.map_ok(move |SetBackupPart { part, can_end: is_ready }| {
+    let copies = sets.iter().zip(streams).enumerate().map(async |(at, (set, parts))| {
+        let stall: Stall = Stall::default();
+        let parts = parts.map_ok(|SetBackupPart { part, can_end: is_ready }| {
             can_end.send_if_modified(|sets| std::mem::replace(&mut sets[at], is_ready) != is_ready);
             let part = part.unwrap_or_default();
+            stall.note(&part, is_ready);
             progress.update(at, part.progress);
             part
         });
-        copy(parts, archive.writer(set)).map_err(|failure| failure.in_set(set))
+        let copied = stall.guard(&format!("set {set}"), &primaries[at], copy(parts, archive.writer(set))).await;
+        copied.map_err(|failure| failure.in_set(set))
     });
     let end = async {
         _ = can_end.subscribe().wait_for(|sets| sets.iter().all(|can_end| *can_end)).await;

@@ -4,6 +4,7 @@ mod archive;
 mod download;
 mod group;
 mod restore;
+mod stall;
 mod subject;
 mod to_file;
 mod to_object;
