@@ -72,10 +72,11 @@ impl ValidatedCluster {
                 otherwise
             }
         };
+        let means_off = |text: &str| ["off", "false", "no"].iter().any(|word| text.eq_ignore_ascii_case(word));
         let (paused, hibernated, maintenance) = (
             is_set(RECONCILE_ANNOTATION, "paused", true),
             is_set(HIBERNATION_ANNOTATION, "on", false),
-            is_set(MAINTENANCE_ANNOTATION, "on", true),
+            !text(MAINTENANCE_ANNOTATION).is_some_and(means_off) && is_set(MAINTENANCE_ANNOTATION, "on", true),
         );
         let own: BTreeSet<String> = self.pod_names().collect();
         let fenced = text(FENCED_ANNOTATION).unwrap_or_default().split(',').map(str::trim);

@@ -545,6 +545,14 @@ fn an_invalid_annotation_is_reported_and_does_not_affect_the_others() {
 }
 
 #[test]
+fn maintenance_can_be_turned_off_by_its_value() {
+    for value in ["off", "False", " no"] {
+        let cluster = ordered(&[("maintenance", value)]);
+        assert_eq!((cluster.orders.maintenance, mistakes(&cluster).as_str()), (false, ""), "{value}");
+    }
+}
+
+#[test]
 fn the_log_format_is_text_unless_json_is_set() {
     assert_eq!(parse("{}").broker.log_format, LogFormat::Text);
     assert_eq!(parse("broker: {logFormat: Text}").broker, parse("{}").broker);
