@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import time
+import urllib.parse
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Any
@@ -186,14 +187,14 @@ class Cluster(Group):
             yield channel
             connection.close()
 
-    def read(self, path: str) -> Any:
+    def read(self, path: str, tolerated: Collection[int] = ()) -> Any:
         """A GET of the management API. It is repeated if the broker that held the connection has gone."""
         answers = []
 
         def obstacle() -> str | None:
             self._reader = self._reader or self._connect()
             try:
-                answers.append(self._request(self._reader, "GET", path, None))
+                answers.append(self._request(self._reader, "GET", path, None, tolerated))
             except (ConnectionError, http.client.HTTPException) as error:
                 self._reader.close()
                 return f"GET {path} fails with {error!r}"
@@ -213,6 +214,15 @@ class Cluster(Group):
     def queues(self, vhost: str = "%2F") -> dict[str, dict[str, int]]:
         columns = "name,messages_ready,messages_unacknowledged,consumers"
         return {row["name"]: row for row in self.read(f"queues/{vhost}?columns={columns}")}
+
+    def check_balances(self) -> None:
+        """Every message that a queue has had is in it or has left for a reason. A release reports no balance."""
+        for row in self.read("queues?columns=vhost,name"):
+            path = "/".join(urllib.parse.quote(row[field], safe="") for field in ("vhost", "name"))
+            if balance := self.read(f"queues/{path}?columns=message_balance", [404]).get("message_balance"):
+                left = sum(count for reasons in balance["left"].values() for count in reasons.values())
+                if balance["inherited"] + balance["entered"] != balance["held"] + left:
+                    raise Failure(f"the messages of queue {row['name']} do not balance: {balance}")
 
     def _connect(self) -> http.client.HTTPConnection:
         port = port_of(self.reports["ready"]["management"])

@@ -69,6 +69,7 @@ class Run:
                 self._check(route.finish())
             for companion in self._workload.companions:
                 self._check(companion.finish())
+            deployment.cluster.check_balances()
             if complaints := deployment.complaints():
                 raise Failure("errors in the logs:\n" + "\n".join(complaints))
 
@@ -79,6 +80,7 @@ class Run:
         workload.is_direct = act.is_direct
         for number in act.steps:
             self._play_step(number)
+        workload.deployment.cluster.check_balances()
         self._begin(f"the contents after step {act.steps[-1]}" + (f" and a {name}" if name else ""))
         workload.begin_step()
         workload.expects_move = act.interruption in MOVES

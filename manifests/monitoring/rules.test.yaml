@@ -373,6 +373,22 @@ tests:
               summary: A reader of stream read (vhost /) of a/b has missed messages
               description: Retention removed messages before a reader had read them. Run `understudy queue show`, then speed up the reader or retain more.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#stream-reader-overtaken
+  - name: messages that are lost, and messages that a rule discards
+    interval: 1m
+    input_series:
+      - { series: 'understudy_messages_left_total{broker_namespace="a", broker_cluster="b", pod="b-0", outcome="lost", reason="rejected"}', values: "0x10 500x30" }
+      - { series: 'understudy_messages_left_total{broker_namespace="a", broker_cluster="b", pod="b-0", outcome="discarded", reason="expired"}', values: "0+9x40" }
+    alert_rule_test:
+      - { eval_time: 9m, alertname: UnderstudyMessagesLost, exp_alerts: [] }
+      - eval_time: 12m
+        alertname: UnderstudyMessagesLost
+        exp_alerts:
+          - exp_labels: { broker_namespace: a, broker_cluster: b, severity: warning }
+            exp_annotations:
+              summary: a/b has lost dead letters or delayed messages
+              description: No queue took them. Run `understudy problems` for their queue or exchange, and give them a route.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#messages-lost
+      - { eval_time: 30m, alertname: UnderstudyMessagesLost, exp_alerts: [] }
   - name: backups of a cluster and a group, and a stalled group
     interval: 1m
     input_series:

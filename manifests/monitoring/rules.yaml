@@ -265,6 +265,13 @@ spec:
             summary: "Queue {{ $labels.queue }} (vhost {{ $labels.vhost }}) of {{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has ready messages ({{ $value }}) and no consumers"
             description: No client has taken a message from the queue for 30 minutes. Start its consumers, or move or purge the messages.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#queue-without-consumers
+        - alert: UnderstudyMessagesLost
+          expr: sum by (broker_namespace, broker_cluster, namespace, cluster) (increase(understudy_messages_left_total{outcome="lost"}[15m])) > 0
+          labels: { severity: warning }
+          annotations:
+            summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} has lost dead letters or delayed messages"
+            description: No queue took them. Run `understudy problems` for their queue or exchange, and give them a route.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#messages-lost
         - alert: UnderstudyStreamReaderOvertaken
           expr: sum by (broker_namespace, broker_cluster, namespace, cluster, vhost, queue) (increase(understudy_stream_readers_overtaken_total[15m])) > 0
           labels: { severity: warning }

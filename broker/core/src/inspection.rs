@@ -151,6 +151,52 @@ pub struct QueueFigures {
     pub traffic: Traffic,
 }
 
+/// What a queue or a delayed-message exchange holds, and who uses it. Deleting it destroys all these messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Contents {
+    /// All messages of a stream.
+    pub ready: u64,
+    /// Also those that a prepared branch settles, or whose dead letter is about to be written.
+    pub unacknowledged: u64,
+    /// Retained until a target accepts them.
+    pub dead_letters: u64,
+    pub delayed: u64,
+    /// Those that prepared branches will add when they commit.
+    pub prepared: u64,
+    pub consumers: u64,
+    /// The prepared branches that publish to it or settle in it.
+    pub branches: u64,
+    pub is_paused: bool,
+    /// A TTL or a stream's maximum age removes messages that wait.
+    pub expires_messages: bool,
+    /// At a length limit, it removes its oldest messages.
+    pub drops_oldest: bool,
+}
+
+/// A delayed-message exchange.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DelayFigures {
+    pub vhost: ShortStr,
+    pub exchange: ShortStr,
+    /// Messages that are due, and wait for a route or for room in a queue.
+    pub overdue: u64,
+    /// It has reached its limit, and rejects messages with a delay.
+    pub is_full: bool,
+}
+
+/// A deletion or a purge, for the audit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RemovalEntry {
+    /// `None`: a rule has removed the object, or the first set of a group.
+    pub user: Option<String>,
+    /// It contains names as clients sent them, unescaped.
+    pub change: String,
+    pub messages: u64,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamFigures {

@@ -92,6 +92,7 @@
 
 mod admin_command;
 mod arguments;
+mod balance;
 mod bounds;
 mod branch_description;
 mod collections;
@@ -119,6 +120,7 @@ mod work;
 
 pub use admin_command::{AdminCommand, Limit, LimitOf, Refusal};
 pub use arguments::decode as decode_arguments;
+pub use balance::{Balance, DepartureCount, Departures};
 pub use bounds::*;
 pub use branch_description::{BranchDescription, BranchFigures};
 pub use command::{
@@ -129,6 +131,7 @@ pub use context::{AutoDeleteGrace, DiskLevel, Time};
 pub use core::Core;
 pub use core::consumption::{DeliveryScan, HeldDelivery};
 pub use core::disk::RecordUse;
+pub use core::policy_preview::QueueBacklog;
 pub use core::queue_filter::QueueFilter;
 pub use core::stats::{QueueStats, Stats};
 pub use definitions::{
@@ -137,9 +140,9 @@ pub use definitions::{
 pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};
 pub use group_repair::GroupRepair;
 pub use inspection::{
-    Activity, AppliedPolicies, ChannelDescription, ConnectionDescription, ConsumerDescription, DeliveryCounts,
-    ExchangeDescription, FragmentDemand, ObjectCounts, QueueDescription, QueueFigures, SessionDescription,
-    StreamFigures, Traffic, UserAccess,
+    Activity, AppliedPolicies, ChannelDescription, ConnectionDescription, ConsumerDescription, Contents, DelayFigures,
+    DeliveryCounts, ExchangeDescription, FragmentDemand, ObjectCounts, QueueDescription, QueueFigures, RemovalEntry,
+    SessionDescription, StreamFigures, Traffic, UserAccess,
 };
 pub use memory::{MemoryUse, VhostBlock};
 pub use move_command::{

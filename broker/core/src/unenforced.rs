@@ -10,7 +10,7 @@ use crate::arguments::{
     SINGLE_ACTIVE_CONSUMER,
 };
 use crate::routing::consistent_hash::{HASH_HEADER, HASH_PROPERTY};
-use crate::routing::delay::{DELAYED_TYPE, routing_kind};
+use crate::routing::delay::{DELAYED_TYPE, MAX_DELAYED, routing_kind};
 
 /// Names listed in one warning. A table can have thousands.
 const MAX_LISTED: usize = 16;
@@ -41,7 +41,9 @@ const ENFORCED_ON_STREAMS: &[&str] =
 
 pub(crate) fn exchange_arguments_without_effect(kind: ExchangeKind, arguments: &Bytes) -> Option<String> {
     let mut enforced = ENFORCED_ON_EXCHANGES.to_vec();
-    enforced.extend((kind == ExchangeKind::DelayedMessage).then_some(DELAYED_TYPE));
+    if kind == ExchangeKind::DelayedMessage {
+        enforced.extend([DELAYED_TYPE, MAX_DELAYED]);
+    }
     if routing_kind(kind, arguments) == ExchangeKind::ConsistentHash {
         enforced.extend([HASH_HEADER, HASH_PROPERTY]);
     }

@@ -322,6 +322,25 @@ mod tests {
     }
 
     #[test]
+    fn the_delivery_limit_that_rabbitmq_4_applies_by_default_is_named() {
+        let queues = json!([
+            {"name": "a", "arguments": {"x-queue-type": "quorum"}}, {"name": "b", "type": "quorum"}, {"name": "c"},
+            {"name": "d", "arguments": {"x-queue-type": "quorum", "x-delivery-limit": -1}},
+        ]);
+        for (version, product, warns) in
+            [("4.2.5", "RabbitMQ", true), ("3.13.7", "RabbitMQ", false), ("4.2.5", "Understudy", false)]
+        {
+            let lines =
+                planned(&json!({"rabbit_version": version, "product_name": product, "queues": queues})).not_taken;
+            assert_eq!(lines.len(), usize::from(warns), "{lines:?}");
+            assert!(
+                lines.iter().all(|line| line.contains("to quorum queue 'a' in vhost '/' and 1 more:")),
+                "{lines:?}"
+            );
+        }
+    }
+
+    #[test]
     fn a_report_counts_and_names() {
         let file = json!({"vhosts": [{"name": "a"}, {"name": "b"}, {"name": "c"}], "global_parameters": [{"name": "p"}, {"name": "q"}]});
         let outcome = |kind: Kind, why: &str| AdminOutcome { kind: kind.into(), why: why.into() };

@@ -37,6 +37,8 @@ enum Outcome {
     Invalid,
     Refused,
     Differs,
+    /// A queue would lose messages.
+    Discards,
     Deleted,
     Changed,
     Created,
@@ -75,6 +77,14 @@ impl Preview {
         }
         preview.entries.sort_by_key(|line| line.outcome);
         preview
+    }
+
+    /// Adds the queues whose messages the import would discard, each with that effect.
+    #[must_use]
+    pub fn with_discards(mut self, queues: Vec<(String, String)>) -> Self {
+        queues.into_iter().for_each(|(queue, effect)| self.add(Outcome::Discards, &queue, effect));
+        self.entries.sort_by_key(|line| line.outcome);
+        self
     }
 
     fn add(&mut self, outcome: Outcome, subject: &str, detail: String) {

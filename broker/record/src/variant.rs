@@ -327,6 +327,8 @@ pub enum ExtraVariant {
     KeepLogForOutlier,
     /// Backups are removed again and again although the others are then as slow.
     KeepUselessRemoval,
+    /// Dead-lettered messages are missing from their queue's balance.
+    UncountedDeadLetters,
 }
 
 impl ExtraVariant {
@@ -376,6 +378,7 @@ impl ExtraVariant {
         Self::PassSlowRoleOn,
         Self::KeepLogForOutlier,
         Self::KeepUselessRemoval,
+        Self::UncountedDeadLetters,
     ];
 
     /// Enables this variant on this thread.

@@ -63,6 +63,10 @@ fn describe(request: &AdminRequest) -> Option<String> {
             };
             format!("XA branch of '{user}' in '{vhost}': {verb} {xid}")
         }
+        AdminRequest::PurgeWaiting { vhost, name, is_exchange, .. } => {
+            let what: &str = if *is_exchange { "delayed messages of exchange" } else { "dead letters of queue" };
+            format!("purge {what} '{name}' in '{vhost}'")
+        }
         AdminRequest::GiveUp { records } => {
             format!("give up the messages of the damaged records {:?}", Vec::from_iter(records.iter().map(|it| it.0)))
         }

@@ -22,6 +22,7 @@ use understudy_record::{LogId, ShortStr};
 use self::audit::Audit;
 pub(crate) use self::convert::{check_change_count, command as command_from_wire};
 pub(crate) use self::definitions::{definitions as definitions_to_wire, topology_messages};
+pub(crate) use self::preview::Previewed;
 use crate::handle::{CoreHandle, RequestError};
 
 /// If a commit takes longer than this, confirms are held or a disk has stalled.

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use understudy_core::{AdminCommand, Assignment, Core, Outputs, Refusal};
+use understudy_core::{AdminCommand, Assignment, Core, Outputs, QueueBacklog, Refusal};
 use understudy_management::{ApiError, Turns};
 use understudy_proto as wire;
-use understudy_record::{ShortStr, VhostRole};
+use understudy_record::{QueueId, ShortStr, VhostRole};
 
 use super::validation::Changes;
 use super::{LocalNode, convert};
@@ -22,11 +22,17 @@ const MIN_BYTES: u64 = 16 << 20;
 /// Validating a batch takes one short turn of the core thread.
 const CHANGES_PER_BATCH: usize = 500;
 
+/// Describing this many queues takes one short turn of the core thread.
+const QUEUES_PER_BATCH: usize = 2000;
+
 /// Below the console's timeout.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// There is one scratch core at a time.
 static SCRATCH: LazyLock<Turns> = LazyLock::new(|| Turns::new(1));
+
+/// The outcome of each change, and each queue whose messages the changes would discard, with that effect.
+pub(crate) type Previewed = (Vec<wire::AdminOutcome>, Vec<(String, String)>);
 
 struct Scratch {
     core: Core,
@@ -42,7 +48,7 @@ impl LocalNode {
         user: &str,
         existing: Vec<wire::AdminChange>,
         wanted: Vec<wire::AdminChange>,
-    ) -> Result<Vec<wire::AdminOutcome>, ApiError> {
+    ) -> Result<Previewed, ApiError> {
         self.check_room(existing.len() + wanted.len())?;
         let unavailable = |status: tonic::Status| ApiError::unavailable(status.message());
         let mut changes: Changes = Vec::with_capacity(wanted.len());
@@ -50,6 +56,17 @@ impl LocalNode {
             changes.extend(self.prepare(user, batch.to_vec()).await.map_err(unavailable)?);
         }
         drop(wanted);
+        let of_policy = |command: &AdminCommand| match command {
+            AdminCommand::SetPolicy { vhost, .. } | AdminCommand::ClearPolicy { vhost, .. } => Some(vhost.clone()),
+            _ => None,
+        };
+        let (mut backlogs, mut discards): (Vec<QueueBacklog>, Vec<(String, String)>) = Default::default();
+        for vhost in changes.iter().flatten().filter_map(of_policy).collect::<BTreeSet<ShortStr>>() {
+            if self.add_backlogs(vhost.clone(), &mut backlogs).await.map_err(unavailable)? {
+                let note: &str = "they were not checked, so compare the new limits with `understudy queue list`";
+                discards.push((format!("possibly, queues of vhost '{vhost}' in other sets"), note.to_owned()));
+            }
+        }
         let read = |core: &Core| (core.cluster_version(), core.parameters(), spread_vhosts(core));
         let (version, parameters, spread) = self.inspect(read).await.map_err(unavailable)?;
         let run = move || {
@@ -70,9 +87,28 @@ impl LocalNode {
             let checked = changes.iter().map(|change| change.as_ref().map(convert::warning).map_err(String::clone));
             let checked: Vec<Result<String, String>> = checked.collect();
             let outcomes = changes.into_iter().flatten().map(|command| scratch.apply(command));
-            Ok(convert::outcomes(checked, outcomes.collect::<Result<_, ApiError>>()?).outcomes)
+            let outcomes = convert::outcomes(checked, outcomes.collect::<Result<_, ApiError>>()?).outcomes;
+            for backlog in &backlogs {
+                scratch.check_deadline()?;
+                discards.extend(scratch.core.preview_discard(backlog));
+            }
+            Ok((outcomes, discards))
         };
         SCRATCH.run(user, run).await?
+    }
+
+    /// Adds the virtual host's queues that have messages here. Returns whether other sets may have some too.
+    async fn add_backlogs(&self, vhost: ShortStr, backlogs: &mut Vec<QueueBacklog>) -> Result<bool, tonic::Status> {
+        let list = move |core: &Core| {
+            (core.queue_ids(Some(&vhost)), core.placement(&vhost).is_some_and(|it| it.role != VhostRole::Owned))
+        };
+        let (mut ids, is_elsewhere): (Vec<QueueId>, bool) = self.inspect(list).await?;
+        ids.sort_unstable();
+        for batch in ids.chunks(QUEUES_PER_BATCH).map(<[QueueId]>::to_vec) {
+            let read = move |core: &Core| Vec::from_iter(batch.iter().filter_map(|id| core.queue_backlog(*id)));
+            backlogs.extend(self.inspect(read).await?);
+        }
+        Ok(is_elsewhere)
     }
 
     fn check_room(&self, objects: usize) -> Result<(), ApiError> {
@@ -100,11 +136,16 @@ impl Scratch {
         Self { core, spread, deadline: Instant::now() + TIMEOUT }
     }
 
-    /// The inner result says whether the command changed anything.
-    fn apply(&mut self, command: AdminCommand) -> Result<Result<bool, Refusal>, ApiError> {
+    fn check_deadline(&self) -> Result<(), ApiError> {
         if Instant::now() > self.deadline {
             return Err(ApiError::bad_request(format!("the preview takes longer than {TIMEOUT:?}; split the file")));
         }
+        Ok(())
+    }
+
+    /// The inner result says whether the command changed anything.
+    fn apply(&mut self, command: AdminCommand) -> Result<Result<bool, Refusal>, ApiError> {
+        self.check_deadline()?;
         let mut out: Outputs = Outputs::default();
         let placement: Option<AdminCommand> = self.placement_for(&command);
         let outcome: Result<bool, Refusal> = self.core.administer(command, &mut out);

@@ -5,13 +5,14 @@ use std::collections::HashSet;
 use understudy_management::ApiError;
 use understudy_proto::admin_change::Change;
 use understudy_proto::limit_change::Of;
-use understudy_proto::{AdminChange, AdminOutcome, Definitions, Limit, LimitChange};
+use understudy_proto::{AdminChange, Definitions, Limit, LimitChange};
 
 use super::{Group, wire};
+use crate::admin::Previewed;
 
 impl Group {
-    /// The outcomes that [`Self::administer_for`] would return. Changes nothing.
-    pub(crate) async fn preview(&self, user: &str, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, ApiError> {
+    /// The outcomes that [`Self::administer_for`] would return, and the messages that would be discarded. Changes nothing.
+    pub(crate) async fn preview(&self, user: &str, changes: Vec<AdminChange>) -> Result<Previewed, ApiError> {
         let unavailable = |status: tonic::Status| ApiError::unavailable(status.message());
         // These have their patterns as they are stored, unlike an export.
         let mut all: Definitions = wire::joined(self.node.definitions(false).await.map_err(unavailable)?);

@@ -126,6 +126,14 @@ impl Host for Process {
     }
 
     async fn preview(&self, user: &str, changes: Vec<wire::AdminChange>) -> Result<Vec<wire::AdminOutcome>, ApiError> {
+        Ok(self.control.group.preview(user, changes).await?.0)
+    }
+
+    async fn preview_with_discards(
+        &self,
+        user: &str,
+        changes: Vec<wire::AdminChange>,
+    ) -> Result<(Vec<wire::AdminOutcome>, Vec<(String, String)>), ApiError> {
         self.control.group.preview(user, changes).await
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use understudy_core::DepartureCount;
 use understudy_management::{Api, QueueSample, Totals};
 use understudy_node::{RoleStatus, Shared};
 
@@ -94,17 +95,21 @@ impl QueueMetrics {
             totals: totals.as_ref(),
             queues: &metrics.queues,
         };
-        let mut all =
-            if *endpoint == Endpoint::Aggregated { families(&metrics.queues, metrics.omitted)? } else { Vec::new() };
+        let mut all = if *endpoint == Endpoint::Aggregated {
+            families(&metrics.queues, metrics.omitted, totals.as_ref())?
+        } else {
+            Vec::new()
+        };
         all.extend(scrape.families(endpoint));
         TextEncoder::new().encode_to_string(&all).map(String::into_bytes)
     }
 }
 
-fn families(queues: &[QueueSample], omitted: usize) -> prometheus::Result<Vec<MetricFamily>> {
+fn families(queues: &[QueueSample], omitted: usize, totals: Option<&Totals>) -> prometheus::Result<Vec<MetricFamily>> {
     let registry = Registry::new_custom(Some("understudy".into()), None)?;
     register(&registry, queues.iter(), &GAUGES, &COUNTERS)?;
     register(&registry, queues.iter().filter(|queue| queue.stream().is_some()), &STREAM_GAUGES, &STREAM_COUNTERS)?;
+    register_departures(&registry, queues, totals)?;
     let without = IntGauge::new(
         "queues_without_metrics",
         "Queues beyond the limit of --queue-metrics; 0 on backups, and if that is 0",
@@ -112,6 +117,27 @@ fn families(queues: &[QueueSample], omitted: usize) -> prometheus::Result<Vec<Me
     without.set(i64::try_from(omitted).unwrap_or(i64::MAX));
     registry.register(Box::new(without))?;
     Ok(registry.gather())
+}
+
+/// The totals have every series from the start, so that Prometheus sees the first increase.
+fn register_departures(registry: &Registry, queues: &[QueueSample], totals: Option<&Totals>) -> prometheus::Result<()> {
+    let help: &str = "Messages that have left any queue or delayed-message exchange on this primary";
+    let of_all = IntCounterVec::new(Opts::new("messages_left_total", help), &["outcome", "reason"])?;
+    for DepartureCount { outcome, reason, messages, .. } in totals.iter().flat_map(|totals| totals.departures.iter()) {
+        of_all.with_label_values(&[outcome, reason]).inc_by(messages);
+    }
+    let help: &str = "Messages that have left the queue on this primary; apart from acknowledgements, a series starts with its first";
+    let of_queue =
+        IntCounterVec::new(Opts::new("queue_messages_left_total", help), &["vhost", "queue", "outcome", "reason"])?;
+    for queue in queues {
+        let [vhost, name] = [&queue.figures.vhost, &queue.figures.name].map(|name| name.to_text());
+        of_queue.with_label_values(&[&*vhost, &*name, "consumed", "acknowledged"]);
+        for DepartureCount { outcome, reason, messages, .. } in queue.balance().left.iter().copied() {
+            of_queue.with_label_values(&[&*vhost, &*name, outcome, reason]).inc_by(messages);
+        }
+    }
+    registry.register(Box::new(of_all))?;
+    registry.register(Box::new(of_queue))
 }
 
 fn register<'a>(
@@ -160,7 +186,7 @@ mod tests {
         let scrape =
             Scrape { node: "orders-0", cluster: "orders", compatible_version: "", report, totals, queues: &[] };
         let stream = QueueSample::new(figures, None).with_stream(Default::default(), None);
-        [families(&[stream], 0).unwrap(), scrape.families(&Endpoint::Aggregated)].concat()
+        [families(&[stream], 0, totals).unwrap(), scrape.families(&Endpoint::Aggregated)].concat()
     }
 
     /// Writes the scrape to the file in `UNDERSTUDY_BROKER_METRICS`, from which `docs/metrics.md` is generated.
@@ -176,7 +202,7 @@ mod tests {
         let mut families = registry.gather();
         families.extend(example());
         families.sort_by(|one, other| one.name().cmp(other.name()));
-        assert_eq!(families.len(), 168);
+        assert_eq!(families.len(), 175);
         if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
             std::fs::write(file, prometheus::TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
         }

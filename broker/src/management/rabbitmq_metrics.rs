@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
 use understudy_management::{NodeReport, QueueSample, Totals};
+use understudy_record::DeathReason as Reason;
 
 /// A metric's name without its prefix, its help text, and its value. A name that ends in `_total` denotes a counter.
 type Definition<T> = (&'static str, &'static str, fn(&T) -> u64);
@@ -79,6 +80,18 @@ const OF_PROTOCOL: [Definition<Totals>; 16] = [
     ("global_messages_redelivered_total", "Deliveries with the redelivered flag", |it| it.deliveries.redelivered),
     ("global_messages_acknowledged_total", "Acknowledged deliveries", |it| it.traffic.acknowledged),
 ];
+
+const DEATHS: [(Reason, &str); 4] = [
+    (Reason::Rejected, "Messages rejected without requeue"),
+    (Reason::Expired, "Expired messages"),
+    (Reason::MaxLength, "Messages that a length limit removed"),
+    (Reason::DeliveryLimit, "Messages that reached a delivery limit"),
+];
+
+/// In the order of [`understudy_core::Departures::deaths`]. The first stands for messages that reached no queue.
+const STRATEGIES: [&str; 3] = ["disabled", "at_most_once", "at_least_once"];
+
+const QUEUE_TYPES: [(&str, bool); 2] = [("rabbit_classic_queue", false), ("rabbit_quorum_queue", true)];
 
 /// A queue metric: the family that selects it at `/metrics/detailed`, its definition, and its sum over all queues.
 type OfQueues = (&'static str, Definition<QueueSample>, fn(&Totals) -> u64);
@@ -179,6 +192,7 @@ impl Scrape<'_> {
         all.extend(
             OF_PROTOCOL.map(|(name, help, value)| single(name, help, &[("protocol", "amqp091")], value(totals))),
         );
+        all.extend(dead_letters(totals));
         all.extend(OF_QUEUES.iter().filter_map(|(_, definition @ (name, help, _), sum)| match endpoint {
             Endpoint::Aggregated => Some(single(name, help, &[], sum(totals))),
             _ => self.per_queue("", definition, &BTreeSet::new()),
@@ -217,6 +231,25 @@ impl Scrape<'_> {
         let series = named.iter().map(|(vhost, queue, value)| (vec![("vhost", &**vhost), ("queue", &**queue)], *value));
         (!named.is_empty()).then(|| family(&format!("{prefix}{name}"), help, series))
     }
+}
+
+fn dead_letters(totals: &Totals) -> impl Iterator<Item = MetricFamily> {
+    let labels = |queue_type, strategy| vec![("queue_type", queue_type), ("dead_letter_strategy", strategy)];
+    let by_reason = DEATHS.map(|(reason, help)| {
+        let series = QUEUE_TYPES.into_iter().flat_map(|(queue_type, is_quorum)| {
+            STRATEGIES
+                .map(|strategy| labels(queue_type, strategy))
+                .into_iter()
+                .zip(totals.departures.deaths(is_quorum, reason))
+        });
+        family(&format!("global_messages_dead_lettered_{}_total", reason.name()), help, series)
+    });
+    let confirmed = QUEUE_TYPES.map(|(queue_type, is_quorum)| {
+        let counts = DEATHS.map(|(reason, _)| totals.departures.deaths(is_quorum, reason)[2]);
+        (labels(queue_type, STRATEGIES[2]), counts.iter().sum())
+    });
+    let help: &str = "At-least-once dead letters that their targets have taken";
+    by_reason.into_iter().chain([family("global_messages_dead_lettered_confirmed_total", help, confirmed)])
 }
 
 fn family<'a>(

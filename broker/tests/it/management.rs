@@ -1,6 +1,7 @@
 //! The management API of real brokers. `make management-suites` compares it with RabbitMQ's.
 
 mod access;
+mod accounting;
 mod cluster;
 mod costs;
 mod diagnosis;

@@ -1,7 +1,7 @@
 //! `understudy queue` and the list commands against real brokers.
 
 use serde_json::Value;
-use understudy_protocol::FieldTable;
+use understudy_protocol::{BasicProperties, FieldTable};
 use understudy_record::ShortStr;
 
 use crate::harness::Cluster;
@@ -198,4 +198,38 @@ fn an_import_spares_other_virtual_hosts_and_says_that_it_deleted_guest() {
     assert!(import(&["--vhost", "staging"]).unwrap_err().contains("would change virtual host '/'"));
     assert_eq!(json(&cluster, &["queue", "list"]), serde_json::json!([]));
     assert_eq!([(); 2].map(|()| import(&[]).unwrap().contains("deleted: the built-in user 'guest'")), [true, false]);
+}
+
+#[test]
+fn previews_pauses_and_questions_name_the_messages_at_risk() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client();
+    client.declare_with("orders", FieldTable::new().with("x-message-ttl", 3_600_000)).unwrap();
+    client.select_confirms();
+    (0..50).for_each(|number| client.publish("orders", number.to_string()));
+    client.await_confirms().unwrap();
+    for scope in [&[][..], &["--operator"]] {
+        let command = [&["policy", "set", "cap", ".*", r#"{"max-length": 10}"#, "--dry-run"], scope].concat();
+        let preview = cluster.understudy(&command).unwrap();
+        let line = "discards: queue 'orders' in vhost '/': 40 of its 50 messages would be dropped under policy 'cap'\n";
+        assert!(preview.starts_with(line), "{preview}");
+    }
+    assert_eq!(ready(&cluster, "orders"), 50);
+    assert_eq!(
+        json(&cluster, &["queue", "show", "orders"])["pause_warning"],
+        "a pause does not stop its messages from expiring"
+    );
+
+    let delaying = ["--type", "x-delayed-message", "--argument", "x-delayed-type=fanout"];
+    cluster.understudy(&[&["exchange", "create", "later"][..], &delaying].concat()).unwrap();
+    let headers = Some(FieldTable::new().with("x-delay", 3_600_000));
+    client.publish_to_as("later", "", BasicProperties { headers, ..BasicProperties::default() }, "reminder");
+    client.await_confirms().unwrap();
+    let peeked = cluster.understudy(&["exchange", "peek", "later"]).unwrap();
+    assert!(peeked.contains("Due:") && peeked.contains("| reminder"), "{peeked}");
+    assert!(
+        cluster.understudy(&["exchange", "purge", "later"]).unwrap_err().contains("currently 1. Nothing was changed")
+    );
+    cluster.understudy(&["exchange", "purge", "later", "--yes"]).unwrap();
+    assert_eq!(cluster.understudy(&["exchange", "peek", "later"]).unwrap(), "no messages\n");
 }

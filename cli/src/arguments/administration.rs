@@ -336,6 +336,9 @@ pub(crate) enum PolicyCommand {
         apply_to: String,
         #[command(flatten)]
         scope: PolicyScope,
+        /// Change nothing, and show which queues would lose messages
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         target: TargetOptions,
     },

@@ -111,6 +111,9 @@ pub(crate) enum QueueCommand {
     Purge {
         #[command(flatten)]
         queue: OneQueue,
+        /// Delete the dead letters that wait for a target instead
+        #[arg(long)]
+        dead_letters: bool,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,

@@ -40,6 +40,28 @@ pub(crate) enum ExchangeCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Show the delayed messages of an x-delayed-message exchange, oldest first
+    Peek {
+        #[command(flatten)]
+        exchange: OneExchange,
+        /// Maximum number of messages, from 1 to 500
+        #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=500))]
+        count: u16,
+        /// Start after the message with this ID
+        #[arg(long, value_name = "ID")]
+        after: Option<u64>,
+        /// Maximum number of bytes to print of each body
+        #[arg(long, value_name = "BYTES", default_value_t = 4096)]
+        truncate: u32,
+    },
+    /// Delete the delayed messages of an x-delayed-message exchange
+    Purge {
+        #[command(flatten)]
+        exchange: OneExchange,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
     /// Publish one message and wait for its confirm; fails if the message is unroutable
     Publish {
         #[command(flatten)]

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::imports::{imported_modules, violations};
 
 // Each list has all modules of one folder. A module may import only those listed before it.
-const CORE: &str = "bounds work memory context command effect error arguments definitions inspection collections policy \
+const CORE: &str = "bounds work memory context command effect error arguments definitions inspection balance collections policy \
                     routing unenforced transfer admin_command group_repair spread request compat move_command \
                     branch_description queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.

@@ -1,6 +1,7 @@
 //! The crate's public interface: a replica's state in one of two roles. This file has the role, the settings and the log;
 //! the modules below have the other methods.
 
+mod accounting;
 mod branches;
 pub(crate) mod consumption;
 pub(crate) mod delayed;
@@ -12,6 +13,7 @@ mod links;
 mod memory;
 pub(crate) mod message_tools;
 mod patterns;
+pub(crate) mod policy_preview;
 pub(crate) mod queue_filter;
 pub(crate) mod serving;
 pub(crate) mod snapshots;

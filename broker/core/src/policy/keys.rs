@@ -15,6 +15,7 @@ pub(crate) const DEAD_LETTER_STRATEGY: &str = "dead-letter-strategy";
 pub(crate) const DELIVERY_LIMIT: &str = "delivery-limit";
 pub(crate) const EXPIRES: &str = "expires";
 pub(crate) const MAX_AGE: &str = "max-age";
+pub(crate) const MAX_DELAYED: &str = "max-delayed-messages";
 pub(crate) const SEGMENT_SIZE: &str = "stream-max-segment-size-bytes";
 pub(crate) const MAX_LENGTH: &str = "max-length";
 pub(crate) const MAX_LENGTH_BYTES: &str = "max-length-bytes";
@@ -28,10 +29,11 @@ pub(crate) const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 pub(crate) const FEDERATION: [&str; 3] = ["federation-upstream", UPSTREAM_PATTERN, "federation-upstream-set"];
 
 /// Numeric keys, each with its minimum and its name in error messages.
-const NUMBERS: [(&str, i64, &str); 9] = [
+const NUMBERS: [(&str, i64, &str); 10] = [
     (CONSUMER_TIMEOUT, 0, "consumer timeout"),
     (DELIVERY_LIMIT, i64::MIN, "delivery limit"),
     (EXPIRES, 1, "queue expiry"),
+    (MAX_DELAYED, 0, "maximum number of delayed messages"),
     (MAX_LENGTH, 0, "maximum length"),
     (MAX_LENGTH_BYTES, 0, "maximum length in bytes"),
     ("max-in-memory-length", 0, "maximum memory in bytes"),

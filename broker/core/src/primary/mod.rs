@@ -19,7 +19,7 @@ use hashbrown::HashMap;
 use understudy_record::{Index, QueueId};
 
 use crate::context::Context;
-use crate::inspection::{Activity, FragmentDemand, TrafficCounter};
+use crate::inspection::{Activity, FragmentDemand, RemovalEntry, TrafficCounter};
 use crate::primary::connections::admission::Admission;
 use crate::primary::connections::closes::Closes;
 use crate::primary::connections::direct_replies::DirectReplies;
@@ -37,6 +37,7 @@ use crate::primary::features::length_limits::LengthLimits;
 use crate::primary::features::loads::Loads;
 use crate::primary::features::long_waits::LongWaits;
 use crate::primary::features::moves::Moves;
+use crate::primary::features::removals::Removals;
 use crate::primary::features::retries::Retries;
 use crate::primary::features::router::Router;
 use crate::primary::features::settlements::Settlements;
@@ -89,6 +90,7 @@ pub(crate) struct Primary {
     retention: Retention,
     offsets: StoredOffsets,
     warnings: Warnings,
+    removals: Removals,
     traffic: TrafficCounter,
     activity: Activity,
     /// What `amq.failover` announced last.
@@ -104,6 +106,7 @@ impl Primary {
     pub(crate) fn new(mut state: State, cx: Context) -> Self {
         // An internal queue hands nothing out, and sorting its deadlines again would prolong the failover.
         state.queues_mut().values_mut().filter(|queue| !queue.is_internal()).for_each(Queue::hand_out_from_start);
+        state.queues_mut().values_mut().for_each(Queue::open_ledger);
         Self {
             connections: Connections::default(),
             sessions: Sessions::default(),
@@ -135,6 +138,7 @@ impl Primary {
             retention: Retention::default(),
             offsets: StoredOffsets::default(),
             warnings: Warnings::default(),
+            removals: Removals::default(),
             traffic: TrafficCounter::default(),
             activity: Activity::default(),
             membership: None,
@@ -193,6 +197,10 @@ impl Primary {
 
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {
         self.warnings.take()
+    }
+
+    pub(crate) fn take_removals(&mut self) -> Vec<RemovalEntry> {
+        self.removals.take()
     }
 
     fn router(&self) -> Router<'_> {

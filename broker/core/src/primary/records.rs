@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
-use understudy_record::{Binding, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, Stamp, VhostId};
+use understudy_record::variant::ExtraVariant;
+use understudy_record::{
+    Binding, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, Settled, Stamp, VhostId,
+};
 
+use crate::balance::Departure;
 use crate::bounds::{DELIVERY_MARKS_SINCE, EXPIRING_SINCE, SEEN_PER_RECORD};
 use crate::context::Context;
 use crate::effect::Outputs;
@@ -12,6 +16,20 @@ use crate::routing::batch::RoutedMessage;
 use crate::state::State;
 use crate::state::error::ApplyError;
 use crate::state::incoming::{Placement, Residency};
+
+/// The changes to one queue's messages that a record is to make.
+#[derive(Debug)]
+pub(crate) struct Settling {
+    pub(crate) queue: QueueId,
+    pub(crate) removed: Vec<(Index, Departure)>,
+    pub(crate) requeued: Vec<Index>,
+}
+
+impl Settling {
+    pub(crate) fn removing(queue: QueueId, messages: impl IntoIterator<Item = Index>, departure: Departure) -> Self {
+        Self { queue, removed: messages.into_iter().map(|index| (index, departure)).collect(), requeued: Vec::new() }
+    }
+}
 
 impl State {
     pub(crate) fn write(&mut self, record: Record, out: &mut Outputs) -> Index {
@@ -65,7 +83,34 @@ impl State {
         self.write(record, out)
     }
 
-    pub(super) fn write_dequeue(&mut self, queue: QueueId, messages: Vec<Index>, out: &mut Outputs) -> Index {
+    /// Counts the messages that are about to leave. The result must be written next, in a transaction.
+    pub(super) fn settle(&mut self, Settling { queue, removed, requeued }: Settling) -> Settled {
+        Settled { queue, dequeued: self.count_removed(queue, &removed), requeued }
+    }
+
+    fn count_removed(&mut self, id: QueueId, removed: &[(Index, Departure)]) -> Vec<Index> {
+        for run in removed.chunk_by(|(_, one), (_, next)| one == next) {
+            let held: u64 = self.queue(id).map_or(0, |queue| queue.count_held(run.iter().map(|(index, _)| *index)));
+            if !(matches!(run[0].1, Departure::DeadLettered(_)) && ExtraVariant::UncountedDeadLetters.is_enabled()) {
+                self.count_departures(id, run[0].1, held);
+            }
+        }
+        removed.iter().map(|(index, _)| *index).collect()
+    }
+
+    pub(super) fn write_dequeue(
+        &mut self,
+        queue: QueueId,
+        messages: Vec<Index>,
+        departure: Departure,
+        out: &mut Outputs,
+    ) -> Index {
+        self.write_removed(queue, &Settling::removing(queue, messages, departure).removed, out)
+    }
+
+    /// A dequeue of messages that leave for different reasons.
+    pub(super) fn write_removed(&mut self, queue: QueueId, removed: &[(Index, Departure)], out: &mut Outputs) -> Index {
+        let messages: Vec<Index> = self.count_removed(queue, removed);
         match self.is_unreplicated(queue) {
             true => self.write(Record::DequeueHere { queue, messages }, out),
             false => self.write(Record::Dequeue { queue, messages }, out),
@@ -79,11 +124,30 @@ impl State {
         }
     }
 
-    pub(super) fn write_purge(&mut self, queue: QueueId, up_to: Index, except: Vec<Index>, out: &mut Outputs) -> Index {
-        match self.is_unreplicated(queue) {
-            true => self.write(Record::PurgeHere { queue, up_to, except }, out),
-            false => self.write(Record::Purge { queue, up_to, except }, out),
-        }
+    pub(super) fn write_purge(&mut self, queue: QueueId, up_to: Index, except: Vec<Index>, out: &mut Outputs) {
+        let record: Record = match self.is_unreplicated(queue) {
+            true => Record::PurgeHere { queue, up_to, except },
+            false => Record::Purge { queue, up_to, except },
+        };
+        self.write_counted(queue, record, Departure::Purged, out);
+    }
+
+    /// Empties an unreplicated queue on every replica, even if it is empty here: the old primary has to empty its copy too.
+    pub(super) fn write_unreplicated_purge(&mut self, queue: QueueId, out: &mut Outputs) {
+        let record: Record = Record::Purge { queue, up_to: self.last_index(), except: Vec::new() };
+        self.write_counted(queue, record, Departure::NotReplicated, out);
+    }
+
+    /// Writes a record that removes messages without listing them.
+    fn write_counted(&mut self, id: QueueId, record: Record, departure: Departure, out: &mut Outputs) {
+        let before: u64 = self.queue(id).map_or(0, Queue::held);
+        self.write(record, out);
+        self.count_departures(id, departure, before - self.queue(id).map_or(0, Queue::held));
+    }
+
+    /// Counts all messages of a queue that the next record deletes.
+    pub(super) fn count_deleted(&mut self, id: QueueId) {
+        self.count_departures(id, Departure::Deleted, self.queue(id).map_or(0, Queue::held));
     }
 
     /// Discards parts that no message will claim. They stay in the log while the list is held, to return a message.
@@ -112,7 +176,11 @@ impl State {
 
     /// Logs the time if a message enters a stream, or it or its deduplication key gets a deadline. All replicas then agree on it.
     pub(super) fn write_time(&mut self, messages: &[RoutedMessage], cx: &Context, out: &mut Outputs) {
-        if cx.time.wall_ms == self.wall_ms() || cx.cluster_version < EXPIRING_SINCE {
+        self.write_time_at(messages, cx.time.wall_ms, cx, out);
+    }
+
+    pub(super) fn write_time_at(&mut self, messages: &[RoutedMessage], wall_ms: u64, cx: &Context, out: &mut Outputs) {
+        if wall_ms == self.wall_ms() || cx.cluster_version < EXPIRING_SINCE {
             return;
         }
         let counts = self.counts();
@@ -128,7 +196,7 @@ impl State {
                 || any_timed && routed.targets.iter().any(|id| self.queue(*id).is_some_and(is_timed))
         };
         if messages.iter().any(expires) {
-            self.write(Record::Time { wall_ms: cx.time.wall_ms }, out);
+            self.write(Record::Time { wall_ms }, out);
         }
     }
 

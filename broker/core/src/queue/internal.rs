@@ -8,7 +8,7 @@
 //! message: one transaction removes it and publishes it to its destinations.
 
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::{QueueSpec, Replicate, ShortStr};
+use understudy_record::{Index, QueueSpec, Replicate, ShortStr};
 
 use crate::arguments;
 use crate::command::is_reply_queue;
@@ -64,6 +64,13 @@ impl Queue {
     /// Direct replies never expire, whatever their deadlines say.
     pub(crate) fn expires_messages(&self) -> bool {
         !self.is_for_replies()
+    }
+
+    /// The messages that wait for no consumer, oldest first: all of an internal queue, or else the retained dead letters.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = Index> {
+        let delayed = self.is_internal().then(|| self.entries()).into_iter().flatten();
+        let retained = (!self.is_internal()).then(|| self.retained.range(..)).into_iter().flatten();
+        delayed.chain(retained).map(|(index, _)| index)
     }
 
     pub(crate) fn delaying_exchange(&self) -> Option<&ShortStr> {

@@ -2,6 +2,7 @@
 //!
 //! [`lane`] defines the delivery order. Consumers are tracked in `primary::consumers`.
 
+pub(crate) mod balance;
 pub(crate) mod claims;
 pub(crate) mod copied;
 pub(crate) mod deadlines;
@@ -39,6 +40,7 @@ use understudy_record::{
     DeathReason as Reason, Index, Message, QueueId, QueueSpec, Rejection, Replicate, ShortStr, VhostId,
 };
 
+use crate::balance::Ledger;
 use crate::collections::slots::Slots;
 use crate::inspection::TrafficCounter;
 use crate::policy::selection::{Applied, Settings};
@@ -70,6 +72,7 @@ pub(crate) struct Queue {
     /// Messages that a transaction has rejected and that are not dead-lettered yet.
     pub(crate) rejected: BTreeMap<Index, Rejection>,
     pub(crate) traffic: TrafficCounter,
+    ledger: Ledger,
     /// The lane for priority 0, usually the only one.
     lane: Lane,
     /// The lanes for priorities from 1 up, created on demand.
@@ -117,6 +120,7 @@ impl Queue {
             had_consumer: false,
             rejected: BTreeMap::new(),
             traffic: TrafficCounter::default(),
+            ledger: Ledger::default(),
             lane: Lane::default(),
             upper_lanes: Vec::new(),
             retained: Retained::default(),

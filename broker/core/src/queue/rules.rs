@@ -78,6 +78,11 @@ impl QueueRules {
         }
     }
 
+    /// For the internal queue of an exchange that delays at most this many messages.
+    pub(crate) fn of_delay_queue(max_messages: Option<u64>) -> Self {
+        Self { limits: Limits::new(max_messages, None, Overflow::RejectPublish), ..Self::default() }
+    }
+
     /// `arguments` must have been validated. `docs/compatibility.md` gives the precedence of arguments and policies.
     pub(crate) fn of(arguments: &Bytes, settings: Settings<'_>) -> Self {
         if arguments.is_empty() && settings.is_empty() {
@@ -175,6 +180,18 @@ impl Limits {
     pub(crate) fn new(messages: Option<u64>, bytes: Option<u64>, overflow: Overflow) -> Option<Self> {
         messages.or(bytes)?;
         Some(Self { messages: messages.unwrap_or(u64::MAX), bytes: bytes.unwrap_or(u64::MAX), overflow })
+    }
+
+    pub(crate) fn messages(self) -> u64 {
+        self.messages
+    }
+
+    pub(crate) fn bytes(self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn overflow(self) -> Overflow {
+        self.overflow
     }
 
     /// Whether rejected publishes are dead-lettered.

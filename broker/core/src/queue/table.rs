@@ -27,6 +27,8 @@ pub(crate) struct Queues {
     footprints: HashMap<VhostId, Footprint>,
     /// The queues whose deduplication keys outlive their messages.
     with_cache: BTreeSet<QueueId>,
+    /// The queues of delayed-message exchanges.
+    internal: BTreeSet<QueueId>,
     scans: Scans,
 }
 
@@ -120,6 +122,11 @@ impl Queues {
         ids
     }
 
+    /// Oldest first.
+    pub(crate) fn internal_ids(&self) -> impl Iterator<Item = QueueId> {
+        self.internal.iter().copied()
+    }
+
     /// The queues whose oldest cached key has expired at `now_ms`, oldest first.
     pub(crate) fn with_expired_keys(&self, now_ms: u64) -> impl Iterator<Item = QueueId> {
         let keys = |id: &QueueId| self.get(id)?.keys.as_deref();
@@ -144,12 +151,14 @@ impl Queues {
         if queue.keys.as_ref().is_some_and(|keys| keys.outlive_messages()) {
             self.with_cache.insert(queue.id);
         }
+        self.internal.extend(queue.is_internal().then_some(queue.id));
         self.by_id.insert(queue.id, Box::new(Slot { is_changed: false, counted, footprint, queue }));
     }
 
     pub(crate) fn remove(&mut self, id: &QueueId) -> Option<Queue> {
         let slot = self.by_id.remove(id)?;
         self.with_cache.remove(id);
+        self.internal.remove(id);
         self.scans.preserve(&slot.queue);
         self.counted = self.counted.replacing(slot.counted, Depth::default());
         let total = self.footprints.entry(slot.queue.vhost).or_default();

@@ -27,6 +27,9 @@ pub enum AdminRequest {
     RemoveSpreadObject(SpreadObject),
     /// Purges up to [`MESSAGES_PER_SLICE`](crate::bounds::MESSAGES_PER_SLICE) messages from this set's fragment of a queue.
     PurgeFragment(SpreadObject),
+    /// Purges one slice of the messages up to this index that wait for no consumer: the delayed messages of an exchange, or
+    /// the retained dead letters of a queue. Changes nothing once none is left.
+    PurgeWaiting { vhost: ShortStr, name: ShortStr, is_exchange: bool, up_to: Index },
     /// Removes the messages that need these records, at most [`RECORDS_PER_LOOKUP`](crate::RECORDS_PER_LOOKUP), from all
     /// queues. The caller has found the records unreadable.
     GiveUp { records: Vec<Index> },

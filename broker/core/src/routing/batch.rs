@@ -27,6 +27,8 @@ struct BatchChanges {
     seen: RefCell<Vec<SeenKey>>,
     /// An exchange has dropped the current message as a duplicate.
     is_duplicate: Cell<bool>,
+    /// The last dead letter reached no queue, because it is a duplicate.
+    is_duplicate_letter: Cell<bool>,
     /// The deduplication keys of messages that reached no queue.
     orphans: RefCell<Vec<SeenKey>>,
     /// Messages and body bytes on their way into queues that reject publishes when full.
@@ -95,6 +97,14 @@ impl RoutingBatch {
     /// Whether an exchange has dropped the current message as a duplicate.
     pub(crate) fn is_duplicate(&self) -> bool {
         self.changes.get().is_some_and(|changes| changes.is_duplicate.get())
+    }
+
+    pub(crate) fn note_duplicate_letter(&self) {
+        self.changes().is_duplicate_letter.set(true);
+    }
+
+    pub(crate) fn take_duplicate_letter(&self) -> bool {
+        self.changes.get().is_some_and(|changes| changes.is_duplicate_letter.take())
     }
 
     pub(crate) fn add_incoming(&self, queue: QueueId, body_bytes: u64) {

@@ -13,6 +13,7 @@ use crate::arguments;
 use crate::routing::bcc_storage;
 
 pub(crate) const DELAYED_TYPE: &str = "x-delayed-type";
+pub(crate) const MAX_DELAYED: &str = "x-max-delayed-messages";
 const DELAY: &str = "x-delay";
 
 /// The kind by which an exchange matches bindings. It is `DelayedMessage` only if the arguments name no other kind.

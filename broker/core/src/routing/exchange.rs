@@ -19,7 +19,7 @@ use crate::routing::batch::RoutingBatch;
 use crate::routing::binding_list::{Bound, Like};
 use crate::routing::consistent_hash::HashRoutes;
 use crate::routing::dedup_keys::{KeyRules, Keys, headers_of};
-use crate::routing::delay::{delay_ms, routing_kind};
+use crate::routing::delay::{MAX_DELAYED, delay_ms, routing_kind};
 use crate::routing::header_index::HeaderIndex;
 use crate::routing::topic::TopicTrie;
 
@@ -81,6 +81,8 @@ pub(crate) struct Routed<'a> {
     /// The search steps so far, without those of selectors.
     steps: Cell<usize>,
     max_steps: usize,
+    /// No exchange checks or remembers its deduplication key.
+    is_returning: bool,
 }
 
 impl<'a> Routed<'a> {
@@ -103,12 +105,18 @@ impl<'a> Routed<'a> {
             batch,
             steps: Cell::new(0),
             max_steps: MAX_ROUTING_STEPS,
+            is_returning: false,
         }
     }
 
     /// For a message that has passed the limit before, and can no longer be refused.
     pub(crate) fn without_limit(self) -> Self {
         Self { max_steps: usize::MAX, ..self }
+    }
+
+    /// For a dead letter whose own key the exchanges may know from an earlier passage.
+    pub(crate) fn returning(self, is_returning: bool) -> Self {
+        Self { is_returning, ..self }
     }
 
     pub(crate) fn steps(&self) -> usize {
@@ -236,6 +244,26 @@ impl Exchange {
         self.alternate.as_ref()
     }
 
+    /// The most messages that it may delay. The smaller of the argument and the policy applies.
+    pub(crate) fn max_delayed(&self) -> Option<u64> {
+        let own = || u64::try_from(arguments::decode(&self.spec.arguments)?.get(MAX_DELAYED)?.as_int()?).ok();
+        own().into_iter().chain(self.policies.settings().number(keys::MAX_DELAYED)).min()
+    }
+
+    /// Whether it is certain, after little work, that no binding matches this routing key.
+    pub(crate) fn ignores_key(&self, key: &ShortStr) -> bool {
+        const MAX_STEPS: usize = 256;
+        match &self.routes {
+            Routes::Direct(by_key) => !by_key.contains_key(key),
+            Routes::Topic(trie) => {
+                let mut is_found: bool = false;
+                trie.for_each_match(key.as_bytes(), MAX_STEPS, |_| is_found = true) < MAX_STEPS && !is_found
+            }
+            Routes::Closed => true,
+            Routes::Fanout | Routes::Headers(_) | Routes::Hash(_) => false,
+        }
+    }
+
     pub(crate) fn find(&self, binding: &Binding) -> Option<&Arc<Bound>> {
         self.bindings.get(&Like(binding))
     }
@@ -278,7 +306,7 @@ impl Exchange {
 
     /// Whether the exchange drops the message as a duplicate. Records the outcome in the message's batch.
     pub(crate) fn drops(&self, vhost: VhostId, message: &Routed<'_>) -> bool {
-        let Some(keys) = &self.keys else { return false };
+        let Some(keys) = self.keys.as_ref().filter(|_| !message.is_returning) else { return false };
         !message.batch.pass(vhost, &self.spec.name, keys, message.headers())
     }
 

@@ -4,6 +4,7 @@ use understudy_record::{ExchangeKind, ExchangeSpec, Index, QueueId, QueueSpec, S
 
 use crate::queue::Queue;
 use crate::queue::internal::{delay_queue_spec, delaying_exchange};
+use crate::queue::rules::QueueRules;
 use crate::state::State;
 use crate::state::error::ApplyError;
 
@@ -19,6 +20,21 @@ impl State {
             self.add_queue(Queue::new(vhost, QueueId(index), delay_queue_spec(&spec.name)));
         }
         Ok(())
+    }
+
+    /// The rules of an internal queue, which follow from its exchange.
+    pub(super) fn delay_rules(&self, queue: &Queue) -> QueueRules {
+        let exchange = queue.delaying_exchange().and_then(|name| self.vhosts.get(queue.vhost)?.exchanges.get(name));
+        QueueRules::of_delay_queue(exchange.and_then(|exchange| exchange.max_delayed()))
+    }
+
+    /// After the policies of the queue's exchange have changed.
+    pub(super) fn renew_delay_rules(&mut self, id: QueueId) {
+        let Some(rules) = self.queue(id).map(|queue| self.delay_rules(queue)) else { return };
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        self.counts.remove(queue);
+        queue.rules = rules;
+        self.counts.add(queue);
     }
 
     pub(super) fn delete_delay_queue(&mut self, id: Option<QueueId>) {

@@ -75,10 +75,12 @@ impl State {
         let (Some(vhost), work) = (self.vhosts.get_mut(vhost), &self.work) else { return };
         vhost.policies.apply(change);
         work.add(vhost.exchanges.len());
+        let mut delay_queues: Vec<QueueId> = Vec::new();
         for exchange in vhost.exchanges.values_mut() {
             let object = (Target::Exchange, &exchange.spec.name);
             if let Some(policies) = vhost.policies.reselect(change, exchange.policies(), object, work) {
                 exchange.set_policies(policies);
+                delay_queues.extend(exchange.delay_queue);
             }
         }
         let candidates = vhost.sorted_names.starting_with(change.common_prefix()).inspect(|_| work.add(1));
@@ -88,6 +90,7 @@ impl State {
         };
         let changed: Vec<_> = candidates.filter_map(reselect).collect();
         changed.into_iter().for_each(|(queue, policies)| self.set_policies(queue, policies));
+        delay_queues.into_iter().for_each(|id| self.renew_delay_rules(id));
     }
 
     fn set_policies(&mut self, id: QueueId, policies: Applied) {

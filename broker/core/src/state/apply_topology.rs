@@ -54,6 +54,9 @@ impl State {
             queue.policies = vhost.policies.of_queue(&queue.spec, &self.work).to_applied();
             queue.rules = QueueRules::of_queue(&queue.spec, queue.policies.settings());
         }
+        if queue.is_internal() {
+            queue.rules = self.delay_rules(&queue);
+        }
         self.counts.add(&queue);
         self.grown_bytes += Footprint::of(&queue).fixed;
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
@@ -186,10 +189,19 @@ impl State {
                 self.parameters.set(*vhost, parameter);
             }
             Admin::Seal { sealed } => self.is_sealed = *sealed,
-            Admin::Placement { vhost, placement } => self.vhost_mut(index, *vhost)?.placement = Some(placement.clone()),
+            Admin::Placement { vhost: id, placement } => {
+                let vhost = self.vhost_mut(index, *id)?;
+                let was_copy: bool = vhost.is_copy();
+                vhost.placement = Some(placement.clone());
+                if was_copy && !vhost.is_copy() {
+                    self.open_ledgers(*id);
+                }
+            }
             Admin::Group { state } if state.is_empty() => {
                 self.group = None;
+                let copies = Vec::from_iter(self.vhosts.iter().filter(|it| it.is_copy()).map(|it| it.id));
                 self.vhosts.clear_placements();
+                copies.into_iter().for_each(|id| self.open_ledgers(id));
             }
             Admin::Group { state } => self.group = Some(state.clone()),
             Admin::GlobalParameter { name, value } if value.is_empty() => _ = self.global_parameters.remove(name),

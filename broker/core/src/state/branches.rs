@@ -3,7 +3,7 @@
 //! Every replica keeps a branch's messages in memory, so a commit reads nothing and cannot fail. The parts of a large message
 //! stay unclaimed until then. The deliveries that a branch settles stay in their queues, and the primary withholds them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ pub(crate) struct BranchTable {
     size: BranchSize,
     /// It has the same keys as `by_vhost`.
     sizes: BTreeMap<VhostId, BranchSize>,
-    /// The number of branches for each queue. None is 0.
-    uses: BTreeMap<QueueId, usize>,
+    /// For each queue, the number of its branches, which is never 0, and of the messages that they publish to it.
+    uses: BTreeMap<QueueId, (usize, u64)>,
     staged_messages: Vec<(Vec<QueueId>, Message)>,
     staged_decision: Option<(VhostId, Xid, Option<Decision>)>,
 }
@@ -36,7 +36,8 @@ pub(crate) struct Branch {
     /// With their target queues, which may have been deleted since.
     pub(crate) messages: Vec<(Vec<QueueId>, Message)>,
     size: BranchSize,
-    queues: Vec<QueueId>,
+    /// Each with the number of messages for it.
+    queues: Vec<(QueueId, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,8 +73,8 @@ impl Branch {
         });
         let memory_bytes = (OVERHEAD_BYTES + size_of_val(&spec.settlements[..]) + sizes.sum::<usize>()) as u64;
         let part_bytes = messages.iter().filter_map(|(_, it)| it.parts.as_deref()).map(part_bytes).sum();
-        let targets = messages.iter().flat_map(|(targets, _)| targets).copied();
-        let queues = BTreeSet::from_iter(targets.chain(spec.settlements.iter().map(|(queue, ..)| *queue)));
+        let mut queues: BTreeMap<QueueId, u64> = spec.settlements.iter().map(|(queue, ..)| (*queue, 0)).collect();
+        messages.iter().flat_map(|(targets, _)| targets).for_each(|id| *queues.entry(*id).or_default() += 1);
         Self {
             spec,
             messages,
@@ -92,7 +93,7 @@ impl Branch {
 
     /// Those that it publishes to or settles in, each once.
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> {
-        self.queues.iter().copied()
+        self.queues.iter().map(|(id, _)| *id)
     }
 
     /// The records that add it.
@@ -128,7 +129,12 @@ impl BranchTable {
     }
 
     pub(crate) fn uses(&self, queue: QueueId) -> usize {
-        self.uses.get(&queue).copied().unwrap_or(0)
+        self.use_of(queue).0
+    }
+
+    /// The number of the queue's branches, and of the messages that they publish to it.
+    pub(crate) fn use_of(&self, queue: QueueId) -> (usize, u64) {
+        self.uses.get(&queue).copied().unwrap_or_default()
     }
 
     pub(crate) fn has_staged(&self) -> bool {
@@ -153,7 +159,10 @@ impl BranchTable {
     fn insert(&mut self, branch: Branch) {
         self.size = self.size.plus(branch.size);
         self.sizes.insert(branch.spec.vhost, self.size_of(branch.spec.vhost).plus(branch.size));
-        branch.queues().for_each(|queue| *self.uses.entry(queue).or_default() += 1);
+        for (queue, added) in branch.queues.iter().copied() {
+            let (branches, messages) = self.use_of(queue);
+            self.uses.insert(queue, (branches + 1, messages + added));
+        }
         self.by_vhost.entry(branch.spec.vhost).or_default().insert(branch.spec.xid.clone(), Arc::new(branch));
     }
 
@@ -166,9 +175,9 @@ impl BranchTable {
         }
         self.size = self.size.minus(branch.size);
         self.sizes.entry(vhost).and_modify(|size| *size = size.minus(branch.size));
-        for queue in branch.queues() {
-            match self.uses.get_mut(&queue) {
-                Some(count @ 2..) => *count -= 1,
+        for (queue, removed) in branch.queues.iter().copied() {
+            match self.use_of(queue) {
+                (branches @ 2.., messages) => _ = self.uses.insert(queue, (branches - 1, messages - removed)),
                 _ => _ = self.uses.remove(&queue),
             }
         }

@@ -46,7 +46,8 @@ impl State {
             assert_eq!(named, Some(queue.id), "its virtual host knows it by its name");
             let settings = self.vhost(queue.vhost).policies.of_queue(&queue.spec, &Work::default());
             assert_eq!(queue.policies, settings.to_applied(), "the policies of queue {}", queue.id);
-            let rules = QueueRules::of_queue(&queue.spec, settings);
+            let rules =
+                if queue.is_internal() { self.delay_rules(queue) } else { QueueRules::of_queue(&queue.spec, settings) };
             assert_eq!(queue.rules, rules, "the rules of queue {}", queue.id);
         }
         let mut counts = QueueCounts::default();

@@ -15,6 +15,7 @@ pub(crate) mod apply_topology;
 pub(crate) mod apply_transaction;
 pub(crate) mod backlog;
 pub(crate) mod branches;
+mod departures;
 pub(crate) mod digest;
 pub(crate) mod divergence;
 pub(crate) mod error;
@@ -40,6 +41,7 @@ use understudy_record::{
     Binding, Destination, Index, Message, MessageKey, PartRef, QueueId, SeenKey, ShortStr, StoreId, VhostId,
 };
 
+use crate::balance::Departures;
 use crate::collections::slots::Slots;
 use crate::policy::name_pattern::PatternCompiler;
 use crate::policy::pattern_cache::PatternCache;
@@ -73,6 +75,7 @@ pub(crate) struct State {
     work: Work,
     /// The estimated size of the records that this primary has written.
     written_bytes: u64,
+    departures: Departures,
     compiler: PatternCompiler,
     permission_patterns: PatternCache,
     accounts: Accounts,

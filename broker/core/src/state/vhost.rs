@@ -177,6 +177,11 @@ impl Vhost {
         matches!(self.role(), Some(VhostRole::Receiving { .. } | VhostRole::Received { .. }))
     }
 
+    /// Whether another set owns the messages that it has here.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.is_staged() || matches!(self.role(), Some(VhostRole::Sealed { .. } | VhostRole::Elsewhere { .. }))
+    }
+
     /// Whether it has no queues, and only the built-in exchanges.
     pub(crate) fn is_empty(&self) -> bool {
         self.names.is_empty() && self.exchanges.values().all(Exchange::is_built_in)

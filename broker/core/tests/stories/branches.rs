@@ -102,6 +102,18 @@ fn a_log_that_ends_anywhere_has_the_branch_or_all_its_effects_or_neither() {
 }
 
 #[test]
+fn the_queues_of_a_prepared_branch_expire_only_some_time_after_its_commit() {
+    let expires = [("x-expires", FieldValue::I32(5000))];
+    let mut story = started_with(&expires, &expires);
+    story.say(2, 1, [xa(XaRequest::Prepare)]).wait(20_000).wait(20_000);
+    let output = story.core.contents(story.core.queues()[1].0).unwrap();
+    assert_eq!((output.prepared, output.branches), (2, 1));
+    assert_eq!(ask(&mut story, 2, XaRequest::Commit(xid(0))), "Ok");
+    assert_eq!(contents(&story.wait(4999).core), (vec![0, 2], 0));
+    assert_eq!(contents(&story.wait(1).core), (vec![], 0));
+}
+
+#[test]
 fn a_prepared_branch_outlasts_its_connection_its_timeout_a_ttl_and_a_purge() {
     let mut story = started_with(&[("x-message-ttl", FieldValue::I32(1000))], &[]);
     story.say(2, 1, [xa(XaRequest::Prepare)]).close_connection(2).wait(400_000).say(1, 1, [purge("in"), purge("out")]);

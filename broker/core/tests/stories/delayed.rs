@@ -308,14 +308,25 @@ fn the_routing_of_blocked_messages_counts_towards_a_slice() {
 
 #[test]
 fn deleting_the_exchange_deletes_its_messages_even_amid_their_release() {
-    for deletion in [delete_exchange("x", ""), unbind("q", "x", "k"), delete("q", "")] {
+    let mut story = marked_story();
+    story.say(1, 1, [delaying("x", "direct", "", &[]), declare("q", ""), bind("q", "x", "k")]);
+    story.say(1, 1, [part("one"), part("two"), after(10, "large"), after(10, "small"), after(900, "later")]);
+    story.evict().hold_parts().wait(11).answer_parts().say(1, 1, [delete_exchange("x", "")]).answer_parts();
+    assert_eq!((pending(&story.core), story.core.message_bytes(), story.core.parts()), (None, 0, 0));
+    story.say(1, 1, [delaying("x", "direct", "", &[]), declare("q", ""), bind("q", "x", "k")]);
+    assert_eq!(drain(story.wait(1000), "q"), [""; 0]);
+    assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
+}
+
+#[test]
+fn an_auto_delete_exchange_follows_its_last_message() {
+    for removal in [unbind("q", "x", "k"), delete("q", "")] {
         let mut story = marked_story();
         story.say(1, 1, [delaying("x", "direct", "auto-delete", &[]), declare("q", ""), bind("q", "x", "k")]);
         story.say(1, 1, [part("one"), part("two"), after(10, "large"), after(10, "small"), after(900, "later")]);
-        story.evict().hold_parts().wait(11).answer_parts().say(1, 1, [deletion]).answer_parts();
-        assert_eq!((pending(&story.core), story.core.message_bytes(), story.core.parts()), (None, 0, 0));
-        story.say(1, 1, [delaying("x", "direct", "", &[]), declare("q", ""), bind("q", "x", "k")]);
-        assert_eq!(drain(story.wait(1000), "q"), [""; 0]);
+        story.evict().hold_parts().wait(11).answer_parts().say(1, 1, [removal]).answer_parts();
+        assert_eq!(pending(&story.core), Some(1));
+        assert_eq!((pending(&story.wait(1000).core), story.core.message_bytes(), story.core.parts()), (None, 0, 0));
         assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
     }
 }

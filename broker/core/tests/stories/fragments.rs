@@ -268,6 +268,39 @@ fn a_pulled_message_is_not_routed_or_checked_again() {
 }
 
 #[test]
+fn a_pulled_message_keeps_its_deadline_and_no_client_sees_how() {
+    let deliver = |story: &mut Story, connection: u64| {
+        let mut out = understudy_core::Outputs::default();
+        story.say(connection, 1, []).core.handle(
+            ConnectionId(connection),
+            ChannelId(1),
+            consume("q", "c", ""),
+            &mut out,
+        );
+        story.core.handle_committed(story.core.last_index(), story.core.last_index(), &mut out);
+        for _ in 0..2 {
+            story.core.deliver(&mut out);
+            story.core.handle_committed(story.core.last_index(), story.core.last_index(), &mut out);
+        }
+        out.effects.into_iter().find_map(|effect| match effect.kind {
+            understudy_core::EffectKind::BasicDeliver { message, .. } => {
+                Some(understudy_protocol::Properties::parse(message.properties.clone()).unwrap().decode())
+            }
+            _ => None,
+        })
+    };
+    let ttl = [("x-message-ttl", FieldValue::I32(6000))];
+    let mut source = spread(&ttl);
+    let pulled = deliver(source.say(1, 1, [publish("q", "a")]).wait(4000), SOURCE).unwrap();
+    for (wait, expected) in [(1999, Some(BasicProperties::default())), (2000, None)] {
+        let mut target = spread(&ttl);
+        target.say(DESTINATION, 1, [publish_with("", "q", "a", "", &pulled)]);
+        assert_eq!(target.replica().replicated_text(), target.core.replicated_text());
+        assert_eq!(deliver(target.wait(wait), 1), expected);
+    }
+}
+
+#[test]
 fn bcc_keys_reach_the_other_fragment_and_no_client() {
     let mut story = spread(&[]);
     let headers = FieldTable::new().with("BCC", FieldValue::Array(vec![text_value("secret")]));

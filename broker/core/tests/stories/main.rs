@@ -7,6 +7,7 @@
 
 mod abandoned;
 mod answers;
+mod balance;
 mod blind_keys;
 mod branches;
 mod client_deaths;
@@ -32,6 +33,7 @@ mod large;
 mod limits;
 mod long_steps;
 mod long_waits;
+mod losses;
 mod memory;
 mod memory_confirms;
 mod moves;

@@ -139,12 +139,13 @@ fn retained_letters_count_against_the_limits_and_survive_a_purge() {
 }
 
 #[test]
-fn a_policy_sets_the_strategy_and_without_it_retained_letters_are_dropped() {
+fn a_policy_sets_the_strategy_and_without_it_only_later_letters_are_dropped() {
     let mut story = expiring(&[]);
     let keys = [("dead-letter-strategy", text_value("at-least-once")), ("overflow", text_value("reject-publish"))];
     story.administer([policy("p", "^a$", 0, &keys)]).say(1, 1, publishes(3)).wait(5);
     assert_eq!(retry(&mut story).core.queues()[0].1, 3);
-    assert_eq!(retry(story.administer([clear_policy("p")])).core.queues()[0].1, 0);
+    story.administer([clear_policy("p")]).say(1, 1, publishes(2)).wait(5);
+    assert_eq!(retry(&mut story).core.queues()[0].1, 3);
 }
 
 #[test]

@@ -14,6 +14,7 @@ const OUTCOMES = /** @type {const} */ ({
   invalid: ["Invalid", "bad"],
   refused: ["Refused", "bad"],
   differs: ["Kept as it is", "warn"],
+  discards: ["Loses messages", "bad"],
   deleted: ["Deleted", "warn"],
   changed: ["Changed", "accent"],
   created: ["Created", "good"],
@@ -46,16 +47,17 @@ const COLUMNS = [
  */
 export function ImportPreview({ preview: { counts, entries }, file, target, onImport }) {
   const [chosen, setChosen] = useState(/** @type {Outcome | null} */ (null));
-  const { invalid = 0, refused = 0, deleted = 0, changed = 0, created = 0 } = counts;
+  const { invalid = 0, refused = 0, discards = 0, deleted = 0, changed = 0, created = 0 } = counts;
   const outcomes = /** @type {Outcome[]} */ (Object.keys(OUTCOMES)).filter((outcome) => counts[outcome]);
   const shown = chosen ? [chosen] : outcomes;
   const rows = entries.filter(({ outcome }) => shown.includes(outcome));
   const omitted = shown.reduce((sum, outcome) => sum + (counts[outcome] ?? 0), 0) - rows.length;
   const effects = `${count(created)} created, ${count(changed)} changed, ${count(deleted)} deleted and ${count(refused)} refused`;
+  const losses = discards ? ` ${plural(discards, "queue")} would lose messages.` : "";
   const ask = () =>
     confirmAction({
       title: "Import definitions",
-      text: `Import ${file.name}? The preview has ${effects}. An import cannot be undone.`,
+      text: `Import ${file.name}? The preview has ${effects}.${losses} An import cannot be undone.`,
       action: "Import",
       run: () => request("POST", target, { body: file }).finally(onImport),
       done: `Imported ${file.name}.`,

@@ -21,6 +21,8 @@ const SHOWN_AT_FIRST = 6;
 const TARGETS = {
   queue: { page: "queue", label: "queue" },
   queues: { page: "queues", label: "queues" },
+  exchange: { page: "exchange", label: "exchange" },
+  exchanges: { page: "exchanges", label: "exchanges" },
   vhost: { page: "vhost", label: "virtual host" },
   link: { page: "link", label: "link", forMonitors: true },
   links: { page: "links", label: "links", forMonitors: true },

@@ -13,6 +13,7 @@ import { html } from "../lib/vendor.js";
  * @typedef {{name: string, description: string, tags: string[], default_queue_type: string, set?: string,
  *   protected_from_deletion: boolean, messages: number, messages_ready: number, messages_unacknowledged: number,
  *   memory_bytes?: number, memory_by_use?: Record<string, number>, stored_bytes?: number,
+ *   contents?: import("../lib/types.js").Contents,
  *   message_stats?: Record<string, {rate: number} | undefined>}} Vhost
  */
 

@@ -86,12 +86,19 @@
  * @property {number} [oldest_message_age_seconds]
  * @property {boolean} [oldest_message_age_is_lower_bound]
  * @property {number} dead_letters_waiting
+ * @property {Contents} [contents]
+ * @property {Balance} [message_balance]
+ * @property {string} [pause_warning]
  * @property {"all" | "configuration" | "none"} replication
  * @property {Consumer[]} [consumer_details]
  * @property {string} [set] In a group, unless the queue is fragmented.
  * @property {Fragment[]} [fragments]
  * @property {Stream} [stream]
  */
+
+/** @typedef {{messages: number, dead_letters: number, delayed: number, prepared: number}} Contents */
+
+/** @typedef {{inherited: number, entered: number, held: number, left: Record<string, Record<string, number>>}} Balance */
 
 /** @typedef {{name: string, offset: number, lag: number}} StoredOffset */
 
@@ -123,7 +130,8 @@
 
 /**
  * @typedef {{name: string, vhost: string, type: string, durable: boolean, auto_delete: boolean, internal: boolean,
- *   arguments: Fields, policy?: string | null, messages_delayed?: number}} Exchange
+ *   arguments: Fields, policy?: string | null, messages_delayed?: number, contents?: Contents,
+ *   message_balance?: Balance}} Exchange
  */
 
 /**

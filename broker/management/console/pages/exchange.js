@@ -1,5 +1,6 @@
 // One exchange: its settings, delayed messages and bindings.
 
+import { MessageBalance } from "../components/balance.js";
 import { Bindings } from "../components/bindings.js";
 import { Button } from "../components/button.js";
 import { confirmAction, openDialog } from "../components/dialog.js";
@@ -17,13 +18,21 @@ import { html } from "../lib/vendor.js";
 /** @typedef {{exchange: import("../lib/types.js").Exchange, target: string}} Props */
 
 /** @param {Props} props */
-function Actions({ exchange: { vhost, name, type, internal, messages_delayed }, target }) {
+function Actions({ exchange, target }) {
+  const { vhost, name, type, internal, messages_delayed } = exchange;
   const may = usePermissions(vhost, "exchange", name);
   const trace = () => openDialog(TraceDialog, { vhost, name });
   const publish = () => openDialog(PublishDialog, { vhost, exchange: name, delayed: type === "x-delayed-message" });
-  const contents = messages_delayed
-    ? `, its bindings and its ${plural(messages_delayed, "delayed message")}`
-    : " and its bindings";
+  const held = exchange.contents?.messages ?? messages_delayed;
+  const contents = held ? `, its bindings and its ${plural(held, "delayed message")}` : " and its bindings";
+  const purge = () =>
+    confirmAction({
+      title: "Purge exchange",
+      text: html`Permanently delete all delayed messages in ${nameText(name)}? It has ${count(messages_delayed)} now.`,
+      action: "Purge",
+      run: () => request("DELETE", `${target}/delayed`),
+      done: `Purged the exchange ${name}.`,
+    });
   const remove = () =>
     confirmAction({
       title: "Delete exchange",
@@ -35,6 +44,7 @@ function Actions({ exchange: { vhost, name, type, internal, messages_delayed }, 
   const builtIn = name === "" || name.startsWith("amq.");
   return html`${may.write && html`<${Button} onClick=${trace}>Trace a route<//>`}
     ${may.write && !internal && html`<${Button} onClick=${publish}>Publish<//>`}
+    ${may.read && messages_delayed !== undefined && html`<${Button} kind="danger" onClick=${purge}>Purge<//>`}
     ${may.configure && !builtIn && html`<${Button} kind="danger" onClick=${remove}>Delete<//>`}`;
 }
 
@@ -54,6 +64,7 @@ function Details({ exchange, target }) {
     that its routing key names.</p>`;
   const delayed = html`<${Figures} items=${{ "Delayed messages": count(messages_delayed) }} />`;
   return html`${messages_delayed !== undefined && delayed}
+    ${exchange.message_balance && html`<${MessageBalance} balance=${exchange.message_balance} />`}
     <${Card} title="Settings">${settings}<//>
     ${name === "" ? implicit : bindings}`;
 }

@@ -1,5 +1,6 @@
 // One queue: its diagnosis, figures, messages, consumers, bindings and settings.
 
+import { contentsText, MessageBalance } from "../components/balance.js";
 import { Bindings } from "../components/bindings.js";
 import { Button } from "../components/button.js";
 import { Consumers, Unacknowledged } from "../components/consumers.js";
@@ -71,14 +72,16 @@ function FragmentSelector({ queue }) {
 }
 
 /** @param {{queue: Queue, state: string}} props */
-function PauseButton({ queue: { vhost, name }, state }) {
+function PauseButton({ queue: { vhost, name, pause_warning }, state }) {
   const [action, effect] =
     state === "paused"
       ? ["Resume", "will deliver messages again."]
       : ["Pause", "will accept messages but deliver none until you resume it."];
   const onSubmit = () =>
     request("PUT", path`queues/${vhost}/${name}/${action.toLowerCase()}`).then(() => `${action}d the queue ${name}.`);
-  const dialog = { title: `${action} queue`, action, onSubmit, children: html`<p>${nameText(name)} ${effect}</p>` };
+  const warning = state !== "paused" && pause_warning && html`<p class="callout warn">Note that ${pause_warning}.</p>`;
+  const children = html`<p>${nameText(name)} ${effect}</p>${warning}`;
+  const dialog = { title: `${action} queue`, action, onSubmit, children };
   return html`<${Button} onClick=${() => openDialog(FormDialog, dialog)}>${action}<//>`;
 }
 
@@ -102,6 +105,15 @@ function Actions({ queue }) {
       run: () => request("DELETE", `${target}/contents`),
       done: `Purged the queue ${name}.`,
     });
+  const purgeLetters = () =>
+    confirmAction({
+      title: "Purge dead letters",
+      text: html`Permanently delete all dead letters that wait in ${nameText(name)}?
+        It has ${count(queue.dead_letters_waiting)} now.`,
+      action: "Purge",
+      run: () => request("DELETE", `${target}/dead-letters`),
+      done: `Purged the dead letters of the queue ${name}.`,
+    });
   const branches =
     queue.xa_branches &&
     `It is used by ${plural(queue.xa_branches, "XA branch", "XA branches")} in doubt, whose messages for it are lost
@@ -110,7 +122,7 @@ function Actions({ queue }) {
     confirmAction({
       title: "Delete queue",
       text: html`Permanently delete ${nameText(name)} and
-        its ${plural(messages_ready + messages_unacknowledged, "message")}? ${branches}`,
+        its ${contentsText(queue.contents, messages_ready + messages_unacknowledged)}? ${branches}`,
       action: "Delete",
       run: () => request("DELETE", target).then(() => navigate("queues")),
       done: `Deleted the queue ${name}.`,
@@ -125,6 +137,7 @@ function Actions({ queue }) {
     ${mayRemove && write && transfers}
     ${mayChange && states.map((state) => html`<${PauseButton} queue=${queue} state=${state} />`)}
     ${mayRemove && html`<${Button} kind="danger" onClick=${purge}>Purge<//>`}
+    ${read && queue.dead_letters_waiting > 0 && html`<${Button} kind="danger" onClick=${purgeLetters}>Purge dead letters<//>`}
     ${mayChange && html`<${Button} kind="danger" onClick=${remove}>Delete<//>`}`;
 }
 
@@ -148,6 +161,7 @@ function Summary({ queue }) {
   return html`<${History} target=${path`queues/${queue.vhost}/${queue.name}/history`} figures=${queue} />
     ${queue.fragments && fragments}
     ${queue.stream && html`<${StoredOffsets} stream=${queue.stream} />`}
+    ${queue.message_balance && html`<${MessageBalance} balance=${queue.message_balance} />`}
     <${Card} title="Settings">${settings}<//>`;
 }
 

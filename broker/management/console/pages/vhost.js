@@ -1,5 +1,6 @@
 // One virtual host: its messages, settings, limits and permissions.
 
+import { contentsText } from "../components/balance.js";
 import { Button } from "../components/button.js";
 import { FormDialog, openDialog } from "../components/dialog.js";
 import { Field } from "../components/form.js";
@@ -20,7 +21,7 @@ import { PERMISSION_COLUMNS } from "./users.js";
 /** @import { Polled } from "../lib/poll.js" */
 
 /** @param {{vhost: Vhost}} props */
-function DeleteDialog({ vhost: { name, messages } }) {
+function DeleteDialog({ vhost: { name, messages, contents } }) {
   /** @type {Polled<unknown[]>} */
   const { data: branches = [] } = usePoll(path`understudy/transactions/${name}?columns=xid`, null);
   /** @param {import("../components/form.js").Values} values */
@@ -31,8 +32,8 @@ function DeleteDialog({ vhost: { name, messages } }) {
     return `Deleted the virtual host ${name}.`;
   }
   return html`<${FormDialog} title="Delete virtual host" action="Delete" danger onSubmit=${onSubmit}>
-    <p>Permanently delete ${nameText(name)} with its ${plural(messages, "message")}, and all its queues, exchanges,
-      links and policies? Its connections are closed.</p>
+    <p>Permanently delete ${nameText(name)} with its ${contentsText(contents, messages)}, and all its queues,
+      exchanges, links and policies? Its connections are closed.</p>
     ${branches.length > 0 && html`<p>This also discards ${plural(branches.length, "XA branch", "XA branches")}.</p>`}
     <${Field} label="Type its name to confirm" name="typed" required />
   <//>`;

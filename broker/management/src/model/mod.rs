@@ -3,6 +3,7 @@
 //! Each [`Merge::merge`] names every field of its type, so a new field does not compile until it has a rule. Sets of different
 //! releases exchange these types, so fields may be added but not changed.
 
+pub(crate) mod accounting;
 mod consumer;
 mod diagnosis;
 mod field;

@@ -15,6 +15,8 @@ view! {
         messages_unacknowledged: u64,
         messages_delayed: u64,
         message_stats: Value,
+        contents: Value,
+        message_balance: Value,
         memory_bytes: u64,
         memory_by_use: Value,
         stored_bytes: u64,
@@ -30,6 +32,8 @@ impl Merge for ObjectFigures {
             messages_unacknowledged,
             messages_delayed,
             message_stats,
+            contents,
+            message_balance,
             memory_bytes,
             memory_by_use,
             stored_bytes,
@@ -44,6 +48,8 @@ impl Merge for ObjectFigures {
         self.messages_unacknowledged.merge(messages_unacknowledged);
         self.messages_delayed.merge(messages_delayed);
         self.message_stats.merge(message_stats);
+        self.contents.merge(contents);
+        self.message_balance.merge(message_balance);
         self.memory_bytes.merge(memory_bytes);
         self.memory_by_use.merge(memory_by_use);
         self.stored_bytes.merge(stored_bytes);

@@ -43,6 +43,13 @@ view! {
         consumer_details: Vec<ConsumerView>,
         recent_rates: RecentRates,
         xa_branches: u64,
+        contents: Value,
+        message_balance: Value,
+        /// Absent if this primary has lost none of its dead letters.
+        last_loss_seconds: u64,
+        /// Why its dead letters would reach no queue.
+        dead_letter_fault: String,
+        pause_warning: String,
         diagnosis: Diagnosis,
     }
 }
@@ -136,6 +143,11 @@ impl Merge for QueueView {
             fragments,
             consumer_details,
             recent_rates,
+            contents,
+            message_balance,
+            last_loss_seconds,
+            dead_letter_fault,
+            pause_warning,
             // Made again from the sums.
             diagnosis: _,
             // A spread queue is in no single set.
@@ -171,6 +183,10 @@ impl Merge for QueueView {
         self.fragments.merge(fragments);
         self.consumer_details.merge(consumer_details);
         self.recent_rates.merge(recent_rates);
+        self.contents.merge(contents);
+        self.message_balance.merge(message_balance);
+        self.last_loss_seconds =
+            Field::optional(self.last_loss_seconds.get().into_iter().chain(last_loss_seconds.get()).min());
         if oldest_message_age_seconds.get() > self.oldest_message_age_seconds.get() {
             self.oldest_message_age_seconds = oldest_message_age_seconds;
         }
@@ -179,6 +195,12 @@ impl Merge for QueueView {
             self.owner_pid_details = owner_pid_details;
         }
         // One fragment is enough for these.
+        for (own, other) in [(&mut self.dead_letter_fault, dead_letter_fault), (&mut self.pause_warning, pause_warning)]
+        {
+            if other.as_ref().is_some() {
+                *own = other;
+            }
+        }
         if oldest_message_age_is_lower_bound.or_default() {
             self.oldest_message_age_is_lower_bound = oldest_message_age_is_lower_bound;
         }

@@ -56,7 +56,8 @@ impl Growth {
         let parsed = body_bytes.min(MAX_OBJECT_BYTES) * PARSED_FACTOR;
         let segments: Vec<_> = path.split('/').collect();
         Self::WithObjects(match (method.is_safe(), &segments[..]) {
-            (_, ["queues", _, _, "get" | "messages" | "message" | "search"]) => {
+            (_, ["queues", _, _, "get" | "messages" | "message" | "search"])
+            | (true, ["exchanges", _, _, "delayed"]) => {
                 return change(PAYLOAD_FACTOR * MAX_PAYLOAD_BYTES);
             }
             (false, ["exchanges", _, _, "trace"]) => {

@@ -39,6 +39,7 @@ pub(crate) fn warn(call: &Call, path: &str) {
         (_, "queues/{vhost}/{name}/search") => {
             (&["count", "cursor", "decode", "exact", "in", "set", "text", "truncate"], false)
         }
+        (&Method::GET, "exchanges/{vhost}/{name}/delayed") => (&["after", "count", "decode", "set", "truncate"], false),
         (_, "queues/{vhost}/{name}/message") => (&["from", "id", "numbering", "set"], false),
         _ if method.is_safe() => (&OF_READS, false),
         (&Method::DELETE, "queues/{vhost}/{name}") => (&["if-empty", "if_empty", "if-unused", "if_unused"], true),

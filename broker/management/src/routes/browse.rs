@@ -8,6 +8,7 @@ use understudy_definitions::Entry;
 use understudy_node::ControlEvent;
 use understudy_record::Index;
 
+use super::ids::IdPrefix;
 use super::source::{self, Listed, Source};
 use super::streams;
 use crate::error::{ApiError, Result};
@@ -38,15 +39,27 @@ pub(super) fn page_limits(call: &Call) -> Result<(usize, usize)> {
 
 pub(super) async fn list(call: Call) -> Result<Response> {
     let (count, truncate): (usize, usize) = page_limits(&call)?;
-    let after = Index(call.number("after")?.unwrap_or(0));
+    let after: u64 = call.number("after")?.unwrap_or(0);
     let source: Source = Source::open(&call).await?;
     if source.is_stream() {
         return streams::browse(&call, &source, count, truncate).await;
     }
-    let page: BrowsePage = source::browse(&call, after, count).await?;
+    let page: BrowsePage = source::browse(&call, source.prefix().position(after), count).await?;
     if call.query("offset").or(call.query("time_ms")).is_some() {
         return Err(ApiError::bad_request("a start offset or time applies only to streams"));
     }
+    let (items, next) = describe_page(&call, page, truncate, source.prefix(), |_, _| {}).await?;
+    Ok(message::page(&call, &items, json!({"next": next, "numbering": source.numbering()})))
+}
+
+/// As many messages as fit a response, as JSON text, and the ID after which the next page begins. `complete` may add fields.
+pub(super) async fn describe_page(
+    call: &Call,
+    page: BrowsePage,
+    truncate: usize,
+    prefix: IdPrefix,
+    complete: impl Fn(&Listed, &mut Value),
+) -> Result<(Vec<String>, Option<String>)> {
     let (mut messages, mut next, mut bytes) = (page.messages, page.next, 0);
     let is_full = |message: &BrowsedMessage| {
         bytes += (message.bytes as usize).min(truncate.max(MAX_READ_BYTES));
@@ -56,10 +69,12 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         messages.truncate(last + 1);
         next = Some(messages[last].index);
     }
-    message::load(&call, &mut messages).await?;
+    message::load(call, &mut messages).await?;
     let (mut items, mut encoded): (Vec<String>, usize) = (Vec::new(), 0);
     for listed in messages.into_iter().filter_map(Listed::of_queue) {
-        items.push(listed.describe(&call, truncate).await?);
+        let mut item: Value = listed.describe(call, truncate, prefix).await?;
+        complete(&listed, &mut item);
+        items.push(item.to_string());
         encoded += items.last().map_or(0, String::len);
         // Escapes and headers can make the JSON several times as large as the messages.
         if encoded > 2 * MAX_PAYLOAD_BYTES {
@@ -67,7 +82,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
             break;
         }
     }
-    Ok(message::page(&call, &items, json!({"next": next.map(|id| id.to_string()), "numbering": source.numbering()})))
+    Ok((items, next.map(|index| prefix.id(index.0))))
 }
 
 /// One message, with a piece of its body and the exact encoding of its properties.
@@ -76,13 +91,14 @@ pub(super) async fn download(call: Call) -> Result<Response> {
     let id: u64 = call.number("id")?.ok_or_else(|| ApiError::bad_request("parameter 'id' is missing"))?;
     let from: usize = call.number("from")?.unwrap_or(0);
     call.query("numbering").map_or(Ok(()), |given| source.check_numbering(given))?;
-    let (messages, _): (Vec<Listed>, Option<u64>) = source.read(&call, id, 1).await?;
+    let Index(index) = source.prefix().index(id)?;
+    let (messages, _): (Vec<Listed>, Option<u64>) = source.read(&call, index, 1).await?;
     let gone = || MoveRefusal::NotFound(format!("message {id} is not in the queue"));
-    let listed: &Listed = messages.first().filter(|first| first.id() == id).ok_or_else(gone)?;
+    let listed: &Listed = messages.first().filter(|first| first.id() == index).ok_or_else(gone)?;
     let piece: Vec<u8> =
         message::read_payload_from(&call.primary().reader(), listed.message(), from, PIECE_BYTES).await?;
     let next: Option<usize> = from.checked_add(piece.len()).filter(|end| (*end as u64) < listed.message().body_bytes());
-    let mut item: Value = listed.to_json(&piece, from > 0 || next.is_some());
+    let mut item: Value = listed.to_json(&piece, from > 0 || next.is_some(), source.prefix());
     (item["next"], item["properties_base64"]) = (next.into(), STANDARD.encode(&listed.message().properties).into());
     if let Some(envelope) = listed.envelope() {
         item["amqp10_base64"] = STANDARD.encode(envelope).into();
@@ -97,7 +113,7 @@ pub(super) async fn delete(call: Call) -> Result<Response> {
     if source.is_stream() {
         return Err(ApiError::bad_request("single messages cannot be deleted from a stream"));
     }
-    let MoveSelection::Ids(ids) = selection(&mut fields)? else {
+    let MoveSelection::Ids(ids) = selection(&mut fields, source.prefix())? else {
         return Err(ApiError::bad_request("field 'ids' must list the messages to delete"));
     };
     source.check_numbering(&fields.text("numbering")?)?;
@@ -105,7 +121,7 @@ pub(super) async fn delete(call: Call) -> Result<Response> {
     let report: MoveReport = submit(&call, MoveTarget::Redrive, selection).await?;
     let (vhost, queue): (String, String) = (call.name("vhost")?.to_string(), call.name("name")?.to_string());
     tracing::info!(user = ?call.user().name(), ?vhost, ?queue, count = report.moved, "deleted messages");
-    Ok(respond(&call, report, "deleted"))
+    Ok(respond(&call, report, "deleted", source.prefix()))
 }
 
 pub(super) async fn move_to_queue(call: Call) -> Result<Response> {
@@ -122,7 +138,8 @@ async fn move_batch(call: &Call, target: MoveTarget, mut fields: Fields) -> Resu
     if let Some(numbering) = fields.optional_text("numbering")? {
         Source::open(call).await?.check_numbering(&numbering)?;
     }
-    Ok(respond(call, submit(call, target, selection(&mut fields)?).await?, "moved"))
+    let prefix: IdPrefix = IdPrefix::read(call).await?;
+    Ok(respond(call, submit(call, target, selection(&mut fields, prefix)?).await?, "moved", prefix))
 }
 
 /// Returns once the batch is committed.
@@ -139,9 +156,9 @@ async fn submit(call: &Call, target: MoveTarget, selection: MoveSelection) -> Re
 }
 
 /// `verb` names the field with the number of messages that left the queue.
-fn respond(call: &Call, report: MoveReport, verb: &str) -> Response {
+fn respond(call: &Call, report: MoveReport, verb: &str, prefix: IdPrefix) -> Response {
     let MoveReport { moved, skipped, total, remaining, cursor } = report;
-    let skipped = skipped.iter().map(|(id, reason)| json!({"id": id.to_string(), "reason": reason.to_string()}));
+    let skipped = skipped.iter().map(|(id, reason)| json!({"id": prefix.id(id.0), "reason": reason.to_string()}));
     let mut answer = json!({
         verb: moved, "skipped": skipped.collect::<Value>(), "total": total, "remaining": remaining,
         "cursor": cursor.map(|cursor| cursor.to_string()),
@@ -150,7 +167,7 @@ fn respond(call: &Call, report: MoveReport, verb: &str) -> Response {
     response::json(&answer)
 }
 
-fn selection(fields: &mut Entry) -> Result<MoveSelection> {
+fn selection(fields: &mut Entry, prefix: IdPrefix) -> Result<MoveSelection> {
     let (ids, count) = (fields.optional_value("ids"), number(fields, "count")?);
     if let Some(cursor) = fields.optional_text("cursor")? {
         return Ok(MoveSelection::Cursor(cursor.parse()?));
@@ -158,10 +175,11 @@ fn selection(fields: &mut Entry) -> Result<MoveSelection> {
     match (ids, count) {
         (Some(_), Some(_)) => Err(ApiError::bad_request("give either 'ids' or 'count', not both")),
         (Some(ids), None) => {
-            let index = |id: &Value| id.as_u64().or_else(|| id.as_str()?.parse().ok()).map(Index);
-            let ids = ids.as_array().and_then(|ids| ids.iter().map(index).collect());
-            ids.map(MoveSelection::Ids)
-                .ok_or_else(|| ApiError::bad_request("field 'ids' must be a list of message IDs"))
+            let number = |id: &Value| id.as_u64().or_else(|| id.as_str()?.parse().ok());
+            let ids: Option<Vec<u64>> = ids.as_array().and_then(|ids| ids.iter().map(number).collect());
+            let ids: Vec<u64> =
+                ids.ok_or_else(|| ApiError::bad_request("field 'ids' must be a list of message IDs"))?;
+            Ok(MoveSelection::Ids(ids.into_iter().map(|id| prefix.index(id)).collect::<Result<_>>()?))
         }
         (None, count) => Ok(count.map_or(MoveSelection::All, MoveSelection::Oldest)),
     }

@@ -85,9 +85,12 @@ pub(super) async fn import(call: Call) -> Result<Response> {
 pub(super) async fn preview(call: Call) -> Result<Response> {
     let default_vhost: ShortStr = short("default_vhost", call.query("default_vhost").unwrap_or("/"))?;
     let plan: Plan = hash_passwords(&call, read_file(&call, default_vhost.to_text().into_owned()).await?).await?;
-    let outcomes: Vec<AdminOutcome> = call.api().host().preview(call.user().name(), plan.changes()).await?;
+    let (outcomes, discards): (Vec<AdminOutcome>, _) =
+        call.api().host().preview_with_discards(call.user().name(), plan.changes()).await?;
     let current: Definitions = call.api().host().definitions(false).await?;
-    Ok(response::json(&call.compute(move || json!(Preview::new(plan, outcomes, current))).await?))
+    Ok(response::json(
+        &call.compute(move || json!(Preview::new(plan, outcomes, current).with_discards(discards))).await?,
+    ))
 }
 
 /// Imports one entry of a section.

@@ -9,6 +9,7 @@ use understudy_record::{ExchangeKind, ShortStr};
 
 use super::vhosts;
 use crate::error::{ApiError, Result};
+use crate::model::accounting;
 use crate::request::call::{Call, arguments, short};
 use crate::request::list::{self, Row};
 use crate::response::{self, Response};
@@ -29,7 +30,15 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
-    Ok(list::respond_with_one(&call, find(&call).await?.ok_or_else(ApiError::not_found)?.to_json()))
+    let mut exchange: Value = find(&call).await?.ok_or_else(ApiError::not_found)?.to_json();
+    let (vhost, name): (ShortStr, ShortStr) = (call.name("vhost")?, call.exchange("name")?);
+    let read =
+        move |core: &Core| core.find_delay_queue(&vhost, &name).and_then(|id| core.contents(id).zip(core.balance(id)));
+    if let Some((contents, balance)) = call.primary().inspect(read).await? {
+        exchange["contents"] = accounting::contents(&[contents]);
+        exchange["message_balance"] = accounting::balance(&balance);
+    }
+    Ok(list::respond_with_one(&call, exchange))
 }
 
 pub(super) async fn put(call: Call) -> Result<Response> {

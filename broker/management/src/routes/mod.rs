@@ -11,6 +11,7 @@ mod features;
 mod group;
 mod health;
 mod history;
+mod ids;
 mod limits;
 mod links;
 mod messages;
@@ -31,6 +32,7 @@ mod transactions;
 mod unacked;
 mod users;
 mod vhosts;
+mod waiting;
 
 use std::collections::BTreeMap;
 
@@ -125,6 +127,7 @@ fn table() -> Vec<Route> {
         PUT "queues/{vhost}/{name}" Member queues::put;
         DELETE "queues/{vhost}/{name}" Member queues::delete;
         DELETE "queues/{vhost}/{name}/contents" Member queues::purge;
+        DELETE "queues/{vhost}/{name}/dead-letters" Member waiting::purge::<false>;
         PUT "queues/{vhost}/{name}/pause" Member pausing::set::<true>;
         PUT "queues/{vhost}/{name}/resume" Member pausing::set::<false>;
         GET "queues/{vhost}/{name}/bindings" Viewer bindings::of_queue;
@@ -145,6 +148,8 @@ fn table() -> Vec<Route> {
         DELETE "exchanges/{vhost}/{name}" Member exchanges::delete;
         GET "exchanges/{vhost}/{name}/bindings/source" Viewer bindings::from_exchange;
         GET "exchanges/{vhost}/{name}/bindings/destination" Viewer bindings::to_exchange;
+        GET "exchanges/{vhost}/{name}/delayed" Member waiting::list_delayed;
+        DELETE "exchanges/{vhost}/{name}/delayed" Member waiting::purge::<true>;
         POST "exchanges/{vhost}/{name}/publish" Member messages::publish;
         POST "exchanges/{vhost}/{name}/trace" Member trace::trace;
 

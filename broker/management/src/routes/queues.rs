@@ -5,13 +5,13 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
-use understudy_core::{AdminCommand, Command, Core, QueueDescription, QueueFigures};
+use understudy_core::{AdminCommand, Command, Contents, Core, QueueDescription, QueueFigures};
 use understudy_definitions::{from_arguments, from_table};
 use understudy_record::{QueueId, Replicate, ShortStr};
 
 use super::{clients, streams};
 use crate::error::{ApiError, Result};
-use crate::model::{Field, ObjectFigures, QueueView, RecentRates, StreamView, rounded};
+use crate::model::{Field, ObjectFigures, QueueView, RecentRates, StreamView, accounting, rounded};
 use crate::request::call::{Call, arguments};
 use crate::request::context::ApiContext;
 use crate::request::list::{self, Row, lookup};
@@ -70,9 +70,15 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let mut described = describe(call.api().clone(), vec![id], call.query("lengths_age").is_some()).await?;
     let (mut queue, sample) = described.next().ok_or_else(ApiError::not_found)?;
     queue.consumer_details = consumers.into();
-    if let count @ 1.. = call.primary().inspect(move |core| core.branches_using(id)).await? {
-        queue.xa_branches = (count as u64).into();
-    }
+    let contents: Contents =
+        call.primary().inspect(move |core| core.contents(id)).await?.ok_or_else(ApiError::not_found)?;
+    queue.xa_branches = Field::optional((contents.branches > 0).then_some(contents.branches));
+    queue.contents = accounting::contents(&[contents]).into();
+    queue.pause_warning = Field::optional(accounting::pause_warning(&contents).map(str::to_owned));
+    queue.message_balance = accounting::balance(sample.balance()).into();
+    queue.last_loss_seconds =
+        Field::optional(sample.balance().lost.map(|(_, at)| unix_millis().saturating_sub(at) / 1000));
+    queue.dead_letter_fault = Field::optional(sample.dead_letter_fault().map(str::to_owned));
     if let Some(stream) = queue.stream.as_mut() {
         streams::add_stored_offsets(&call, id, stream).await?;
     }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::StatusCode;
 use serde_json::Value;
 use understudy_core::{BrowsePage, BrowsedBlock, BrowsedMessage, ConnectionInfo, Core, MessageState, StreamMessage};
 use understudy_protocol::stream::StreamStart;
 use understudy_record::{Epoch, Index, Message, QueueId, ShortStr};
 
+use super::ids::{IdPrefix, stale_ids};
 use super::streams;
 use crate::error::{ApiError, Result};
 use crate::request::call::Call;
@@ -23,6 +23,7 @@ pub(super) struct Source {
     end: u64,
     log: String,
     continuous_since: Epoch,
+    prefix: IdPrefix,
 }
 
 /// A message with its place in a queue or a stream.
@@ -48,6 +49,7 @@ impl Source {
         call.primary().await_commit().await?;
         let log: String = call.primary().shared().log_id().map(|id| id.to_string()).unwrap_or_default();
         let continuous_since: Epoch = call.primary().shared().continuous_since();
+        let prefix: IdPrefix = IdPrefix::read(call).await?;
         let find = move |core: &Core| {
             core.check_read(&info, &name)?;
             let id: QueueId = core.find_queue(&info.vhost, &name).ok_or_else(ApiError::not_found)?;
@@ -56,7 +58,7 @@ impl Source {
             }
             let next_offset: Option<u64> = core.stream_figures(id).map(|stream| stream.next_offset);
             let end: u64 = next_offset.unwrap_or_else(|| core.last_index().next().0);
-            Ok(Self { id, is_stream: next_offset.is_some(), end, log, continuous_since })
+            Ok(Self { id, is_stream: next_offset.is_some(), end, log, continuous_since, prefix })
         };
         call.primary().inspect(find).await?
     }
@@ -74,6 +76,10 @@ impl Source {
         self.end
     }
 
+    pub(super) fn prefix(&self) -> IdPrefix {
+        self.prefix
+    }
+
     pub(super) fn continuous_since(&self) -> Epoch {
         self.continuous_since
     }
@@ -84,10 +90,7 @@ impl Source {
     }
 
     pub(super) fn check_numbering(&self, given: &str) -> Result<()> {
-        let reason: &str = "these message IDs are out of date, because the queue was recreated, restored or moved to \
-                            another set, or a promotion was forced; search again";
-        let stale = || ApiError::new(StatusCode::CONFLICT, "stale_ids", reason);
-        (given == self.numbering()).then_some(()).ok_or_else(stale)
+        (given == self.numbering()).then_some(()).ok_or_else(stale_ids)
     }
 
     /// Reads about `count` messages with IDs from `from` on, and returns the ID to continue from, if there is one.
@@ -168,19 +171,19 @@ impl Listed {
         self.envelope.as_deref()
     }
 
-    /// As JSON text, with the first `truncate` bytes of the body.
-    pub(super) async fn describe(&self, call: &Call, truncate: usize) -> Result<String> {
+    /// With the first `truncate` bytes of the body.
+    pub(super) async fn describe(&self, call: &Call, truncate: usize, prefix: IdPrefix) -> Result<Value> {
         let payload: Vec<u8> = message::read_payload(&call.primary().reader(), &self.message, truncate).await?;
-        let mut item: Value = self.to_json(&payload, false);
+        let mut item: Value = self.to_json(&payload, false, prefix);
         if call.flag("decode") {
             let is_whole: bool = payload.len() as u64 == self.message.body_bytes();
             item["decoded"] = call.compute(move || readable::decode(&payload, is_whole, truncate)).await?.into();
         }
-        Ok(item.to_string())
+        Ok(item)
     }
 
     /// A stream's message has the fields of a queue's too, so that one client can read both.
-    pub(super) fn to_json(&self, payload: &[u8], as_base64: bool) -> Value {
+    pub(super) fn to_json(&self, payload: &[u8], as_base64: bool, prefix: IdPrefix) -> Value {
         let mut item: Value = message::to_json(&self.message, payload, as_base64);
         let (state, delivery_count, redelivered): (MessageState, u32, bool) = match self.place {
             Place::Queue { state, delivery_count, redelivered } => (state, delivery_count, redelivered),
@@ -194,7 +197,7 @@ impl Listed {
             MessageState::Unacknowledged => "unacknowledged",
             MessageState::DeadLetter => "dead-letter",
         };
-        (item["id"], item["state"]) = (self.id.to_string().into(), state.into());
+        (item["id"], item["state"]) = (prefix.id(self.id).into(), state.into());
         (item["delivery_count"], item["redelivered"]) = (delivery_count.into(), redelivered.into());
         item
     }

@@ -34,7 +34,7 @@ pub(super) async fn browse(call: &Call, source: &Source, count: usize, truncate:
     let (mut items, mut bytes, mut last): (Vec<String>, usize, Option<u64>) = (Vec::new(), 0, None);
     'page: for block in blocks {
         for listed in unpack(call, block, count - items.len()).await? {
-            let item: String = listed.describe(call, truncate).await?;
+            let item: String = listed.describe(call, truncate, source.prefix()).await?.to_string();
             (bytes, last) = (bytes + item.len(), Some(listed.id()));
             items.push(item);
             if items.len() == count || bytes >= MAX_PAYLOAD_BYTES {

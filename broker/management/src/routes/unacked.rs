@@ -8,6 +8,7 @@ use understudy_core::{DeliveryScan, HeldDelivery};
 use understudy_record::QueueId;
 
 use super::clients::{self, Connection};
+use super::ids::IdPrefix;
 use super::queues;
 use crate::error::{ApiError, Result};
 use crate::request::call::Call;
@@ -26,6 +27,7 @@ struct Unacked {
     /// `None` for a disconnected session, or a link between fragments.
     holder: Option<Arc<Connection>>,
     delivered_at: u64,
+    prefix: IdPrefix,
 }
 
 pub(super) async fn list(call: Call) -> Result<Response> {
@@ -43,21 +45,22 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     }
     found.truncate(MAX_ROWS);
     let holders = clients::by_id(&call, found.iter().map(|delivery| delivery.connection).collect()).await?;
-    let now_ms: u64 = unix_millis();
+    let (now_ms, prefix): (u64, IdPrefix) = (unix_millis(), IdPrefix::read(&call).await?);
     let join = |delivery: HeldDelivery| Unacked {
         holder: holders.get(&delivery.connection).cloned(),
         delivered_at: now_ms.saturating_sub(delivery.held.as_millis() as u64),
         delivery,
+        prefix,
     };
     list::respond(&call, found.into_iter().map(join).collect()).await
 }
 
 impl Row for Unacked {
     fn to_json(&self) -> Value {
-        let Self { delivery, holder, delivered_at } = self;
+        let Self { delivery, holder, delivered_at, prefix } = self;
         let channel: Value = holder.as_ref().map(|it| it.channel_details(delivery.channel)).unwrap_or_default();
         json!({
-            "id": delivery.id.to_string(), "delivery_tag": delivery.delivery_tag.0,
+            "id": prefix.id(delivery.id), "delivery_tag": delivery.delivery_tag.0,
             "consumer_tag": delivery.consumer_tag.as_ref().map(|tag| tag.to_text()),
             "delivered_at": delivered_at, "unacked_for_seconds": delivery.held.as_secs(),
             "client_name": holder.as_ref().and_then(|it| it.client_name()),

@@ -9,12 +9,12 @@ use understudy_core::{Account, AdminCommand, Core};
 use understudy_definitions::{Entry, PROTECTION_TAG};
 use understudy_proto::admin_change::Change;
 use understudy_proto::{DefaultQueueType, PermissionDefinition, VhostDefinition};
-use understudy_record::{QueueType, ShortStr, VhostRole, VhostSpec};
+use understudy_record::{QueueId, QueueType, ShortStr, VhostRole, VhostSpec};
 
 use super::queues;
 use super::stored::{self, Section};
 use crate::error::{ApiError, Result};
-use crate::model::ObjectFigures;
+use crate::model::{ObjectFigures, accounting};
 use crate::request::call::{Call, short};
 use crate::request::list::{self, Row};
 use crate::response::{self, Response};
@@ -41,7 +41,13 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let vhost = describe(&call, Vec::from_iter(find(&call, "name").await?)).await?.pop();
-    Ok(list::respond_with_one(&call, vhost.ok_or_else(ApiError::not_found)?.to_json()))
+    let vhost: Vhost = vhost.ok_or_else(ApiError::not_found)?;
+    let delays =
+        call.primary().delay_samples().await?.into_iter().filter(|it| it.figures.vhost.as_bytes() == vhost.vhost());
+    let ids: Vec<QueueId> = vhost.queues.iter().map(|queue| queue.figures.id).chain(delays.map(|it| it.id)).collect();
+    let mut object: Value = vhost.to_json();
+    object["contents"] = accounting::contents(&call.primary().describe(&ids, Core::contents).await?);
+    Ok(list::respond_with_one(&call, object))
 }
 
 /// Omitted settings stay as they are. The creator gets full permissions.

@@ -59,6 +59,15 @@ pub trait Host: Send + Sync {
         Err(ApiError::not_found())
     }
 
+    /// As [`Self::preview`], and also each queue whose messages the changed policies would discard, with that effect.
+    async fn preview_with_discards(
+        &self,
+        user: &str,
+        changes: Vec<AdminChange>,
+    ) -> Result<(Vec<AdminOutcome>, Vec<(String, String)>), ApiError> {
+        Ok((self.preview(user, changes).await?, Vec::new()))
+    }
+
     /// Only the selected definitions, with their patterns as they were written.
     async fn select_definitions(&self, _selection: DefinitionSelection) -> Result<Definitions, ApiError> {
         Err(ApiError::unavailable("this host cannot select definitions"))

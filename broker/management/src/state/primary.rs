@@ -13,7 +13,7 @@ use crate::error::{ApiError, Result};
 use crate::state::compat::administer_event;
 use crate::state::direct::Direct;
 use crate::state::placement::{Location, listed_queues};
-use crate::state::sample::QueueSample;
+use crate::state::sample::{DelaySample, QueueSample};
 
 /// Objects per turn of the core thread, about a millisecond's worth: figures of queues, and full descriptions of anything.
 const FIGURES_PER_SLICE: usize = 4096;
@@ -121,6 +121,10 @@ impl Primary {
         // Queues that were created together are close in memory.
         ids.sort_unstable();
         self.in_slices(&ids, FIGURES_PER_SLICE, QueueSample::read).await
+    }
+
+    pub(crate) async fn delay_samples(&self) -> Result<Vec<DelaySample>> {
+        self.in_slices(&self.inspect(Core::delay_queue_ids).await?, FIGURES_PER_SLICE, DelaySample::read).await
     }
 
     /// Carries out the requests and waits for their commit. Fails with the first refusal.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use understudy_core::{Core, DeliveryCounts, QueueFigures, StreamFigures, Traffic};
+use understudy_core::{Balance, Core, DelayFigures, DeliveryCounts, QueueFigures, StreamFigures, Traffic};
 use understudy_record::QueueId;
 
 /// A virtual host starts in generation 1, and a move adds two.
-const FIRST_MOVED_GENERATION: u64 = 3;
+pub(crate) const FIRST_MOVED_GENERATION: u64 = 3;
 
 /// A counter's name in `message_stats`, and its value.
 pub(crate) type Counter = (&'static str, fn(&Traffic, &DeliveryCounts) -> u64);
@@ -41,9 +41,25 @@ pub struct QueueSample {
     is_nearly_full: bool,
     is_fragment: bool,
     deliveries: DeliveryCounts,
+    balance: Balance,
+    /// Why its dead letters would reach no queue.
+    dead_letter_fault: Option<Box<str>>,
     pub(crate) rates: Rates,
     /// With its lowest stored offset. Boxed, because a list may have 100,000 ordinary queues.
     stream: Option<Box<(StreamFigures, Option<u64>)>>,
+}
+
+/// The figures of a delayed-message exchange.
+pub(crate) struct DelaySample {
+    pub(crate) id: QueueId,
+    pub(crate) figures: DelayFigures,
+    pub(crate) balance: Balance,
+}
+
+impl DelaySample {
+    pub(crate) fn read(core: &Core, id: QueueId) -> Option<Self> {
+        Some(Self { id, figures: core.delay_figures(id)?, balance: core.balance(id)? })
+    }
 }
 
 impl QueueSample {
@@ -58,6 +74,8 @@ impl QueueSample {
             is_nearly_full: false,
             is_fragment: false,
             deliveries: DeliveryCounts::default(),
+            balance: Balance::default(),
+            dead_letter_fault: None,
             rates: Rates::default(),
             stream: None,
         }
@@ -79,6 +97,20 @@ impl QueueSample {
 
     pub fn deliveries(&self) -> DeliveryCounts {
         self.deliveries
+    }
+
+    pub fn balance(&self) -> &Balance {
+        &self.balance
+    }
+
+    pub(crate) fn dead_letter_fault(&self) -> Option<&str> {
+        self.dead_letter_fault.as_deref()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_losses(mut self, lost: Option<(u64, u64)>, fault: Option<&str>) -> Self {
+        (self.balance.lost, self.dead_letter_fault) = (lost, fault.map(Into::into));
+        self
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -106,6 +138,8 @@ impl QueueSample {
         let figures: QueueFigures = core.queue_figures(id)?;
         let sample: Self = Self {
             deliveries: core.queue_deliveries(id)?,
+            balance: core.balance(id).unwrap_or_default(),
+            dead_letter_fault: core.dead_letter_fault(id).map(String::into_boxed_str),
             is_paused: core.is_queue_paused(id),
             is_nearly_full: core.is_queue_nearly_full(id),
             is_fragment: core.group().is_some() && core.is_spread(&figures.vhost),

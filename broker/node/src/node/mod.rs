@@ -10,7 +10,7 @@ mod stop;
 use std::sync::Arc;
 use std::time::Duration;
 
-use understudy_core::{AutoDeleteGrace, Core, Time};
+use understudy_core::{AutoDeleteGrace, Core, RemovalEntry, Time};
 use understudy_election::Stored;
 use understudy_record::{Alarms, Epoch, Frame, Identity};
 use understudy_replication::LeaseAnswer;
@@ -33,6 +33,9 @@ use crate::{
 
 /// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
 const SLICE_WORK: usize = 8192;
+
+/// The documented target by which log pipelines select audit entries.
+const AUDIT_TARGET: &str = "understudy_broker::peers::audit";
 
 pub struct Node {
     role: Role,
@@ -261,6 +264,12 @@ impl Node {
             }
         }
         self.cx.core.take_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        for RemovalEntry { user, change, messages, .. } in self.cx.core.take_removals() {
+            match user {
+                Some(user) => tracing::info!(target: AUDIT_TARGET, ?user, ?change, messages, "removal by a user"),
+                None => tracing::info!(target: AUDIT_TARGET, ?change, messages, "automatic removal"),
+            }
+        }
         if let Role::Primary(role) = &mut self.role {
             role.end_settle(&mut self.cx);
         }

@@ -55,7 +55,9 @@ pub(crate) async fn vhost(options: VhostOptions) -> anyhow::Result<ExitCode> {
             management::transactions::warn_of_vhost_deletion(target.clone(), &name).await?;
             // Scripts that were written before this question have no terminal, and keep working.
             if !yes && std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
-                let question = format!("Delete virtual host '{}' with all its queues and messages?", escape(&name));
+                let messages: Option<String> = management::contents::of_vhost(target.clone(), &name).await;
+                let messages: &str = messages.as_deref().unwrap_or("messages");
+                let question = format!("Delete virtual host '{}' with all its queues and {messages}?", escape(&name));
                 prompt::confirm(&question, "nothing was changed; pass --yes to confirm")?;
             }
             let done = format!("deleted virtual host '{name}' with its queues, messages, exchanges and bindings");
@@ -150,9 +152,12 @@ pub(crate) async fn limit(options: LimitOptions) -> anyhow::Result<ExitCode> {
 
 pub(crate) async fn policy(options: PolicyOptions) -> anyhow::Result<ExitCode> {
     match options.command {
-        PolicyCommand::Set { name, pattern, definition, priority, apply_to, scope, target } => {
+        PolicyCommand::Set { name, pattern, definition, priority, apply_to, scope, dry_run, target } => {
             let what = scope.describe(&name);
             let change = changes::set_policy(scope, name, pattern, &definition, priority, apply_to)?;
+            if let (true, Change::SetPolicy(policy)) = (dry_run, &change) {
+                return management::preview::policy(policy.clone(), target).await;
+            }
             apply(target, change, &format!("set {what}"), &format!("{what} is unchanged")).await
         }
         PolicyCommand::Clear { name, scope, target } => {

@@ -41,6 +41,10 @@ impl Primary {
             AdminRequest::RepairGroup(repair) => self.repair(repair, out)?,
             AdminRequest::RemoveSpreadObject(object) => self.remove_spread_object(object, out),
             AdminRequest::PurgeFragment(queue) => self.purge_fragment(&queue, out),
+            AdminRequest::PurgeWaiting { vhost, name, is_exchange, up_to } => {
+                let vhost = self.served(self.planner().writable_vhost(&vhost)?)?;
+                self.purge_waiting(vhost, &name, is_exchange, up_to, out);
+            }
             AdminRequest::GiveUp { records } => self.give_up(&records, out),
         }
         Ok(())
@@ -156,6 +160,7 @@ impl Primary {
         let failure = error::deleted("vhost", self.state.vhost(vhost).name());
         let closed = self.end_connections(|_, connection| connection.vhost == vhost, out);
         let queues: BTreeSet<QueueId> = self.state.vhost(vhost).queue_ids().collect();
+        queues.iter().for_each(|id| self.state.count_deleted(*id));
         let gate = self.state.write(Record::Admin(Admin::VhostDelete { vhost }), out);
         // The remaining consumers belong to closed connections, and need no cancel.
         queues.into_iter().for_each(|id| _ = self.forget_queue(id, gate, out));

@@ -111,16 +111,19 @@ impl BrowsedMessage {
 
 impl Primary {
     pub(crate) fn browse(&self, vhost: &ShortStr, name: &ShortStr, after: Index, count: usize) -> Option<BrowsePage> {
-        let queue = self.state.queue_named(self.state.vhosts().named(vhost)?.id, name)?;
+        Some(self.browse_queue(self.state.queue_named(self.state.vhosts().named(vhost)?.id, name)?, after, count))
+    }
+
+    pub(crate) fn browse_queue(&self, queue: &Queue, after: Index, count: usize) -> BrowsePage {
         if queue.is_stream() {
-            return Some(BrowsePage { messages: Vec::new(), next: None });
+            return BrowsePage { messages: Vec::new(), next: None };
         }
         let entries = queue.entries_from(after.min(self.cx.committed).next());
         let mut entries = entries.take_while(|(index, _)| *index <= self.cx.committed);
         let page = entries.by_ref().take(count.min(MAX_BROWSED_MESSAGES));
         let messages: Vec<_> = page.map(|(index, entry)| self.browse_message(queue, index, entry)).collect();
         let next = entries.next().map(|_| messages.last().map_or(after, |last| last.index));
-        Some(BrowsePage { messages, next })
+        BrowsePage { messages, next }
     }
 
     pub(crate) fn browse_stream(

@@ -8,6 +8,7 @@ use understudy_protocol::{BasicProperties, FieldTable};
 use understudy_record::stream::{StreamBlock, pack_chunk};
 use understudy_record::{Body, Index, Message, QueueId, Settled, ShortStr};
 
+use crate::balance::Departure;
 use crate::command::ConnectionId;
 use crate::effect::Outputs;
 use crate::error;
@@ -44,7 +45,10 @@ impl Primary {
                     let new = NewBlock { queue: id, block, message: tombstones(block) };
                     write_blocks(vec![new], None, vec![replaced], &mut self.state, out)
                 }
-                None if is_letter || queue.is_ready(index) => self.state.write_dequeue(id, vec![index], out),
+                None if is_letter || queue.is_ready(index) => {
+                    self.retries.forget(id, [index]);
+                    self.state.write_dequeue(id, vec![index], Departure::GivenUp, out)
+                }
                 None => continue,
             };
             self.dead_letters.wake(id);

@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 
 use understudy_protocol::{BasicProperties, Properties};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Body, Epoch, Index, Message, QueueId, Settled, ShortStr};
+use understudy_record::{Body, Epoch, Index, Message, QueueId, ShortStr};
 
+use crate::balance::Departure;
 use crate::bounds::{AUTHORIZATION_SLICE_WORK, MOVE_BATCH_BYTES, MOVE_BATCH_MESSAGES, TRANSACTIONS_SINCE};
 use crate::command::{Command, ConnectionInfo, Publish};
 use crate::effect::Outputs;
@@ -24,6 +25,7 @@ use crate::primary::connections::admission;
 use crate::primary::features::letter::{last_death, mark_client_deaths};
 use crate::primary::features::moves::{Batch, Content, Move};
 use crate::primary::features::part_copy::PartCopy;
+use crate::primary::records::Settling;
 use crate::queue::Queue;
 use crate::queue::entry::message_bytes;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
@@ -105,7 +107,7 @@ impl Primary {
                 return Ok(MoveProgress::Waiting);
             }
             MoveSelection::Cursor(cursor) if selection.is_deletion() => {
-                let (settled, report): (Settled, MoveReport) = self.judge_deletion(source, cursor);
+                let (settled, report): (Settling, MoveReport) = self.judge_deletion(source, cursor);
                 if report.moved > 0 {
                     self.write_transaction(Vec::new(), vec![settled], Vec::new(), Vec::new(), out);
                 }
@@ -209,7 +211,7 @@ impl Primary {
         } else if source.is_replicated() && !queue.is_replicated() {
             Err(SkipReason::Unreplicated(queue.spec.name.clone()))
         } else if queue.rules.message_ttl == Some(0)
-            && matches!(self.router().route_without_exchange(queue), Some(Ok(_)))
+            && matches!(self.router().route_without_exchange(queue, self.state.last_index().next()), Some(Ok(_)))
         {
             Err(SkipReason::ZeroTtl(queue.spec.name.clone()))
         } else {
@@ -279,16 +281,17 @@ impl Primary {
     }
 
     /// A deletion reads no message, so one batch holds all of it.
-    fn judge_deletion(&self, source: &Queue, cursor: &MoveCursor) -> (Settled, MoveReport) {
-        let mut settled: Settled = Settled { queue: source.id, dequeued: Vec::new(), requeued: Vec::new() };
+    fn judge_deletion(&self, source: &Queue, cursor: &MoveCursor) -> (Settling, MoveReport) {
+        let mut deleted: Vec<Index> = Vec::new();
         let mut skipped: Vec<(Index, SkipReason)> = Vec::new();
         for index in cursor.ranges.iter().map(|range| *range.start()) {
             match self.check_ready(source, index) {
-                Ok(()) => settled.dequeued.push(index),
+                Ok(()) => deleted.push(index),
                 Err(reason) => skipped.push((index, reason)),
             }
         }
-        let moved: u64 = settled.dequeued.len() as u64;
+        let moved: u64 = deleted.len() as u64;
+        let settled: Settling = Settling::removing(source.id, deleted, Departure::Purged);
         (settled, MoveReport { moved, skipped, total: cursor.total, remaining: 0, cursor: None })
     }
 
@@ -362,9 +365,9 @@ impl Primary {
         let bytes = small.map(|it| u64::from(message_bytes(&it.message))).sum();
         if is_broken(Variant::SplitMove) {
             routed.into_iter().for_each(|routed| _ = self.write_publish(routed, out));
-            self.state.write_dequeue(source, dequeued, out);
+            self.state.write_dequeue(source, dequeued, Departure::Moved, out);
         } else {
-            let settled = Settled { queue: source, dequeued, requeued: Vec::new() };
+            let settled = Settling::removing(source, dequeued, Departure::Moved);
             self.write_transaction(routed, vec![settled], Vec::new(), Vec::new(), out);
         }
         self.dead_letters.note_written(self.state.last_index(), bytes);

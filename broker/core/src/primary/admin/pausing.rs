@@ -39,6 +39,10 @@ impl Primary {
             self.state.write(change.record(), out);
         }
         self.consumers.wake(pause.queue);
+        if !pause.is_paused {
+            self.restart_postponed(pause.queue);
+            self.note_use(pause.queue);
+        }
         Ok(())
     }
 }

@@ -20,6 +20,8 @@ pub(crate) struct ClientRules {
     pub(crate) keeps_envelope: bool,
     /// Its deliveries keep their `BCC` header.
     pub(crate) keeps_bcc: bool,
+    /// Its deliveries say how much of their TTL is left.
+    pub(crate) gets_remaining_ttl: bool,
     /// Its publishes go straight to a fragment, without routing.
     pub(crate) bypasses_routing: bool,
     /// Its publishes come from another queue. They wait there while a target is full, and may have been in the target before.
@@ -53,6 +55,7 @@ impl ConnectionId {
             gets_delivery_counts: is_pull || is_translator,
             keeps_envelope: is_pull || is_translator || is_link,
             keeps_bcc: is_pull,
+            gets_remaining_ttl: is_pull,
             bypasses_routing: is_pull,
             forwards_messages: is_link,
             resends_returns: is_link || is_translator,
@@ -78,6 +81,7 @@ mod tests {
         gets_delivery_counts: false,
         keeps_envelope: false,
         keeps_bcc: false,
+        gets_remaining_ttl: false,
         bypasses_routing: false,
         forwards_messages: false,
         resends_returns: false,
@@ -107,6 +111,7 @@ mod tests {
             gets_delivery_counts: true,
             keeps_envelope: true,
             keeps_bcc: true,
+            gets_remaining_ttl: true,
             bypasses_routing: true,
             uses_receipts: true,
             ..internal

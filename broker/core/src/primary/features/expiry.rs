@@ -9,6 +9,7 @@ use std::num::NonZeroU64;
 
 use understudy_record::{DeathReason as Reason, Index, QueueId};
 
+use crate::balance::Departure;
 use crate::bounds::{EXPIRIES_PER_TURN, MAX_EXPIRED_PER_STEP};
 use crate::collections::timers::Timers;
 use crate::context::Context;
@@ -99,7 +100,7 @@ impl Expiries {
             if dies {
                 due.into_iter().for_each(|index| dead_letters.add(id, index, Reason::Expired));
             } else if !due.is_empty() {
-                state.write_dequeue(id, due, out);
+                state.write_dequeue(id, due, Departure::Dropped(Reason::Expired), out);
             }
             state.queue(id).into_iter().for_each(|queue| self.watch_from(queue, not_before));
         }

@@ -14,6 +14,7 @@ use hashbrown::HashMap;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason as Reason, Index, QueueId};
 
+use crate::balance::Departure;
 use crate::bounds::MAX_DROPPED_PER_STEP;
 use crate::context::Context;
 use crate::effect::Outputs;
@@ -155,7 +156,7 @@ impl LengthLimits {
                 dropped.into_iter().for_each(|index| dead_letters.add(id, index, Reason::MaxLength));
             } else if !dropped.is_empty() {
                 dropped.sort_unstable();
-                state.write_dequeue(id, dropped, out);
+                state.write_dequeue(id, dropped, Departure::Dropped(Reason::MaxLength), out);
             }
             is_still_too_long
         });

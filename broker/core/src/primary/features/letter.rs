@@ -37,7 +37,8 @@ pub(crate) struct Letter {
     pub(crate) more_keys: Vec<ShortStr>,
     /// The `x-death` entries, newest first.
     deaths: Vec<FieldValue>,
-    reason: Reason,
+    /// `None` for a delayed message that is released.
+    reason: Option<Reason>,
 }
 
 impl Letter {
@@ -77,26 +78,49 @@ impl Letter {
             properties: bcc_storage::attach(properties.encode().as_bytes(), &blind),
             ..message.clone()
         };
-        Self { message, more_keys, deaths, reason: death.reason }
+        Self { message, more_keys, deaths, reason: Some(death.reason) }
     }
 
     /// A delayed message that is due. It keeps its exchange, routing keys and expiration, and has no death to record.
     pub(crate) fn released(message: &Message) -> Self {
-        let mut more_keys = cc_bcc::keys(&headers_of(&message.properties), cc_bcc::CC).unwrap_or_default();
+        let headers: FieldTable = headers_of(&message.properties);
+        let mut more_keys = cc_bcc::keys(&headers, cc_bcc::CC).unwrap_or_default();
         more_keys.extend(bcc_storage::read(&message.properties));
         let message = Message { properties: negate_delay(&message.properties), ..message.clone() };
-        Self { message, more_keys, deaths: Vec::new(), reason: Reason::Expired }
+        let deaths = headers.get(DEATHS).and_then(FieldValue::as_array).unwrap_or_default().to_vec();
+        Self { message, more_keys, deaths, reason: None }
+    }
+
+    /// The queue that dead-lettered the message last, unless a client has published it since.
+    pub(crate) fn last_source(&self) -> Option<ShortStr> {
+        ShortStr::new(entry(self.own_deaths().next()?, "queue")?.clone())
+    }
+
+    /// Whether the message was in this queue before, so that the queue may remember its own deduplication key.
+    pub(crate) fn returns_to(&self, queue: &ShortStr) -> bool {
+        self.own_deaths().any(|death| says(death, "queue", queue.as_bytes()))
+    }
+
+    /// Whether the message may have passed the exchanges on its way before: it goes back to the exchange that it was published
+    /// to, or this is not its first death.
+    pub(crate) fn is_returning(&self) -> bool {
+        let is_repeated = |death: &FieldValue| death.as_table().and_then(|it| it.get(COUNT)?.as_int()) > Some(1);
+        let returns = |death| is_repeated(death) || says(death, "exchange", self.message.exchange.as_bytes());
+        self.own_deaths().nth(1).is_some() || self.own_deaths().any(returns)
+    }
+
+    /// The deaths since a client last published the message, newest first.
+    fn own_deaths(&self) -> impl Iterator<Item = &FieldValue> {
+        self.deaths.iter().take_while(|death| death.as_table().is_some_and(is_from_broker))
     }
 
     /// Whether the message was dead-lettered from `queue` before, and no client has rejected or published it since. It
     /// would then loop forever.
     pub(crate) fn forms_cycle(&self, queue: &ShortStr) -> bool {
-        if self.reason == Reason::Rejected {
+        if matches!(self.reason, None | Some(Reason::Rejected)) {
             return false;
         }
-        let says = |death: &FieldValue, what, wanted: &[u8]| entry(death, what).is_some_and(|found| found == wanted);
-        let deaths = self.deaths.iter().take_while(|death| death.as_table().is_some_and(is_from_broker));
-        deaths
+        self.own_deaths()
             .take_while(|death| !says(death, "reason", Reason::Rejected.name().as_bytes()))
             .any(|death| says(death, "queue", queue.as_bytes()))
     }
@@ -159,8 +183,7 @@ fn told(
 ) -> Vec<FieldValue> {
     let mut earlier = headers.get(DEATHS).and_then(FieldValue::as_array).unwrap_or_default().to_vec();
     let same = earlier.iter().position(|other| {
-        let says = |what, wanted: &[u8]| entry(other, what).is_some_and(|found| found == wanted);
-        says("queue", death.queue.as_bytes()) && says("reason", death.reason.name().as_bytes())
+        says(other, "queue", death.queue.as_bytes()) && says(other, "reason", death.reason.name().as_bytes())
     });
     let newest = match same.map(|place| earlier.remove(place)) {
         Some(FieldValue::Table(again)) => {
@@ -189,6 +212,10 @@ fn told(
 /// A string field of one `x-death` entry.
 fn entry<'a>(death: &'a FieldValue, what: &str) -> Option<&'a Bytes> {
     death.as_table()?.get(what)?.as_bytes()
+}
+
+fn says(death: &FieldValue, what: &str, wanted: &[u8]) -> bool {
+    entry(death, what).is_some_and(|found| found == wanted)
 }
 
 fn text(value: &ShortStr) -> FieldValue {

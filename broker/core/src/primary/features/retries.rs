@@ -85,9 +85,9 @@ impl Retries {
     }
 
     /// These letters have been forwarded or dropped.
-    pub(crate) fn forget(&mut self, id: QueueId, gone: &[Index]) {
+    pub(crate) fn forget(&mut self, id: QueueId, gone: impl IntoIterator<Item = Index>) {
         if let Some(retry) = self.queues.get_mut(&id) {
-            gone.iter().for_each(|index| retry.ungroup(*index));
+            gone.into_iter().for_each(|index| retry.ungroup(index));
         }
     }
 

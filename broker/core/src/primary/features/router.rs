@@ -5,11 +5,13 @@
 //! | No exchange, no route, or only routes that form a cycle | dropped | retained |
 //! | Routing exceeds its limit | dropped | retained |
 //! | A target is full and rejects publishes | that target does not get it | retained until every target has room |
-//! | A target or exchange knows its deduplication key | dropped there | dropped there |
+//! | A target or exchange knows its deduplication key from another message | dropped there | dropped there |
 //!
-//! A full target with `reject-publish-dlx` dead-letters an at-most-once letter in turn.
+//! A full target with `reject-publish-dlx` dead-letters an at-most-once letter in turn. A letter that is retained stays so until
+//! it is forwarded or purged, even if its queue's rules change.
 //!
-//! A delayed message that is due counts as an at-least-once letter of its internal queue, but is dropped if it has no route.
+//! A delayed message that is due counts as an at-least-once letter of its internal queue. Without a route it is dropped, unless
+//! it came as an at-least-once letter.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -20,6 +22,7 @@ use understudy_protocol::discovery::PULLED_AGAIN_HEADER;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
 
+use crate::balance::Departure;
 use crate::bounds::{MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
 use crate::context::Context;
 use crate::primary::connections::table::Connections;
@@ -141,13 +144,13 @@ impl<'a> Router<'a> {
         Letter::new(message, Death { queue: &queue.spec.name, reason, time: self.cx.time.wall_ms / 1000 }, to)
     }
 
-    /// The outcome for all dead letters of a queue that has no existing dead-letter exchange. `None` if it has one.
-    pub(crate) fn route_without_exchange(&self, queue: &Queue) -> Option<Routing> {
+    /// The outcome for a dead letter of a queue that has no existing dead-letter exchange. `None` if it has one.
+    pub(crate) fn route_without_exchange(&self, queue: &Queue, index: Index) -> Option<Routing> {
         let exchanges = &self.state.vhost(queue.vhost).exchanges;
         match &queue.rules.dead_letter {
             _ if queue.is_internal() => None,
             Some(to) if to.exchange.is_empty() || exchanges.contains_key(&to.exchange) => None,
-            _ if self.retains_letters(queue) => Some(Err(Obstacle::NoRoute)),
+            _ if self.retains_letter(queue, index) => Some(Err(Obstacle::NoRoute)),
             _ => Some(Ok(Vec::new())),
         }
     }
@@ -163,24 +166,43 @@ impl<'a> Router<'a> {
         if targets.is_none() && (source.is_internal() || self.cx.cluster_version >= RETAINED_LETTERS_SINCE) {
             return retain(Obstacle::TooCostly);
         }
-        if !source.rules.dead_letters_at_least_once() && !source.is_internal() {
+        let retains: bool = self.retains_letter(source, index);
+        if !source.rules.dead_letters_at_least_once() && !retains {
             return Ok(self.route_at_most_once(source, letter, targets, batch));
         }
         let targets: Vec<QueueId> = targets.unwrap_or_default();
         // Until every replica can retain letters, exceeding a target's limit is better than losing one.
-        if self.retains_letters(source) {
+        if retains {
             // A retained letter that returns to its own queue takes the room that it frees.
             let moves_within = |id: QueueId| id == source.id && source.retained.reason(index).is_some();
             let is_full = |id: &QueueId| !moves_within(*id) && self.is_full_for(*id, &letter.message, batch);
             let obstacle = match targets.is_empty() {
-                true => (!batch.is_duplicate() && !source.is_internal()).then_some(Obstacle::NoRoute),
+                true => (!batch.is_duplicate() && self.awaits_route(source, &letter)).then_some(Obstacle::NoRoute),
                 false => targets.iter().copied().find(is_full).map(Obstacle::TargetFull),
             };
             if let Some(obstacle) = obstacle {
                 return retain(obstacle);
             }
         }
-        Ok(self.address(letter.message, targets, batch).into_iter().collect())
+        Ok(self.address(letter, targets, batch).into_iter().collect())
+    }
+
+    /// Why a message leaves its queue, given the `letters` that have just been routed for it.
+    pub(crate) fn departure(
+        queue: &Queue,
+        reason: Reason,
+        letters: &[RoutedMessage],
+        batch: &RoutingBatch,
+    ) -> Departure {
+        let is_duplicate: bool = batch.take_duplicate_letter();
+        match (letters.is_empty(), queue.is_internal()) {
+            (false, false) => Departure::DeadLettered(reason),
+            (false, true) => Departure::Released,
+            (true, _) if is_duplicate => Departure::Duplicate,
+            (true, true) => Departure::Unroutable,
+            (true, false) if queue.rules.dead_letter.is_none() => Departure::Dropped(reason),
+            (true, false) => Departure::Lost(reason),
+        }
     }
 
     /// Routes the letter of a message that a transaction rejects. `None` if it is large, not in memory, or has to be retained.
@@ -193,7 +215,7 @@ impl<'a> Router<'a> {
     ) -> Option<Vec<RoutedMessage>> {
         let message = queue.entry(index).filter(|entry| !entry.is_large())?.message()?;
         let route = || self.route_letter(queue, index, self.letter(queue, message, reason), batch);
-        self.route_without_exchange(queue).unwrap_or_else(route).ok()
+        self.route_without_exchange(queue, index).unwrap_or_else(route).ok()
     }
 
     /// Routes the letter of a publish that the full queue has rejected. Returns none unless the queue asks for that.
@@ -210,8 +232,15 @@ impl<'a> Router<'a> {
         letter
     }
 
-    fn retains_letters(&self, queue: &Queue) -> bool {
+    /// Whether a retained letter of `source` would wait for a route.
+    fn awaits_route(&self, source: &Queue, letter: &Letter) -> bool {
+        let origin = || self.state.queue_named(source.vhost, &letter.last_source()?);
+        !source.is_internal() || origin().is_some_and(|origin| origin.rules.dead_letters_at_least_once())
+    }
+
+    fn retains_letter(&self, queue: &Queue, index: Index) -> bool {
         queue.is_internal()
+            || queue.retained.reason(index).is_some()
             || queue.rules.dead_letters_at_least_once() && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
     }
 
@@ -230,7 +259,7 @@ impl<'a> Router<'a> {
         while let Some((letter, targets)) = next {
             let Some(mut targets) = targets else {
                 batch.note_too_costly(source.id);
-                routed.extend(self.address(letter.message, Vec::new(), batch));
+                routed.extend(self.address(letter, Vec::new(), batch));
                 break;
             };
             let full = targets.extract_if(.., |id| self.is_full_for(*id, &letter.message, batch));
@@ -241,7 +270,7 @@ impl<'a> Router<'a> {
                     onward.push_back(self.refused_letter(queue, &letter.message));
                 }
             }
-            routed.extend(self.address(letter.message, targets, batch));
+            routed.extend(self.address(letter, targets, batch));
             // The parts of a large message can belong to one message only.
             next = onward.pop_front().filter(|_| !is_large || routed.is_empty()).map(|letter| {
                 let has_time: bool = self.state.work().units() <= end;
@@ -256,7 +285,8 @@ impl<'a> Router<'a> {
     /// `None` if routing exceeds its limit.
     fn letter_targets(&self, source: &Queue, letter: &Letter, batch: &RoutingBatch) -> Option<Vec<QueueId>> {
         let Message { routing_key, properties, exchange, .. } = &letter.message;
-        let routed = Routed::new(routing_key, &letter.more_keys, properties, batch);
+        let is_returning: bool = letter.is_returning();
+        let routed = Routed::new(routing_key, &letter.more_keys, properties, batch).returning(is_returning);
         let mut targets = self.state.route(source.vhost, source.delaying_exchange().unwrap_or(exchange), &routed);
         targets.retain(|id| self.state.queue(*id).is_some_and(|queue| !letter.forms_cycle(&queue.spec.name)));
         (!routed.is_too_costly()).then_some(targets)
@@ -275,12 +305,22 @@ impl<'a> Router<'a> {
         queue.refuses_beyond(credit as u64, messages + 1, bytes + message.body_bytes())
     }
 
-    /// `None`: no queue is left once duplicates are dropped.
-    fn address(&self, mut message: Message, mut targets: Vec<QueueId>, batch: &RoutingBatch) -> Option<RoutedMessage> {
-        let (seen, _) = batch.passed();
-        self.remove_duplicates(&mut targets, &message.properties, batch);
+    /// `None`: no queue is left once duplicates are dropped. A key that a queue remembers from this same message makes it none.
+    fn address(&self, letter: Letter, mut targets: Vec<QueueId>, batch: &RoutingBatch) -> Option<RoutedMessage> {
+        let (seen, mut is_duplicate) = batch.passed();
+        let has_held = |queue: &Queue| queue.key_cache().is_some() && letter.returns_to(&queue.spec.name);
+        let former = Vec::from_iter(targets.extract_if(.., |id| self.state.queue(*id).is_some_and(has_held)));
+        let mut message: Message = letter.message;
+        is_duplicate |= self.remove_duplicates(&mut targets, &message.properties, batch);
+        if !former.is_empty() {
+            targets.extend(former);
+            targets.sort_unstable();
+        }
         if targets.is_empty() {
             batch.orphan(seen);
+            if is_duplicate {
+                batch.note_duplicate_letter();
+            }
             return None;
         }
         let persistent = Properties::from_raw(message.properties.clone()).is_persistent();

@@ -5,7 +5,7 @@
 //!   [grace period](crate::AutoDeleteGrace). One that never had a consumer stays.
 //!
 //! Neither kind is deleted while it has pending or retained dead letters. The deletion follows the last of them, unless the
-//! queue is used in the meantime.
+//! queue is used in the meantime. Nor is a queue deleted while it is paused or a prepared branch uses it; its timer restarts then.
 //!
 //! A fragment's timer deletes nothing. It only *lapses*, and the group decides from the reports of all sets (rule 15).
 
@@ -30,7 +30,8 @@ pub(crate) struct Unused {
     deadlines: Timers<QueueId, Duration>,
     /// Due for deletion, which waits for their dead letters.
     postponed: HashSet<QueueId>,
-    /// Auto-delete queues whose last consumer left on this primary.
+    /// Auto-delete queues whose last consumer left on this primary, and the internal queues of auto-delete exchanges that lost
+    /// their last binding.
     left: HashSet<QueueId>,
     /// Fragments whose timer has run out.
     lapsed: HashSet<QueueId>,
@@ -70,7 +71,7 @@ impl Unused {
         self.left.insert(id);
     }
 
-    /// A fragment has a consumer again.
+    /// A fragment has a consumer again, or a queue gets the grace period for one to return.
     pub(crate) fn note_returned(&mut self, id: QueueId) {
         self.left.remove(&id);
     }
@@ -82,6 +83,10 @@ impl Unused {
 
     pub(crate) fn note_claimed(&mut self, id: QueueId) {
         self.claimed.insert(id);
+    }
+
+    pub(crate) fn is_postponed(&self, id: QueueId) -> bool {
+        self.postponed.contains(&id)
     }
 
     pub(crate) fn has_left(&self, id: QueueId) -> bool {

@@ -30,6 +30,7 @@ enum OncePerQueue {
     RetainsLetters,
     DropsLetters,
     RoutesSlowly,
+    LosesMessages,
 }
 
 impl Warnings {
@@ -69,6 +70,9 @@ impl Warnings {
             Obstacle::TooCostly => {
                 "messages stay here because routing them takes too long; use fewer wildcard patterns or bound queues"
             }
+            Obstacle::NoRoute if state.queue(id).is_some_and(Queue::is_internal) => {
+                "delayed dead letters have no route and stay in this exchange; bind a queue to it"
+            }
             _ if state.queue(id).is_some_and(Queue::is_internal) => {
                 "delayed messages that are due stay in this exchange until their target queues have room"
             }
@@ -78,6 +82,20 @@ impl Warnings {
             Obstacle::TargetFull(_) => "dead letters stay in this queue until their target queue has room",
         };
         self.warn_once(id, OncePerQueue::RetainsLetters, warning, state, cx);
+    }
+
+    pub(crate) fn report_lost(&mut self, id: QueueId, state: &State, cx: &Context) {
+        let warning: &str = match state.queue(id).is_some_and(Queue::is_internal) {
+            true => {
+                "delayed messages are lost because no binding matches when they are due; bind a queue, or set an \
+                     alternate exchange"
+            }
+            false => {
+                "dead letters are lost because no queue takes them; check the dead-letter exchange, its bindings and \
+                      their queues' limits, or set the dead-letter strategy 'at-least-once'"
+            }
+        };
+        self.warn_once(id, OncePerQueue::LosesMessages, warning, state, cx);
     }
 
     /// Reports the full queues that rejected dead letters of this batch.
@@ -104,6 +122,7 @@ impl Warnings {
         self.reported.remove(&(id, OncePerQueue::RetainsLetters));
         self.reported.remove(&(id, OncePerQueue::DropsLetters));
         self.reported.remove(&(id, OncePerQueue::RoutesSlowly));
+        self.reported.remove(&(id, OncePerQueue::LosesMessages));
     }
 
     fn warn_once(&mut self, id: QueueId, kind: OncePerQueue, warning: &str, state: &State, cx: &Context) {

@@ -60,6 +60,10 @@ impl Primary {
         routed.extend(outcome.letters);
         self.write_transaction(routed, outcome.settled, outcome.rejections, batch.orphans(), out);
         dropped.iter().for_each(|it| self.state.write_discard(it.message.parts.as_ref(), out));
+        for id in branch.queues() {
+            self.restart_postponed(id);
+            self.delete_drained_exchange(id, out);
+        }
     }
 
     /// A new primary delivers none of the messages that prepared branches settle.

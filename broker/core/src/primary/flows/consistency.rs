@@ -22,6 +22,7 @@ impl Primary {
         self.retries.assert_consistent(state);
         self.expiries.assert_consistent(state);
         self.assert_handed_out_have_owners();
+        state.assert_balanced();
         let kept = self.expiries.queue_ids().chain(self.length_limits.queue_ids()).chain(self.unused.queue_ids());
         for id in kept.chain(self.fragments.queue_ids()).chain(self.warnings.queue_ids()).chain(self.last_purges.keys())
         {

@@ -1,8 +1,9 @@
 //! Writes pending dead letters. A message and its letter change places in one transaction, so neither a failover nor a restart
 //! leaves both or neither. Delayed messages are released in the same way, as the letters of an internal queue.
 
-use understudy_record::{Body, DeathReason as Reason, Index, QueueId, Record, Settled};
+use understudy_record::{Body, DeathReason as Reason, Index, QueueId, Record};
 
+use crate::balance::Departure;
 use crate::bounds::{
     DEAD_LETTER_RETRY_INTERVAL, DEAD_LETTERS_PER_TURN, MAX_DEAD_LETTERS_PER_STEP, MAX_UNCOMMITTED_DEAD_LETTERS_BYTES,
     TRANSACTIONS_SINCE,
@@ -10,7 +11,8 @@ use crate::bounds::{
 use crate::effect::{Outputs, PartLoad};
 use crate::primary::Primary;
 use crate::primary::features::dead_letters::PendingLetters;
-use crate::primary::features::router::{Obstacle, Routing};
+use crate::primary::features::router::{Obstacle, Router, Routing};
+use crate::primary::records::Settling;
 use crate::queue::entry::message_bytes;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
 
@@ -39,7 +41,7 @@ enum Patience {
 /// The messages of one turn that leave their queue, and the letters that replace them.
 #[derive(Default)]
 struct Replacement {
-    gone: Vec<Index>,
+    gone: Vec<(Index, Departure)>,
     letters: Vec<RoutedMessage>,
     bytes: u64,
     /// Messages whose letters cannot be forwarded now.
@@ -96,6 +98,7 @@ impl Primary {
                 self.expiries.watch(queue);
             }
             self.unused.resume(queue, &self.dead_letters, &self.cx);
+            self.delete_drained_exchange(id, out);
         }
         if continues {
             self.dead_letters.wake(id);
@@ -137,8 +140,9 @@ impl Primary {
                 Next::Routed(Ok(routed), more_keys) => {
                     done += more_keys.max(self.state.work().units() - work_before) + routed.len().saturating_sub(1);
                     turn.bytes += routed.iter().map(weight).sum::<u64>();
+                    let departure = self.state.queue(id).map(|queue| Router::departure(queue, reason, &routed, &batch));
+                    turn.gone.extend(departure.map(|departure| (index, departure)));
                     turn.letters.extend(routed);
-                    turn.gone.push(index);
                 }
                 Next::Routed(Err(obstacle), more_keys) => {
                     done += more_keys.max(self.state.work().units() - work_before);
@@ -161,7 +165,7 @@ impl Primary {
     fn letter_needs_memory(&self, id: QueueId, pending: &PendingLetters) -> bool {
         let route = || {
             let (queue, (index, reason), router) = (self.state.queue(id)?, pending.first()?, self.router());
-            let entry = queue.entry(index).filter(|_| router.route_without_exchange(queue).is_none())?;
+            let entry = queue.entry(index).filter(|_| router.route_without_exchange(queue, index).is_none())?;
             let letter = router.letter(queue, pending.message(index, entry)?, reason);
             // A batch of its own, so that no exchange remembers the key of a letter that is not written.
             router.route_letter(queue, index, letter, &RoutingBatch::at(self.cx.time.wall_ms)).ok()
@@ -181,7 +185,7 @@ impl Primary {
     ) -> Next {
         let Some(queue) = self.state.queue(id) else { return Next::Gone };
         let (Some(entry), router) = (queue.entry(index), self.router()) else { return Next::Gone };
-        if let Some(routing) = router.route_without_exchange(queue) {
+        if let Some(routing) = router.route_without_exchange(queue, index) {
             return Next::Routed(routing, 0);
         }
         let Some(message) = pending.message(index, entry) else { return Next::Stored };
@@ -207,6 +211,7 @@ impl Primary {
         let batch = RoutingBatch::at(self.cx.time.wall_ms);
         batch.leave(id, index);
         let routing = self.router().route_letter(queue, index, letter, &batch);
+        let departure = Router::departure(queue, reason, routing.as_deref().unwrap_or_default(), &batch);
         let is_wanted = routing.as_ref().is_ok_and(|routed| !routed.is_empty());
         if is_wanted && !pending.copy_parts(id, parts, out) {
             return None;
@@ -217,7 +222,7 @@ impl Primary {
             Ok(mut letters) => {
                 letters.iter_mut().for_each(|letter| letter.message.parts = copied.clone());
                 let bytes = letters.iter().map(|letter| letter.message.body.len() as u64).sum();
-                Replacement { gone: vec![index], letters, bytes, blocked: Vec::new() }
+                Replacement { gone: vec![(index, departure)], letters, bytes, blocked: Vec::new() }
             }
             Err(obstacle) => Replacement { blocked: vec![(index, reason, obstacle)], ..Replacement::default() },
         };
@@ -228,20 +233,29 @@ impl Primary {
     fn write_replacement(&mut self, id: QueueId, turn: Replacement, batch: &RoutingBatch, out: &mut Outputs) {
         let Replacement { gone, letters, bytes, blocked } = turn;
         self.state.write_seen(batch.orphans(), true, out);
+        self.warnings.report_dropped(batch, &self.state, &self.cx);
         if !gone.is_empty() {
-            self.retries.forget(id, &gone);
+            self.retries.forget(id, gone.iter().map(|(index, _)| *index));
+            let settling: Settling = Settling { queue: id, removed: gone, requeued: Vec::new() };
+            self.report_losses(&settling);
             if letters.is_empty() || self.cx.cluster_version < TRANSACTIONS_SINCE {
                 // Without transactions, a failover between these records leaves the messages and their letters.
                 letters.into_iter().for_each(|letter| _ = self.write_publish(letter, out));
-                self.state.write_dequeue(id, gone, out);
+                self.state.write_removed(id, &settling.removed, out);
             } else {
-                let settled = Settled { queue: id, dequeued: gone, requeued: Vec::new() };
-                self.write_transaction(letters, vec![settled], Vec::new(), Vec::new(), out);
+                self.write_transaction(letters, vec![settling], Vec::new(), Vec::new(), out);
             }
             self.dead_letters.note_written(self.state.last_index(), bytes);
         }
         self.retain_letters(id, blocked, out);
-        self.warnings.report_dropped(batch, &self.state, &self.cx);
+    }
+
+    /// Notes the time and warns, if some of the messages leave without reaching the queue that their rules meant.
+    pub(in crate::primary) fn report_losses(&mut self, settling: &Settling) {
+        if settling.removed.iter().any(|(_, departure)| departure.is_loss()) {
+            self.state.queue_mut(settling.queue).into_iter().for_each(|queue| queue.note_loss(self.cx.time.wall_ms));
+            self.warnings.report_lost(settling.queue, &self.state, &self.cx);
+        }
     }
 
     /// Keeps the dead letters that cannot be forwarded now, and schedules their retry.

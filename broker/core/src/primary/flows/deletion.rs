@@ -2,6 +2,7 @@
 
 use understudy_record::{Destination, Index, QueueId, Record, ShortStr, VhostId, VhostRole};
 
+use crate::command::ConnectionId;
 use crate::effect::{EffectKind, Outputs};
 use crate::primary::Primary;
 use crate::primary::connections::origin::Origin;
@@ -19,14 +20,20 @@ impl Primary {
     /// The queue's unacknowledged messages are deleted with it.
     pub(in crate::primary) fn delete_queue(&mut self, id: QueueId, out: &mut Outputs) {
         self.write_last_letters(id, out);
-        for (origin, cancel) in self.write_queue_delete(id, out) {
+        for (origin, cancel) in self.write_queue_delete(id, None, out) {
             self.push_reply(origin, cancel, out);
         }
     }
 
-    pub(in crate::primary) fn write_queue_delete(&mut self, id: QueueId, out: &mut Outputs) -> Cancels {
+    pub(in crate::primary) fn write_queue_delete(
+        &mut self,
+        id: QueueId,
+        by: Option<ConnectionId>,
+        out: &mut Outputs,
+    ) -> Cancels {
         let Some(vhost) = self.state.queue(id).map(|queue| queue.vhost) else { return Vec::new() };
         let sources = self.state.vhost(vhost).sources_of(&Destination::Queue(id));
+        self.note_deletion(id, by);
         let gate = self.state.write(Record::QueueDelete { queue: id }, out);
         let cancels = self.forget_queue(id, gate, out);
         self.state.session_table().pulls_of(id).for_each(|session| self.sessions.cut_timeout(session, &self.cx));
@@ -35,12 +42,19 @@ impl Primary {
     }
 
     /// Deletes an exchange that exists, and the auto-delete exchanges that thereby lose their last binding.
-    pub(in crate::primary) fn write_exchange_delete(&mut self, vhost: VhostId, name: ShortStr, out: &mut Outputs) {
-        let sources = self.delete_one_exchange(vhost, name, out);
+    pub(in crate::primary) fn write_exchange_delete(
+        &mut self,
+        vhost: VhostId,
+        name: ShortStr,
+        by: Option<ConnectionId>,
+        out: &mut Outputs,
+    ) {
+        let sources = self.delete_one_exchange(vhost, name, by, out);
         self.write_auto_deletes(vhost, sources, out);
     }
 
-    /// Deletes the auto-delete exchanges among `candidates` that have no binding left.
+    /// Deletes the auto-delete exchanges among `candidates` that have no binding left. One with delayed messages follows
+    /// the last of them, except in a spread virtual host, where all sets must have the same exchanges.
     pub(in crate::primary) fn write_auto_deletes(
         &mut self,
         vhost: VhostId,
@@ -51,8 +65,19 @@ impl Primary {
             let here = self.state.vhost(vhost);
             let exchange = here.exchanges.get(&name);
             if exchange.is_some_and(|exchange| exchange.spec.auto_delete && !here.has_bindings(exchange)) {
-                candidates.extend(self.delete_one_exchange(vhost, name, out));
+                match self.busy_delay_queue(vhost, &name).filter(|_| !here.is_spread()) {
+                    Some(id) => self.unused.note_left(id),
+                    None => candidates.extend(self.delete_one_exchange(vhost, name, None, out)),
+                }
             }
+        }
+    }
+
+    /// Resumes the deletion of an auto-delete exchange that has waited for this internal queue.
+    pub(in crate::primary) fn delete_drained_exchange(&mut self, id: QueueId, out: &mut Outputs) {
+        let queue = self.state.queue(id).filter(|queue| self.unused.has_left(id) && !self.is_unserved(queue.id));
+        if let Some((vhost, name)) = queue.and_then(|it| Some((it.vhost, it.delaying_exchange()?.clone()))) {
+            self.write_auto_deletes(vhost, vec![name], out);
         }
     }
 
@@ -61,10 +86,12 @@ impl Primary {
         &mut self,
         vhost: VhostId,
         name: ShortStr,
+        by: Option<ConnectionId>,
         out: &mut Outputs,
     ) -> Vec<ShortStr> {
         let here = self.state.vhost(vhost);
         let (sources, delay_queue) = (here.sources_of(&Destination::Exchange(name.clone())), here.delay_queue(&name));
+        delay_queue.into_iter().for_each(|id| self.note_deletion(id, by));
         let gate = self.state.write(Record::ExchangeDelete { name }.within(vhost), out);
         // An internal queue has no consumers to cancel.
         delay_queue.into_iter().for_each(|id| _ = self.forget_queue(id, gate, out));
@@ -106,7 +133,7 @@ impl Primary {
     }
 
     /// Deletes an auto-delete queue that has just lost its last consumer. Returns whether it did; the deletion may have to
-    /// wait for dead letters.
+    /// wait: see [`Self::must_keep`].
     pub(in crate::primary) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) -> bool {
         // Consumers that a seal or a move disconnects get the same grace period as after a change of primary.
         if self.state.is_sealed() || self.is_unserved(id) {
@@ -128,6 +155,14 @@ impl Primary {
     /// Restarts the timer that deletes the queue when it is unused.
     pub(in crate::primary) fn note_use(&mut self, id: QueueId) {
         self.state.queue(id).into_iter().for_each(|queue| self.unused.note_use(queue, &self.consumers, &self.cx));
+    }
+
+    /// Gives clients the whole time to return to a queue whose deletion has waited for the end of a pause or a branch.
+    pub(in crate::primary) fn restart_postponed(&mut self, id: QueueId) {
+        if self.unused.is_postponed(id) {
+            self.unused.note_returned(id);
+            self.note_use(id);
+        }
     }
 
     /// Does one step's share. Returns whether more may be due.
@@ -155,7 +190,7 @@ impl Primary {
 
     fn delete_after_letters(&mut self, id: QueueId, out: &mut Outputs) -> bool {
         self.write_last_letters(id, out);
-        let must_wait = self.state.queue(id).is_some_and(|queue| self.dead_letters.has_any(queue, &self.cx));
+        let must_wait = self.state.queue(id).is_some_and(|queue| self.must_keep(queue));
         match must_wait {
             true => self.unused.postpone(id, &self.cx),
             false => self.delete_queue(id, out),

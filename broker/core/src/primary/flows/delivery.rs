@@ -5,6 +5,7 @@ use std::sync::Arc;
 use understudy_protocol::{DeliveryId, MethodId};
 use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
 
+use crate::balance::Departure;
 use crate::bounds::{
     MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN, MAX_UNACKED_PER_CHANNEL,
 };
@@ -16,7 +17,7 @@ use crate::primary::Primary;
 use crate::primary::connections::deliveries::Unacked;
 use crate::primary::connections::origin::ConsumerId;
 use crate::primary::consumers::dispatch::Subscription;
-use crate::primary::features::settlements::Fate;
+use crate::primary::features::pulled_ttl::with_remaining_ttl;
 use crate::primary::flows::searching::{Found, Searched};
 
 /// A step of a search counts as this many delivered bytes.
@@ -105,7 +106,7 @@ impl Primary {
         let Some(index) = queue.peek().map(|(index, _)| index).filter(is_expired) else { return false };
         match queue.rules.dead_letter {
             Some(_) => self.dead_letters.add(id, index, Reason::Expired),
-            None => self.settlements.add(id, index, Fate::Dequeued),
+            None => self.settlements.remove(id, index, Departure::Dropped(Reason::Expired)),
         }
         self.state.hand_out(id, index);
         true
@@ -253,13 +254,17 @@ impl Primary {
             || queue.rules.counts_deliveries()
             || origin.connection.rules().gets_delivery_counts;
         let delivery_count = if is_reported { delivery_count } else { 0 };
+        let message: Arc<Message> = match origin.connection.rules().gets_remaining_ttl.then(|| queue.expires(index)) {
+            Some(Some(deadline)) => with_remaining_ttl(&message, deadline.get().saturating_sub(self.cx.time.wall_ms)),
+            _ => message,
+        };
         self.state.hand_out(id, index);
         let is_kept: bool = *no_ack && (*in_session || self.connections.will_report(origin.connection, &message));
         let channel = self.connections.channel(*origin);
         let delivery_tag = match (no_ack, is_kept) {
             (true, true) => channel.deliveries.add_unreported(id, index),
             (true, false) => {
-                self.settlements.add(id, index, Fate::Dequeued);
+                self.settlements.remove(id, index, Departure::Acknowledged);
                 channel.deliveries.add(None, self.cx.time.steady)
             }
             (false, _) => {

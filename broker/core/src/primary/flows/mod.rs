@@ -6,6 +6,7 @@ mod branches;
 pub(crate) mod commit;
 pub(crate) mod connections;
 pub(crate) mod consistency;
+mod contents;
 pub(crate) mod dead_lettering;
 pub(crate) mod deletion;
 pub(crate) mod delivery;

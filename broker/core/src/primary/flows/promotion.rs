@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{DeathReason as Reason, Index, QueueId, Record, Rejection, Replicate};
+use understudy_record::{DeathReason as Reason, Index, QueueId, Rejection, Replicate};
 
+use crate::balance::Departure;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::features::retries::Retries;
@@ -75,15 +76,14 @@ impl Primary {
             if replicate == Replicate::Nothing {
                 self.delete_queue(queue, out);
             } else {
-                // Even if the queue is empty here: the old primary has to empty its copy too.
-                self.state.write(Record::Purge { queue, up_to: self.state.last_index(), except: Vec::new() }, out);
+                self.state.write_unreplicated_purge(queue, out);
             }
         }
         for vhost in self.state.vhosts().iter().map(|vhost| vhost.id).collect::<Vec<_>>() {
             for name in self.state.vhost(vhost).unreplicated_exchanges() {
                 // An auto-delete exchange may have been deleted with an earlier one.
                 if self.state.vhost(vhost).exchanges.contains_key(&name) {
-                    self.write_exchange_delete(vhost, name, out);
+                    self.write_exchange_delete(vhost, name, None, out);
                 }
             }
         }
@@ -98,7 +98,7 @@ impl Primary {
                 self.dead_letters.add(queue, message, reason);
             } else if self.state.queue(queue).is_some_and(|queue| !queue.contains(message)) {
                 // The message was unreplicated and is lost. This removes its rejection on every replica.
-                self.state.write_dequeue(queue, vec![message], out);
+                self.state.write_dequeue(queue, vec![message], Departure::NotReplicated, out);
             }
         }
         // The look-ahead covers only messages above the cursor, which has now passed ready ones.

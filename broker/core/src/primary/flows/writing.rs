@@ -9,12 +9,23 @@ use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::connections::deliveries::Settlement;
 use crate::primary::connections::requeue::RequeueReason;
+use crate::primary::records::Settling;
 use crate::routing::batch::RoutedMessage;
 use crate::routing::delay::adjust_delay;
 
 impl Primary {
     pub(in crate::primary) fn write_publish(&mut self, routed: RoutedMessage, out: &mut Outputs) -> Index {
-        self.state.write_time(std::slice::from_ref(&routed), &self.cx, out);
+        self.write_publish_at(routed, self.cx.time.wall_ms, out)
+    }
+
+    /// The message's TTL counts from `wall_ms`.
+    pub(in crate::primary) fn write_publish_at(
+        &mut self,
+        routed: RoutedMessage,
+        wall_ms: u64,
+        out: &mut Outputs,
+    ) -> Index {
+        self.state.write_time_at(std::slice::from_ref(&routed), wall_ms, &self.cx, out);
         let RoutedMessage { mut message, targets, seen } = routed;
         adjust_delay(&mut message, self.cx.time.wall_ms);
         self.activity.routed += targets.len() as u64;
@@ -39,7 +50,7 @@ impl Primary {
     pub(in crate::primary) fn write_transaction(
         &mut self,
         mut routed: Vec<RoutedMessage>,
-        settled: Vec<Settled>,
+        settled: Vec<Settling>,
         rejections: Vec<Rejection>,
         mut seen: Vec<SeenKey>,
         out: &mut Outputs,
@@ -50,7 +61,7 @@ impl Primary {
             return Some(self.write_publish(only, out));
         }
         self.state.write_time(&routed, &self.cx, out);
-        let is_release = |it: &Settled| self.state.queue(it.queue).is_some_and(|queue| queue.is_internal());
+        let is_release = |it: &Settling| self.state.queue(it.queue).is_some_and(|queue| queue.is_internal());
         let is_split =
             is_broken(Variant::SplitTransaction) || is_broken(Variant::SplitRelease) && settled.iter().any(is_release);
         let (first, is_staged) = (self.state.last_index().next(), !is_split);
@@ -68,6 +79,7 @@ impl Primary {
         let staged = if is_staged { published.len() } else { 0 };
         let staged = u32::try_from(staged).expect("the messages of a transaction are limited");
         let requeued: Vec<_> = settled.iter().filter(|it| !it.requeued.is_empty()).map(|it| it.queue).collect();
+        let settled: Vec<Settled> = settled.into_iter().map(|settling| self.state.settle(settling)).collect();
         let record = match rejections.is_empty() {
             true => Record::Transaction { staged, settled },
             false => Record::TransactionWithRejections { staged, settled, rejections },
@@ -140,9 +152,9 @@ impl Primary {
         }
     }
 
-    fn write_settlement(&mut self, Settled { queue, dequeued, requeued }: Settled, out: &mut Outputs) {
-        for messages in dequeued.chunks(MAX_MESSAGES_PER_RECORD) {
-            self.state.write_dequeue(queue, messages.to_vec(), out);
+    fn write_settlement(&mut self, Settling { queue, removed, requeued }: Settling, out: &mut Outputs) {
+        for messages in removed.chunks(MAX_MESSAGES_PER_RECORD) {
+            self.state.write_removed(queue, messages, out);
         }
         for messages in requeued.chunks(MAX_MESSAGES_PER_RECORD) {
             self.state.write_requeue(queue, messages.to_vec(), out);

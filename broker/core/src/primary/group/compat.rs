@@ -7,6 +7,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Admin, ApplyTo, Index, Message, PolicySpec, QueueId, Record, ShortStr, VhostId};
 
 use crate::arguments::{self, MAX_EXPIRY_MS};
+use crate::balance::Departure;
 use crate::effect::Outputs;
 use crate::policy::keys::{MAX_LENGTH_BYTES, MESSAGE_TTL};
 use crate::primary::Primary;
@@ -48,7 +49,7 @@ impl Primary {
         if let Some(stand_in) = stand_in {
             self.write_wall_ms(0, out);
             let stand_in = self.state.write_message(vec![id], stand_in, false, out);
-            self.state.write_dequeue(id, vec![stand_in], out);
+            self.state.write_dequeue(id, vec![stand_in], Departure::Moved, out);
         }
         index
     }

@@ -192,7 +192,7 @@ impl Primary {
         }
         let exchanges = self.state.vhost(vhost).exchanges.values().filter(|exchange| !exchange.is_built_in());
         for name in exchanges.map(|exchange| exchange.spec.name.clone()).collect::<BTreeSet<_>>() {
-            self.delete_one_exchange(vhost, name, out);
+            self.delete_one_exchange(vhost, name, None, out);
         }
         for binding in self.state.vhost(vhost).binding_snapshot().collect::<Vec<_>>() {
             self.state.write(Record::Unbind(binding).within(vhost), out);
@@ -201,6 +201,7 @@ impl Primary {
 
     /// Deletes a queue without consumers, and nothing that depends on it.
     pub(super) fn discard_queue(&mut self, queue: QueueId, out: &mut Outputs) {
+        self.note_deletion(queue, None);
         let gate = self.state.write(Record::QueueDelete { queue }, out);
         self.forget_queue(queue, gate, out);
     }

@@ -10,6 +10,7 @@ use understudy_record::{
 };
 
 use crate::arguments;
+use crate::balance::Departure;
 use crate::bounds::STREAMS_SINCE;
 use crate::compat::queue_pause::QueuePause;
 use crate::effect::Outputs;
@@ -175,7 +176,7 @@ impl Primary {
                 let queue = queue_of(import, queue)?;
                 let messages: Vec<Index> = messages.iter().filter_map(|it| queue.messages.remove(it)).collect();
                 if !messages.is_empty() {
-                    self.state.write_dequeue(queue.id, messages, out);
+                    self.state.write_dequeue(queue.id, messages, Departure::Moved, out);
                 }
             }
             Record::Requeue { queue, messages } => {
@@ -248,7 +249,7 @@ impl Primary {
             Record::ExchangeDelete { name }
                 if self.state.vhost(vhost).exchanges.get(&name).is_some_and(|it| !it.is_built_in()) =>
             {
-                self.delete_one_exchange(vhost, name, out);
+                self.delete_one_exchange(vhost, name, None, out);
                 import.queues.retain(|_, queue| self.state.queue(queue.id).is_some());
             }
             Record::Bind(binding) => {

@@ -20,7 +20,7 @@ impl Primary {
             GroupRepair::DeleteExchange { vhost, name } => {
                 let vhost = self.group_vhost(&vhost)?;
                 if vhost.exchanges.get(&name).is_some_and(|exchange| !exchange.is_built_in()) {
-                    self.delete_one_exchange(vhost.id, name, out);
+                    self.delete_one_exchange(vhost.id, name, None, out);
                 }
             }
         }

@@ -88,7 +88,7 @@ impl Primary {
     /// Returns the gate of the reply.
     pub(super) fn delete_exchange(
         &mut self,
-        vhost: VhostId,
+        Caller { origin, vhost }: Caller,
         name: ShortStr,
         if_unused: bool,
         out: &mut Outputs,
@@ -99,10 +99,10 @@ impl Primary {
             return Err(error::system_exchange(here.name(), &name));
         }
         if let Some(exchange) = here.exchanges.get(&name) {
-            if if_unused && here.has_bindings(exchange) {
+            if if_unused && (here.has_bindings(exchange) || self.busy_delay_queue(vhost, &name).is_some()) {
                 return Err(error::in_use(error::exchange(here.name(), &name)));
             }
-            self.write_exchange_delete(vhost, name, out);
+            self.write_exchange_delete(vhost, name, Some(origin.connection), out);
         }
         Ok(self.state.topology_index())
     }
@@ -211,11 +211,7 @@ impl Primary {
             let id = self.unlocked_queue(vhost, &name, Some(origin))?.id;
             self.write_last_letters(id, out);
             let (queue, vhost) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
-            if if_empty
-                && (queue.available() > 0
-                    || self.state.branches().uses(id) > 0
-                    || self.dead_letters.has_any(queue, &self.cx))
-            {
+            if if_empty && (queue.available() > 0 || self.has_commitments(queue)) {
                 return Err(error::not_empty(vhost, &name));
             }
             if if_unused && (self.consumers.count(id) > 0 || self.is_bound_bridge(queue)) {
@@ -223,7 +219,7 @@ impl Primary {
             }
             message_count = amqp_count(queue.available());
             self.arm_stamp(origin, || vec![OutcomeKind::Applied { count: message_count }]);
-            cancels = self.write_queue_delete(id, out);
+            cancels = self.write_queue_delete(id, Some(origin.connection), out);
         }
         if !no_wait {
             self.reply_after(self.state.topology_index(), origin, EffectKind::QueueDeleteOk { message_count }, out);

@@ -121,7 +121,7 @@ impl Primary {
                 (self.ensure_exchange(vhost, Some(origin), request, out)?, no_wait, EffectKind::ExchangeDeclareOk)
             }
             Command::ExchangeDelete { name, if_unused, no_wait } => {
-                (self.delete_exchange(vhost, name, if_unused, out)?, no_wait, EffectKind::ExchangeDeleteOk)
+                (self.delete_exchange(caller, name, if_unused, out)?, no_wait, EffectKind::ExchangeDeleteOk)
             }
             Command::ExchangeBind { destination, source, routing_key, no_wait, arguments } => {
                 let binding =

@@ -9,7 +9,7 @@ use crate::bounds::EXTENDED_EXCHANGES_SINCE;
 use crate::context::Context;
 use crate::error::{self, Failure, precondition_failed};
 use crate::routing::consistent_hash::HashInput;
-use crate::routing::delay::DELAYED_TYPE;
+use crate::routing::delay::{DELAYED_TYPE, MAX_DELAYED};
 
 /// `object` names the exchange in errors, such as `exchange 'x' in vhost '/'`.
 pub(super) fn check_exchange_type(
@@ -28,6 +28,10 @@ pub(super) fn check_exchange_type(
             kind.name(),
             cx.cluster_version
         )));
+    }
+    let is_invalid = |limit: &FieldValue| limit.as_int().is_none_or(|limit| limit < 0);
+    if kind == ExchangeKind::DelayedMessage && table.get(MAX_DELAYED).is_some_and(is_invalid) {
+        return Err(precondition_failed(format!("{object}: '{MAX_DELAYED}' must be an integer of 0 or more")));
     }
     let kind = if kind == ExchangeKind::DelayedMessage { delayed_type(table)? } else { kind };
     if kind == ExchangeKind::ConsistentHash { HashInput::parse(table).map(drop) } else { Ok(()) }

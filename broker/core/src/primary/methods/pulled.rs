@@ -1,7 +1,7 @@
 //! A publish on a pull connection: a message from another set's fragment enters this set's.
 //!
 //! It goes to the channel's last declared queue, and is not routed or checked again, so it keeps its exchange, routing key and
-//! properties. The flag `mandatory` says that the source has flagged it as redelivered.
+//! properties, and the rest of its TTL. The flag `mandatory` says that the source has flagged it as redelivered.
 
 use understudy_protocol::{FieldValue, Properties};
 use understudy_record::{Message, ShortStr, VhostRole};
@@ -12,6 +12,7 @@ use crate::error::Failure;
 use crate::primary::Primary;
 use crate::primary::connections::confirms::ConfirmGate;
 use crate::primary::connections::origin::Caller;
+use crate::primary::features::pulled_ttl::{REMAINING_TTL, age_ms};
 use crate::routing::batch::RoutedMessage;
 use crate::routing::cc_bcc;
 
@@ -34,7 +35,9 @@ impl Primary {
         let id = id.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
         let Publish { exchange, routing_key, mandatory: is_redelivered, properties, body, .. } = publish;
         let sent = Properties::from_raw(properties);
-        let kept = if is_redelivered { without_count(&sent) } else { sent.clone() };
+        // The count is logged as requeues, and reported again only by a queue that counts deliveries.
+        let kept = if is_redelivered { without_header(&sent, DELIVERY_COUNT) } else { sent.clone() };
+        let kept = without_header(&kept, REMAINING_TTL);
         let stored = cc_bcc::of(&kept, true).ok().and_then(|(_, stored)| stored);
         let properties = stored.unwrap_or_else(|| kept.as_bytes().clone());
         let persistent = sent.is_persistent() && self.state.is_durable(id);
@@ -51,7 +54,9 @@ impl Primary {
         if let Some((attachment, delivery)) = self.connections.attachment_mut(origin.connection).zip(delivery) {
             self.state.arm_stamp(attachment.receipt_stamp(delivery));
         }
-        let index = self.write_publish(RoutedMessage { message, targets: vec![id], seen: Vec::new() }, out);
+        let age: u64 = self.state.queue(id).and_then(|queue| age_ms(&sent, &message, queue)).unwrap_or(0);
+        let routed: RoutedMessage = RoutedMessage { message, targets: vec![id], seen: Vec::new() };
+        let index = self.write_publish_at(routed, self.cx.time.wall_ms.saturating_sub(age), out);
         for _ in 0..if is_redelivered { requeues(&sent) } else { 0 } {
             self.state.write_requeue(id, vec![index], out);
         }
@@ -61,10 +66,12 @@ impl Primary {
     }
 }
 
-/// The count is logged as requeues, and reported again only by a queue that counts deliveries.
-fn without_count(properties: &Properties) -> Properties {
+fn without_header(properties: &Properties, name: &str) -> Properties {
+    if !properties.has_headers() {
+        return properties.clone();
+    }
     let mut decoded = properties.decode();
-    if decoded.headers.as_mut().and_then(|headers| headers.remove(DELIVERY_COUNT)).is_none() {
+    if decoded.headers.as_mut().and_then(|headers| headers.remove(name)).is_none() {
         return properties.clone();
     }
     decoded.headers.take_if(|headers| headers.is_empty());

@@ -1,12 +1,15 @@
-//! `queue.purge`: removes all ready messages. Unacknowledged ones and retained dead letters stay.
+//! `queue.purge`: removes all ready messages. Unacknowledged ones and retained dead letters stay. An administrator purges
+//! those dead letters, and delayed messages, separately.
 
-use understudy_record::{Index, OutcomeKind, QueueId, ShortStr};
+use understudy_record::{Index, OutcomeKind, QueueId, ShortStr, VhostId};
 
+use crate::balance::Departure;
 use crate::bounds::{MAX_MESSAGES_PER_RECORD, MESSAGES_PER_SLICE};
 use crate::effect::Outputs;
 use crate::error::Failure;
 use crate::primary::Primary;
 use crate::primary::connections::origin::{Caller, Origin};
+use crate::primary::features::removals::Removal;
 use crate::primary::methods::lookup::amqp_count;
 use crate::queue::Queue;
 use crate::spread::SpreadObject;
@@ -29,7 +32,7 @@ impl Primary {
                 if chunks.peek().is_none() {
                     self.arm_stamp(caller.origin, applied);
                 }
-                self.state.write_dequeue(id, messages.to_vec(), out);
+                self.state.write_dequeue(id, messages.to_vec(), Departure::Purged, out);
             }
         } else if purged > 0 {
             let except = queue.unacked_indexes();
@@ -37,6 +40,7 @@ impl Primary {
             self.state.write_purge(id, self.state.last_index(), except, out);
         }
         self.last_purges.insert(id, self.state.last_index());
+        self.report_removal(Removal::Purge, id, purged as u64, Some(caller.origin.connection));
         Ok(amqp_count(purged))
     }
 
@@ -45,6 +49,30 @@ impl Primary {
         let Some(id) = self.fragment_of(queue).map(|queue| queue.id) else { return };
         self.write_settled_of(id, out);
         self.write_purge_slice(id, out);
+    }
+
+    /// Purges one slice of an exchange's delayed messages, or of a queue's retained dead letters.
+    pub(in crate::primary) fn purge_waiting(
+        &mut self,
+        vhost: VhostId,
+        name: &ShortStr,
+        is_exchange: bool,
+        up_to: Index,
+        out: &mut Outputs,
+    ) {
+        let here = self.state.vhost(vhost);
+        let id: Option<QueueId> = if is_exchange { here.delay_queue(name) } else { here.names.get(name).copied() };
+        let Some(queue) = id.and_then(|id| self.state.queue(id)) else { return };
+        let waiting = queue.waiting().take_while(|index| *index <= up_to);
+        let (id, messages): (QueueId, Vec<Index>) = (queue.id, waiting.take(MESSAGES_PER_SLICE).collect());
+        if messages.is_empty() {
+            return;
+        }
+        self.state.work().add(messages.len());
+        self.retries.forget(id, messages.iter().copied());
+        self.state.write_dequeue(id, messages, Departure::Purged, out);
+        self.dead_letters.wake(id);
+        self.delete_drained_exchange(id, out);
     }
 
     /// Purges the oldest ready messages of a long queue. Returns `false` if the rest is for [`Self::purge`].
@@ -66,7 +94,7 @@ impl Primary {
         } else {
             let messages: Vec<Index> = queue.ready_indexes(MESSAGES_PER_SLICE);
             self.state.work().add(messages.len());
-            self.state.write_dequeue(id, messages, out);
+            self.state.write_dequeue(id, messages, Departure::Purged, out);
         }
         self.last_purges.insert(id, self.state.last_index());
     }

@@ -60,7 +60,9 @@ impl Primary {
                     _ if name.as_bytes().starts_with(RESERVED_PREFIX) => {
                         return Err(error::system_exchange(&vhost, &name));
                     }
-                    Some(exchange) if if_unused && here.has_bindings(exchange) => {
+                    Some(exchange)
+                        if if_unused && (here.has_bindings(exchange) || self.busy_delay_queue(id, &name).is_some()) =>
+                    {
                         return Err(error::in_use(error::exchange(&vhost, &name)));
                     }
                     exchange => exchange.map(|_| remove(SpreadObject::Exchange { vhost, name })),
@@ -99,6 +101,10 @@ impl Primary {
             Command::ExchangeUnbind { no_wait, .. } => (no_wait, EffectKind::ExchangeUnbindOk),
             _ => return false,
         };
+        if let Command::QueueDelete { queue, .. } = command {
+            let change: String = format!("delete queue '{queue}' in '{}', in all sets", self.state.vhost(vhost).name());
+            self.report_change(change, count.into(), Some(origin.connection));
+        }
         // A session must not repeat it: the object may have been declared again by then.
         self.arm_stamp(origin, || vec![OutcomeKind::Applied { count }]);
         self.state.write_armed_stamp(out);
@@ -120,7 +126,7 @@ impl Primary {
             }
             SpreadObject::Exchange { name, .. } => {
                 if here.exchanges.get(&name).is_some_and(|exchange| !exchange.is_built_in()) {
-                    self.write_exchange_delete(vhost, name, out);
+                    self.write_exchange_delete(vhost, name, None, out);
                 }
             }
             SpreadObject::Binding(definition) => {

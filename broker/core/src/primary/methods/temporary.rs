@@ -121,7 +121,7 @@ impl Primary {
         if queue.rules.has_owner {
             let is_wanted = is_active || !(queue.is_for_replies() || is_abandoned || has_expired);
             (is_wanted && self.has_living_owner(queue)).then_some(FragmentUse::Busy)
-        } else if is_active || queue.had_consumer && !is_abandoned || self.dead_letters.has_any(queue, &self.cx) {
+        } else if is_active || queue.had_consumer && !is_abandoned || self.must_keep(queue) {
             Some(FragmentUse::Busy)
         } else if is_abandoned {
             Some(FragmentUse::Abandoned)

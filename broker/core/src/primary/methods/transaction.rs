@@ -12,10 +12,9 @@ use std::collections::BTreeMap;
 
 use understudy_record::stream::StreamRecord;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{
-    DeathReason as Reason, Index, Message, OutcomeKind, QueueId, Record, Rejection, Settled, VhostId,
-};
+use understudy_record::{DeathReason as Reason, Index, Message, OutcomeKind, QueueId, Record, Rejection, VhostId};
 
+use crate::balance::Departure;
 use crate::bounds::{MAX_LETTER_WORK, TRANSACTIONS_SINCE};
 use crate::command::is_reply_queue;
 use crate::effect::{EffectKind, Outputs};
@@ -25,8 +24,10 @@ use crate::primary::connections::connection::{HeldPublish, Transaction};
 use crate::primary::connections::deliveries::{Settlement, Unacked};
 use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::connections::reply::{Answer, Reply};
+use crate::primary::features::router::Router;
 use crate::primary::features::settlements::{Fate, Settlements};
 use crate::primary::methods::publish::unrouted::return_outcome;
+use crate::primary::records::Settling;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
 use crate::routing::exchange::Routed;
 use crate::state::State;
@@ -40,7 +41,7 @@ const MAX_LETTER_COPIES: usize = 1 << 16;
 /// The outcome of a transaction's acknowledgements and rejections.
 #[derive(Default)]
 pub(in crate::primary) struct Outcome {
-    pub(in crate::primary) settled: Vec<Settled>,
+    pub(in crate::primary) settled: Vec<Settling>,
     pub(in crate::primary) letters: Vec<RoutedMessage>,
     /// Messages that are dead-lettered after the transaction.
     pub(in crate::primary) rejections: Vec<Rejection>,
@@ -96,13 +97,20 @@ impl Primary {
         while let Some((queue, change)) = self.offsets.pop_change() {
             self.state.write(Record::Stream(StreamRecord::staged(queue, change)), out);
             // The transaction then has a decision record, even if it does nothing else.
-            settled.push(Settled { queue, dequeued: Vec::new(), requeued: Vec::new() });
+            settled.push(Settling { queue, removed: Vec::new(), requeued: Vec::new() });
         }
         self.warnings.report_dropped(&batch, &self.state, &self.cx);
         let mut promised = BTreeMap::new();
         for held in &mut published {
-            if self.route_held(caller.vhost, held, &mut promised, &batch) {
+            let is_duplicate: bool = self.route_held(caller.vhost, held, &mut promised, &batch);
+            if is_duplicate {
                 gate = self.state.last_index();
+            }
+            if held.routed.targets.is_empty() {
+                let is_reply: bool = self.direct_replies.recipient(&held.routed.message).is_some();
+                let is_returned: bool = held.return_code().is_some();
+                self.activity.unroutable_returned += u64::from(is_returned);
+                self.activity.unroutable_dropped += u64::from(!is_returned && !is_reply && !is_duplicate);
             }
         }
         let mut unrouted =
@@ -232,29 +240,40 @@ impl Primary {
             if fate != Fate::Requeued && self.state.counts().deduplicating > 0 {
                 batch.leave(id, index);
             }
-            if let Fate::DeadLettered(reason) = fate {
-                let has_room = copies < MAX_LETTER_COPIES
-                    && self.state.work().units() <= end
-                    && !self.shares.is_full(queue.vhost, &self.cx);
-                let route = || self.router().route_rejected(queue, index, reason, batch);
-                let Some(letters) = has_room.then(route).flatten() else {
-                    batch.stay(id, index);
-                    self.dead_letters.add(id, index, reason);
-                    // A snapshot cannot restore a message that is both rejected and retained.
-                    let is_in_lane = queue.contains(index) && queue.retained.entry(index).is_none();
-                    let rejection =
-                        Rejection { queue: id, message: index, at_delivery_limit: reason == Reason::DeliveryLimit };
-                    outcome
-                        .rejections
-                        .extend((is_in_lane && self.cx.cluster_version >= REJECTIONS_SINCE).then_some(rejection));
+            let reason: Reason = match fate {
+                Fate::DeadLettered(reason) => reason,
+                Fate::Dequeued(departure) => {
+                    settled.remove(id, index, departure);
                     continue;
-                };
-                copies += letters.iter().map(|letter| letter.targets.len()).sum::<usize>();
-                outcome.letters.extend(letters);
-            }
-            settled.add(id, index, fate);
+                }
+                Fate::Requeued => {
+                    settled.requeue(id, index);
+                    continue;
+                }
+            };
+            let has_room = copies < MAX_LETTER_COPIES
+                && self.state.work().units() <= end
+                && !self.shares.is_full(queue.vhost, &self.cx);
+            let route = || self.router().route_rejected(queue, index, reason, batch);
+            let Some(letters) = has_room.then(route).flatten() else {
+                batch.stay(id, index);
+                self.dead_letters.add(id, index, reason);
+                // A snapshot cannot restore a message that is both rejected and retained.
+                let is_in_lane = queue.contains(index) && queue.retained.entry(index).is_none();
+                let rejection =
+                    Rejection { queue: id, message: index, at_delivery_limit: reason == Reason::DeliveryLimit };
+                outcome
+                    .rejections
+                    .extend((is_in_lane && self.cx.cluster_version >= REJECTIONS_SINCE).then_some(rejection));
+                continue;
+            };
+            copies += letters.iter().map(|letter| letter.targets.len()).sum::<usize>();
+            let departure: Departure = Router::departure(queue, reason, &letters, batch);
+            settled.remove(id, index, departure);
+            outcome.letters.extend(letters);
         }
         outcome.settled.extend(std::iter::from_fn(|| settled.pop_first()));
+        outcome.settled.iter().for_each(|settling| self.report_losses(settling));
         outcome
     }
 }

@@ -1,6 +1,9 @@
 //! Explains why a queue has a backlog. The diagnosis is a pure function of the queue's view, so the merged fragments of a
 //! queue are judged by the same rules as a whole one.
 
+use serde_json::Value;
+
+use super::accounting::LOSS_SHOWN;
 use super::queue::Diagnosis;
 use super::{ConsumerView, Field, QueueView};
 
@@ -56,6 +59,32 @@ impl QueueView {
         if self.r#type.as_str() == "stream" {
             return self.stuck().unwrap_or_else(|| self.readers());
         }
+        let backlog: Diagnosis = self.backlog();
+        let is_warning: bool = backlog.severity.as_str() == "warning";
+        self.losing().or_else(|| self.without_dead_letter_route().filter(|_| !is_warning)).unwrap_or(backlog)
+    }
+
+    fn losing(&self) -> Option<Diagnosis> {
+        let since: u64 = self.last_loss_seconds.get().filter(|seconds| *seconds < LOSS_SHOWN.as_secs())?;
+        let lost = self.message_balance.as_ref()?["left"]["lost"].as_object()?.values().filter_map(Value::as_u64);
+        let cause: String = self.dead_letter_fault.as_ref().map(|fault| format!(" Now {fault}.")).unwrap_or_default();
+        let lost: String = messages(lost.fold(0, u64::saturating_add));
+        Some(warning(
+            "MessagesLost",
+            format!("The queue has lost {lost} whose dead letters no queue took, the last {} ago.{cause}", span(since)),
+            "Route them to a queue that has room. The dead-letter strategy at-least-once keeps them until then.",
+        ))
+    }
+
+    fn without_dead_letter_route(&self) -> Option<Diagnosis> {
+        Some(warning(
+            "NoDeadLetterRoute",
+            format!("The queue's dead letters would reach no queue: {}.", self.dead_letter_fault.as_ref()?),
+            "Correct the name in its arguments or policy, or create and bind what is missing.",
+        ))
+    }
+
+    fn backlog(&self) -> Diagnosis {
         self.stuck()
             .or_else(|| self.requeue_loop())
             .or_else(|| self.unattended())

@@ -35,6 +35,7 @@ fn diagnosed(changes: Value, consumers: Vec<Value>) -> Value {
 fn each_situation_has_its_reason() {
     let (stream, waiting) = (|| json!({"type": "stream"}), || json!({"activity_status": "waiting"}));
     let (rates, busy) = (|rates| json!({"recent_rates": rates}), || full(20.0, 0));
+    let lost = |ago: u64| json!({"last_loss_seconds": ago, "message_balance": {"left": {"lost": {"expired": 2}}}});
     let active = with(full(0.0, 90), json!({"activity_status": "single_active"}));
     for (reason, changes, consumers) in [
         ("Paused", json!({"state": "paused"}), vec![full(0.0, 90)]),
@@ -62,6 +63,10 @@ fn each_situation_has_its_reason() {
         ("SteadyBacklog", flow(20, 20), vec![busy()]),
         ("Measuring", json!({}), vec![busy()]),
         ("DeadLettersWaiting", json!({"messages_ready": 0, "dead_letters_waiting": 4}), vec![]),
+        ("NoDeadLetterRoute", json!({"messages_ready": 0, "dead_letter_fault": "it is missing"}), vec![]),
+        ("NoConsumers", json!({"dead_letter_fault": "it is missing"}), vec![]),
+        ("MessagesLost", lost(899), vec![]),
+        ("NoConsumers", lost(900), vec![]),
         ("HeldByClients", with(flow(50, 20), json!({"messages_ready": 0})), vec![busy()]),
         ("Healthy", with(flow(20, 20), json!({"messages_ready": 3})), vec![busy()]),
         ("Healthy", json!({"messages_ready": 0}), vec![]),

@@ -99,7 +99,7 @@ impl Scan {
             self.partial += u64::from(verdict == Verdict::Partial);
             self.inexact += u64::from(verdict == Verdict::Inexact);
             if verdict == Verdict::Match {
-                let item: String = listed.describe(call, self.truncate).await?;
+                let item: String = listed.describe(call, self.truncate, source.prefix()).await?.to_string();
                 self.item_bytes += item.len();
                 self.items.push(item);
             }

@@ -1,21 +1,25 @@
-//! The problems of queues and streams, found during the sampler's pass over them.
+//! The problems of queues, streams and delayed-message exchanges, found during the sampler's pass over them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use understudy_core::QueueFigures;
+use understudy_core::{DelayFigures, QueueFigures};
 use understudy_record::{Epoch, QueueId};
 
 use super::monitor::STALE_AFTER;
 use super::summary::Summary;
 use super::{Findings, Reason, span};
+use crate::model::accounting::LOSS_SHOWN;
 use crate::state::access::User;
-use crate::state::sample::QueueSample;
+use crate::state::sample::{DelaySample, QueueSample};
 
 const OLD_MESSAGE: Duration = Duration::from_secs(3600);
 const WITHOUT_CONSUMERS: Duration = Duration::from_secs(30 * 60);
 const OVERTAKEN_SHOWN: Duration = Duration::from_secs(15 * 60);
+
+/// Applications declare a queue and the route of its dead letters in any order.
+const DECLARATION_GRACE: Duration = Duration::from_secs(3);
 
 /// After a change of primary, consumers have this long to return to a queue whose messages were already waiting.
 const RECONNECT_GRACE: Duration = Duration::from_secs(60);
@@ -28,18 +32,26 @@ struct Pass {
     at: Instant,
     /// The time of this epoch's first pass.
     first: Instant,
-    /// A counter and since when it has had that value: the deliveries of a queue without consumers, or the overtaken readers
-    /// of a stream.
-    unchanged: HashMap<QueueId, (u64, Instant)>,
+    /// The counter on which a problem depends, and since when it has had that value.
+    unchanged: HashMap<(QueueId, Reason), (u64, Instant)>,
     summary: Summary,
+    exchanges: Summary,
 }
 
 impl QueueWatch {
-    pub(crate) fn note(&self, epoch: Epoch, queues: &[QueueSample], at: Instant) {
+    pub(crate) fn note(&self, epoch: Epoch, queues: &[QueueSample], delays: &[DelaySample], at: Instant) {
         let before: Option<Arc<Pass>> = self.last(epoch);
         let first: Instant = before.as_ref().map_or(at, |pass| pass.first);
-        let mut pass: Pass = Pass { epoch, at, first, unchanged: HashMap::new(), summary: Summary::default() };
+        let mut pass: Pass = Pass {
+            epoch,
+            at,
+            first,
+            unchanged: HashMap::new(),
+            summary: Summary::default(),
+            exchanges: Summary::default(),
+        };
         queues.iter().for_each(|queue| pass.check(queue, before.as_deref()));
+        delays.iter().for_each(|delay| pass.check_delayed(delay, before.as_deref()));
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(pass));
     }
 
@@ -52,7 +64,11 @@ impl QueueWatch {
             None => Some("The queues have not been checked recently."),
         };
         Findings {
-            problems: pass.map(|pass| pass.summary.problems(user, "queue")).unwrap_or_default(),
+            problems: pass
+                .iter()
+                .flat_map(|it| [it.summary.problems(user, "queue"), it.exchanges.problems(user, "exchange")])
+                .flatten()
+                .collect(),
             incomplete: Vec::from_iter(gap.map(str::to_owned)),
             unchecked: Vec::new(),
         }
@@ -68,15 +84,12 @@ impl Pass {
         let (figures, age): (&QueueFigures, Duration) = (&queue.figures, queue.oldest_age.unwrap_or_default());
         if let Some(stream) = queue.stream()
             && stream.overtaken > 0
-            && self.unchanged_for(figures.id, stream.overtaken, before) < OVERTAKEN_SHOWN
+            && self.unchanged_for(figures.id, Reason::StreamReaderOvertaken, stream.overtaken, before) < OVERTAKEN_SHOWN
         {
             let state = || "has removed messages that a reader had not read".to_owned();
             self.add(Reason::StreamReaderOvertaken, queue, stream.overtaken, state);
         }
-        if figures.retained > 0 {
-            let state = || format!("has dead letters ({}) that no target accepts", figures.retained);
-            self.add(Reason::DeadLettersWaiting, queue, figures.retained, state);
-        }
+        self.check_dead_letters(queue, before);
         if queue.is_nearly_full() {
             let state = || "is at or near its length limit, where it rejects publishes".to_owned();
             self.add(Reason::QueueFull, queue, figures.ready, state);
@@ -96,12 +109,72 @@ impl Pass {
         }
     }
 
+    fn check_dead_letters(&mut self, queue: &QueueSample, before: Option<&Self>) {
+        let QueueFigures { id, retained, .. } = queue.figures;
+        let cause = || queue.dead_letter_fault().map(|fault| format!(": {fault}")).unwrap_or_default();
+        let lost: Option<u64> = self.recently_lost(id, queue.balance().lost, before);
+        if let Some(lost) = lost {
+            let state = || format!("has lost dead letters ({lost}) that no queue took{}", cause());
+            self.add(Reason::MessagesLost, queue, lost, state);
+        }
+        if retained > 0 {
+            let state = || format!("has dead letters ({retained}) that no target accepts{}", cause());
+            self.add(Reason::DeadLettersWaiting, queue, retained, state);
+        } else if queue.dead_letter_fault().is_some()
+            && self.unchanged_for(id, Reason::NoDeadLetterRoute, 0, before) >= DECLARATION_GRACE
+            && lost.is_none()
+        {
+            let state = || format!("has no route for dead letters{}", cause());
+            self.add(Reason::NoDeadLetterRoute, queue, queue.figures.traffic.published, state);
+        }
+    }
+
+    fn check_delayed(&mut self, DelaySample { id, figures, balance }: &DelaySample, before: Option<&Self>) {
+        let DelayFigures { vhost, exchange, overdue, is_full, .. } = figures;
+        let lost: Option<u64> = self.recently_lost(*id, balance.lost, before);
+        let mut add = |reason: Reason, weight: u64, state: String| {
+            self.exchanges.add(reason, vhost, weight, || {
+                let (vhost, name) = (vhost.to_text(), exchange.to_text());
+                reason
+                    .with(format!("Exchange '{name}' in virtual host '{vhost}' {state}"))
+                    .in_vhost("exchange", &vhost, &name)
+            });
+        };
+        if let Some(lost) = lost {
+            add(
+                Reason::MessagesLost,
+                lost,
+                format!("has lost delayed messages ({lost}) that had no route when they were due"),
+            );
+        }
+        if *overdue > 0 {
+            add(
+                Reason::DelayedMessagesWaiting,
+                *overdue,
+                format!("has messages ({overdue}) that are due and that no queue accepts"),
+            );
+        }
+        if *is_full {
+            add(
+                Reason::DelayLimitReached,
+                balance.held,
+                "is at its limit of delayed messages, and rejects further ones".into(),
+            );
+        }
+    }
+
+    fn recently_lost(&mut self, id: QueueId, lost: Option<(u64, u64)>, before: Option<&Self>) -> Option<u64> {
+        let (lost, _): (u64, u64) = lost?;
+        (self.unchanged_for(id, Reason::MessagesLost, lost, before) < LOSS_SHOWN).then_some(lost)
+    }
+
     /// Returns whether the queue has waited too long for a consumer.
     fn check_unattended(&mut self, queue: &QueueFigures, age: Duration, before: Option<&Self>) -> bool {
         if queue.consumers > 0 || queue.ready == 0 {
             return false;
         }
-        let idle: Duration = self.unchanged_for(queue.id, queue.traffic.delivered, before);
+        let idle: Duration =
+            self.unchanged_for(queue.id, Reason::QueueWithoutConsumers, queue.traffic.delivered, before);
         let is_inherited: bool = idle == self.at - self.first && age >= WITHOUT_CONSUMERS;
         if is_inherited && idle < RECONNECT_GRACE {
             self.summary.note_pending(&queue.vhost);
@@ -109,10 +182,10 @@ impl Pass {
         idle >= if is_inherited { RECONNECT_GRACE } else { WITHOUT_CONSUMERS }
     }
 
-    fn unchanged_for(&mut self, id: QueueId, counter: u64, before: Option<&Self>) -> Duration {
-        let known = before.and_then(|pass| pass.unchanged.get(&id)).filter(|(known, _)| *known == counter);
+    fn unchanged_for(&mut self, id: QueueId, reason: Reason, counter: u64, before: Option<&Self>) -> Duration {
+        let known = before.and_then(|pass| pass.unchanged.get(&(id, reason))).filter(|(known, _)| *known == counter);
         let since: Instant = known.map_or(self.at, |(_, since)| *since);
-        self.unchanged.insert(id, (counter, since));
+        self.unchanged.insert((id, reason), (counter, since));
         self.at - since
     }
 
@@ -157,7 +230,7 @@ mod tests {
         let (watch, start) = (QueueWatch::default(), Instant::now());
         move |epoch, second, queues| {
             let at = start + Duration::from_secs(second);
-            watch.note(Epoch(epoch), queues, at);
+            watch.note(Epoch(epoch), queues, &[], at);
             watch.findings(Epoch(epoch), &User::administrator("test"), at)
         }
     }
@@ -192,6 +265,26 @@ mod tests {
     }
 
     #[test]
+    fn a_route_that_leads_nowhere_is_reported_before_its_first_loss_and_a_loss_for_a_quarter_of_an_hour() {
+        let (pass, fault) = (sampler(), Some("its dead-letter exchange 'x' does not exist"));
+        for (second, lost, fault, expected) in [
+            (0, None, fault, vec![]),
+            (5, None, fault, vec!["NoDeadLetterRoute"]),
+            (10, Some((7, 0)), fault, vec!["MessagesLost"]),
+            (909, Some((7, 0)), None, vec!["MessagesLost"]),
+            (910, Some((7, 0)), None, vec![]),
+            (915, Some((8, 0)), None, vec!["MessagesLost"]),
+        ] {
+            let found = pass(1, second, &[queue(1, 1, 0, 0).with_losses(lost, fault)]).problems;
+            assert_eq!(reasons_of(&found), expected, "at {second} s");
+            assert!(
+                found.iter().all(|problem| problem.message.ends_with(fault.unwrap_or("no queue took"))),
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
     fn a_pause_is_a_problem_at_once_also_for_an_empty_queue_or_a_stream() {
         let queues =
             [queue(0, 1, 0, 0), queue(1, 0, 0, 9000), queue(2, 1, 0, 0).with_stream(StreamFigures::default(), None)];
@@ -212,7 +305,7 @@ mod tests {
     fn dead_letters_and_pending_checks_are_shown_only_to_users_of_their_virtual_host() {
         let (watch, at, mut source) = (QueueWatch::default(), Instant::now(), queue(1, 0, 0, 2000));
         source.figures.retained = 3;
-        watch.note(Epoch(1), &[source], at);
+        watch.note(Epoch(1), &[source], &[], at);
         for (vhost, expected) in [("/", (vec!["DeadLettersWaiting"], 1)), ("other", (vec![], 0))] {
             let access = UserAccess::Stored { tags: Vec::new(), vhosts: vec![ShortStr::from_static(vhost)] };
             let found = watch.findings(Epoch(1), &User::new("ben".into(), Account::Elsewhere, access), at);

@@ -19,7 +19,7 @@ pub(crate) fn unchecked() -> impl Iterator<Item = String> {
 /// A reason that no check produces is dead code, which the linter refuses.
 macro_rules! reasons {
     ($($name:ident $is_critical:ident [$($alert:ident)*] $remedy:literal;)*) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub(crate) enum Reason { $($name),* }
 
         impl Reason {
@@ -74,12 +74,17 @@ reasons! {
     GroupDegraded WARNING [GroupDegraded] "Run `understudy group status`. The set may still apply earlier passwords.";
     MoveStuck WARNING [MoveStuck] "Check its progress with `understudy group status`, or cancel the move.";
     LinkFailing WARNING [LinksFailing] "Run `understudy link list` for each link's error. Messages stay at the source.";
+    MessagesLost WARNING [MessagesLost]
+        "Give them a route to a queue that has room. The dead-letter strategy `at-least-once` keeps dead letters until then.";
+    NoDeadLetterRoute WARNING [] "Correct the name in the queue's arguments or policy, or create and bind what is missing.";
     QueuePaused WARNING [] "Resume it on its page or with `understudy queue resume`. Its TTLs and limits still apply.";
     QueueFull WARNING [] "Add consumers, or raise the queue's `max-length` or `max-length-bytes`.";
     QueueMessagesOld WARNING [QueueMessagesOld] "Look for a stuck consumer, or add consumers.";
     QueueWithoutConsumers WARNING [QueueWithoutConsumers] "Start the consumers, or move or purge the messages.";
     StreamReaderOvertaken WARNING [StreamReaderOvertaken] "Speed up the reader, or retain more messages.";
     DeadLettersWaiting WARNING [] "Bind a queue to the dead-letter exchange, or make room in the one that is bound.";
+    DelayedMessagesWaiting WARNING [] "Bind a queue to the exchange, or make room in the ones that are bound.";
+    DelayLimitReached WARNING [] "Raise its `max-delayed-messages`, or purge its delayed messages.";
     BranchInDoubt WARNING [BranchInDoubt] "Check the transaction manager. The branch's messages reach no consumer.";
     HeuristicDecision WARNING [HeuristicDecision]
         "Check that the other resources have the same outcome, then run `understudy transaction forget`.";

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::time::MissedTickBehavior;
-use understudy_core::{Activity, Core, DeliveryCounts, ObjectCounts, Stats, Traffic};
+use understudy_core::{Activity, Core, DeliveryCounts, Departures, ObjectCounts, Stats, Traffic};
 use understudy_node::{NodeStatus, RoleStatus};
 use understudy_record::{Epoch, Index, QueueId};
 
@@ -28,7 +28,7 @@ use crate::state::clock::unix_millis;
 use crate::state::host::Failover;
 use crate::state::primary::Primary;
 use crate::state::problems::QueueWatch;
-use crate::state::sample::{QueueSample, Rates};
+use crate::state::sample::{DelaySample, QueueSample, Rates};
 
 /// The resolution of ages and of the times of failovers. Scrapes of per-queue metrics within it share one reading.
 const TICK: Duration = Duration::from_secs(1);
@@ -65,6 +65,7 @@ pub struct Totals {
     pub traffic: Traffic,
     pub deliveries: DeliveryCounts,
     pub activity: Activity,
+    pub departures: Departures,
     pub objects: ObjectCounts,
     /// Without the broker's internal ones.
     pub connections: usize,
@@ -87,6 +88,7 @@ impl Totals {
             traffic: core.traffic(),
             deliveries: core.deliveries(),
             activity: core.activity(),
+            departures: core.departures(),
             objects: core.object_counts(),
             connections,
         };
@@ -217,6 +219,7 @@ impl Statistics {
             primary.inspect(|it| (it.traffic(), it.deliveries(), it.activity())).await?;
         let (at, unix_ms) = (Instant::now(), unix_millis());
         let queues: Vec<QueueSample> = self.complete(primary.queue_samples(None).await?);
+        let delays: Vec<DelaySample> = primary.delay_samples().await?;
         let (ready, unacknowledged) = (
             queues.iter().map(|queue| queue.figures.ready).sum(),
             queues.iter().map(|queue| queue.figures.unacknowledged).sum(),
@@ -233,7 +236,7 @@ impl Statistics {
             )
         };
         let digest = move || {
-            watch.note(status.epoch, &queues, at);
+            watch.note(status.epoch, &queues, &delays, at);
             let rates: QueueRates = before.next(&queues, at);
             let points = queues.iter().map(|QueueSample { figures: it, .. }| {
                 (it.id, Point::new(it.ready, it.unacknowledged, rates.of(it.id)))

@@ -3,6 +3,7 @@
 use serde_json::Value;
 use understudy_text::escape;
 
+use super::contents;
 use super::format::{age, cell, count, date_time, items, rate};
 use super::listing::Kind;
 use crate::output::columns;
@@ -31,6 +32,7 @@ pub(super) fn queue(queue: &Value) -> String {
         ("Acknowledged", rate_of("ack_details")),
         ("Consumers", cell(&queue["consumers"])),
     ];
+    rows.extend(contents::balance_rows(&queue["message_balance"]));
     if queue["state"] == "paused" {
         rows.push(("State", cell(&queue["state"])));
     }
@@ -73,6 +75,7 @@ fn message(message: &Value) -> String {
             ("Deliveries".to_owned(), cell(&message["delivery_count"])),
         ],
     };
+    rows.extend(message["due_ms"].is_u64().then(|| ("Due".to_owned(), date_time(&message["due_ms"]))));
     rows.extend([
         ("Exchange".to_owned(), cell(&message["exchange"])),
         ("Routing key".to_owned(), cell(&message["routing_key"])),
@@ -125,6 +128,8 @@ mod tests {
             "effective_policy_definition": {}, "messages_ready": 3, "messages_unacknowledged": 1, "message_bytes": 40,
             "dead_letters_waiting": 0, "oldest_message_age_seconds": 4000, "consumers": 1,
             "message_stats": {"publish_details": {"rate": 1.5}},
+            "message_balance": {"inherited": 2, "entered": 20, "held": 4,
+                "left": {"consumed": {"acknowledged": 9}, "discarded": {"expired": 1, "maxlen": 8}}},
             "consumer_details": [{"queue": {"vhost": "/", "name": "orders"}, "consumer_tag": "a\nb",
                 "channel_details": {"name": "c (1)"}, "prefetch_count": 10, "ack_required": true, "active": true}],
         });
@@ -149,6 +154,9 @@ mod tests {
             Delivered:             -
             Acknowledged:          -
             Consumers:             1
+            Entered:               20 on this primary, which inherited 2
+            Consumed:              9 acknowledged
+            Discarded:             1 expired, 8 maxlen
 
             VHOST  QUEUE   TAG   CHANNEL  PREFETCH  ACKS  ACTIVE
             /      orders  a\nb  c (1)    10        yes   yes

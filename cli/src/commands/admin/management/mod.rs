@@ -3,6 +3,7 @@
 
 mod api;
 pub(crate) mod clients;
+pub(crate) mod contents;
 pub(crate) mod damage;
 mod details;
 mod diagnosis;
@@ -70,7 +71,8 @@ pub(crate) async fn queue(options: QueueOptions) -> anyhow::Result<ExitCode> {
         QueueCommand::Publish { queue, message } => publishing::publish_to_queue(queue, message).await,
         QueueCommand::Pause(queue) => topology::set_paused(queue, true).await,
         QueueCommand::Resume(queue) => topology::set_paused(queue, false).await,
-        QueueCommand::Purge { queue, yes } => remove(queue, Removal::Purge, yes).await,
+        QueueCommand::Purge { queue, dead_letters: true, yes } => contents::purge_dead_letters(queue, yes).await,
+        QueueCommand::Purge { queue, dead_letters: false, yes } => remove(queue, Removal::Purge, yes).await,
         QueueCommand::Delete { queue, if_empty, if_unused, yes } => {
             remove(queue, Removal::Delete { if_empty, if_unused }, yes).await
         }

@@ -102,7 +102,7 @@ impl<T: Transport> Object<T> {
         anyhow!("there is no {self}; {hint}run `understudy {} list`", self.kind)
     }
 
-    fn result(&self, result: &str) -> Value {
+    pub(super) fn result(&self, result: &str) -> Value {
         json!({"vhost": self.vhost, "name": self.name, "result": result})
     }
 

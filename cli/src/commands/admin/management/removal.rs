@@ -7,7 +7,7 @@ use understudy_text::escape;
 
 use super::api::{Api, QueueName, Request, Transport};
 use super::format::{branch_count, count};
-use super::object;
+use super::{contents, object};
 use crate::progress::Progress;
 
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +71,7 @@ impl Removal {
             ),
             Self::Delete { .. } => format!(
                 "This permanently deletes {queue}, which has {} and {}{}",
-                number("messages", "message"),
+                contents::describe(found),
                 number("consumers", "consumer"),
                 branches.unwrap_or_default()
             ),

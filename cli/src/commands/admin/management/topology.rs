@@ -10,7 +10,7 @@ use super::api::encode;
 use super::format::{count, items};
 use super::listing::Kind;
 use super::object::{Object, confirm, connect};
-use super::{print_list, publishing};
+use super::{contents, print_list, publishing};
 use crate::arguments::{BindingCommand, Declaration, ExchangeCommand, OneBinding, OneQueue, TableField, VhostUpdate};
 
 pub(crate) async fn exchange(command: ExchangeCommand) -> anyhow::Result<ExitCode> {
@@ -24,7 +24,9 @@ pub(crate) async fn exchange(command: ExchangeCommand) -> anyhow::Result<ExitCod
         ExchangeCommand::Delete { exchange, if_unused, yes } => {
             let exchange: Object = Object::exchange(exchange)?;
             if !yes {
-                let delayed: Option<u64> = exchange.read().await?["messages_delayed"].as_u64();
+                let found: Value = exchange.read().await?;
+                let delayed: Option<u64> =
+                    found["contents"]["messages"].as_u64().or(found["messages_delayed"].as_u64());
                 let delayed: Option<String> = delayed.map(|it| format!(" and {}", count(it, "delayed message")));
                 confirm(&format!("This deletes {exchange} with its bindings{}", delayed.unwrap_or_default()))?;
             }
@@ -32,6 +34,10 @@ pub(crate) async fn exchange(command: ExchangeCommand) -> anyhow::Result<ExitCod
             exchange.delete(path, &format!("{exchange} was deleted")).await?;
             exchange.report("deleted")
         }
+        ExchangeCommand::Peek { exchange, count, after, truncate } => {
+            contents::peek_delayed(exchange, count, after, truncate).await
+        }
+        ExchangeCommand::Purge { exchange, yes } => contents::purge_delayed(exchange, yes).await,
         ExchangeCommand::Publish { exchange, routing_key, message } => {
             let exchange: Object = Object::exchange(exchange)?;
             publishing::publish(&exchange, exchange.name(), &routing_key, message).await

@@ -11,6 +11,7 @@ use understudy_record::variant::ExtraVariant;
 use understudy_record::{Index, Message, QueueId, Record, SessionChange, Settled, Stamp};
 
 use super::gathering::{Gathering, RunBlock};
+use crate::balance::Departure;
 use crate::collections::timers::Timers;
 use crate::context::Context;
 use crate::effect::Outputs;
@@ -191,7 +192,7 @@ impl Packing {
 fn write_chunk(queue: QueueId, blocks: &[StreamBlock], chunk: Message, state: &mut State, out: &mut Outputs) -> Index {
     let mut dequeued: Vec<_> = blocks.iter().map(|block| block.index).collect();
     if ExtraVariant::SplitPacking.is_enabled() {
-        state.write_dequeue(queue, std::mem::take(&mut dequeued), out);
+        state.write_dequeue(queue, std::mem::take(&mut dequeued), Departure::Retention, out);
     }
     let (first, last) = (blocks[0], blocks[blocks.len() - 1]);
     let count = (last.end() - first.offset).try_into().expect("a run is limited");

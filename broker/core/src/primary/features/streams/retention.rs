@@ -6,6 +6,7 @@ use understudy_record::stream::StreamBlock;
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{Index, QueueId};
 
+use crate::balance::Departure;
 use crate::bounds::MAX_EXPIRED_PER_STEP;
 use crate::collections::timers::Timers;
 use crate::context::Context;
@@ -43,7 +44,7 @@ impl Retention {
             self.checks.set(id, state.queue(id).and_then(|queue| collect_due(queue, work, cx, &mut due)));
             work -= due.len().max(1);
             if !due.is_empty() {
-                state.write_dequeue(id, due, out);
+                state.write_dequeue(id, due, Departure::Retention, out);
             }
         }
         self.checks.is_due(cx.time.wall_ms)

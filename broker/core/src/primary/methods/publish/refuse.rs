@@ -1,8 +1,8 @@
 //! Answers a publish with a nack, because a queue is full.
 
-use understudy_record::{Message, OutcomeKind, QueueId};
+use understudy_record::{DeathReason as Reason, Message, OutcomeKind, QueueId, Record};
 
-use crate::bounds::MAX_LETTER_WORK;
+use crate::bounds::{MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::connections::origin::Origin;
@@ -24,10 +24,15 @@ impl Primary {
         self.connections.nack_now(origin, out);
     }
 
-    /// The `full` queues reject the message and may dead-letter it; the others still take it. The parts of a large message go
-    /// to the first message written, and the other copies are dropped: the publisher gets a nack and still has it. So are
-    /// the letters beyond [`MAX_LETTER_WORK`].
+    /// The `full` queues reject the message and may dead-letter it; the others still take it. Letters beyond
+    /// [`MAX_LETTER_WORK`] are dropped: the publisher gets a nack and still has the message.
     fn write_refused(&mut self, message: Message, targets: Vec<QueueId>, full: &[QueueId], out: &mut Outputs) {
+        if message.parts.is_some()
+            && targets.len() + full.len() > 1
+            && let holders @ [_, ..] = &self.holders_of_refused(&message, full)[..]
+        {
+            return self.write_refused_large(message, targets, holders, out);
+        }
         let mut parts = message.parts.clone();
         if !targets.is_empty() {
             parts = None;
@@ -49,5 +54,35 @@ impl Primary {
             }
         }
         self.state.write_discard(parts.as_ref(), out);
+    }
+
+    /// The full queues whose dead letter has a target. A deduplicating one is left out, because it would take the publisher's
+    /// next attempt for a duplicate.
+    fn holders_of_refused(&self, message: &Message, full: &[QueueId]) -> Vec<QueueId> {
+        let end: usize = self.state.work().units().saturating_add(MAX_LETTER_WORK);
+        let can_retain: bool = self.cx.cluster_version >= RETAINED_LETTERS_SINCE;
+        let in_time = full.iter().copied().take_while(|_| can_retain && self.state.work().units() <= end);
+        let has_target =
+            |id| !self.router().route_refused(id, message, &RoutingBatch::at(self.cx.time.wall_ms)).is_empty();
+        in_time
+            .filter(|id| self.state.queue(*id).is_some_and(|queue| queue.keys.is_none()) && has_target(*id))
+            .collect()
+    }
+
+    /// Parts belong to one message only, so each letter needs a copy of them. The `holders` retain the message until that is made.
+    fn write_refused_large(
+        &mut self,
+        message: Message,
+        mut targets: Vec<QueueId>,
+        holders: &[QueueId],
+        out: &mut Outputs,
+    ) {
+        targets.extend(holders);
+        targets.sort_unstable();
+        let index = self.write_publish(RoutedMessage { message, targets, seen: Vec::new() }, out);
+        for &queue in holders {
+            self.state.write(Record::Retain { queue, messages: vec![(index, Reason::MaxLength)] }, out);
+            self.retries.schedule(queue, [], self.cx.time.steady);
+        }
     }
 }

@@ -1,0 +1,58 @@
+//! The methods that account for messages: what a queue holds, what has left it, and what would be lost.
+
+use understudy_record::{Index, QueueId};
+
+use crate::balance::{Balance, Departures};
+use crate::core::Core;
+use crate::inspection::{Contents, RemovalEntry};
+use crate::primary::Primary;
+use crate::queue::rules::DeadLetterTo;
+
+impl Core {
+    /// Of a queue, or of [delayed messages](Self::find_delay_queue).
+    pub fn balance(&self, id: QueueId) -> Option<Balance> {
+        Some(self.primary().and(self.state().queue(id))?.balance())
+    }
+
+    /// Of a queue, or of [delayed messages](Self::find_delay_queue).
+    pub fn contents(&self, id: QueueId) -> Option<Contents> {
+        Some(self.primary()?.contents(self.state().queue(id)?))
+    }
+
+    pub fn departures(&self) -> Departures {
+        self.state().departures().clone()
+    }
+
+    /// The oldest message that [`AdminRequest::PurgeWaiting`](crate::AdminRequest::PurgeWaiting) would remove.
+    pub fn oldest_waiting(&self, id: QueueId) -> Option<Index> {
+        self.state().queue(id)?.waiting().next()
+    }
+
+    /// The deletions and purges since the last call. They may not be committed yet.
+    pub fn take_removals(&mut self) -> Vec<RemovalEntry> {
+        self.on_primary(Primary::take_removals)
+    }
+
+    /// Why none of the queue's dead letters would reach a queue. `None` if some may, or it has no dead-letter exchange. Follows no
+    /// binding to another exchange, and takes little time.
+    pub fn dead_letter_fault(&self, id: QueueId) -> Option<String> {
+        let queue = self.state().queue(id)?;
+        let (DeadLetterTo { exchange: name, routing_key }, vhost) =
+            (queue.rules.dead_letter.as_deref()?, self.state().vhost(queue.vhost));
+        if name.is_empty() {
+            let missing = routing_key.as_ref().filter(|key| !vhost.names.contains_key(*key));
+            return missing.map(|key| format!("its dead-letter queue '{key}' does not exist"));
+        }
+        let Some(exchange) = vhost.exchanges.get(name) else {
+            return Some(format!("its dead-letter exchange '{name}' does not exist"));
+        };
+        if exchange.alternate().is_some_and(|it| it.is_empty() || vhost.exchanges.contains_key(it)) {
+            return None;
+        }
+        if exchange.bindings().next().is_none() {
+            return Some(format!("its dead-letter exchange '{name}' has no bindings"));
+        }
+        let ignored = routing_key.as_ref().filter(|key| exchange.ignores_key(key));
+        ignored.map(|key| format!("no binding of its dead-letter exchange '{name}' matches the key '{key}'"))
+    }
+}

@@ -1,0 +1,94 @@
+//! The IDs by which requests name a queue's messages.
+//!
+//! An ID is a log index, which can name another message once the log has been restored or has lost records, or the virtual host
+//! has moved. From the first such event on, IDs therefore have leading digits that stand for the numbering, and an ID with
+//! other ones is refused. They stay integers, as clients expect. Streams keep their offsets, and fragments have qualified IDs.
+
+use http::StatusCode;
+use understudy_core::Core;
+use understudy_record::{Epoch, Index, ShortStr};
+
+use crate::error::{ApiError, Result};
+use crate::request::call::Call;
+use crate::state::sample::FIRST_MOVED_GENERATION;
+
+/// At a million records a second, a log gets there in 31 years.
+const INDEXES: u64 = 1_000_000_000_000_000;
+
+/// Above the positions of a group's sets, which qualify IDs in the same digits, and low enough for a signed 64-bit integer.
+const PREFIXES: std::ops::Range<u64> = 1000..9000;
+
+/// The leading digits of the current IDs. 0 in the first numbering.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct IdPrefix(u64);
+
+impl IdPrefix {
+    pub(super) const NONE: Self = Self(0);
+
+    /// That of the queue in the path.
+    pub(super) async fn read(call: &Call) -> Result<Self> {
+        let (vhost, name): (ShortStr, ShortStr) = (call.name("vhost")?, call.name("name")?);
+        let since: Epoch = call.primary().shared().continuous_since();
+        let read = move |core: &Core| {
+            let is_stream: bool = core.find_queue(&vhost, &name).and_then(|id| core.stream_figures(id)).is_some();
+            let generation: u64 = core.placement(&vhost).map_or(0, |placement| placement.generation);
+            if is_stream || core.is_spread(&vhost) { Self::NONE } else { Self::of(since, generation) }
+        };
+        call.primary().inspect(read).await
+    }
+
+    /// Both arguments only grow within one set, and the generation grows with every move. A prefix recurs after 89 moves at the
+    /// earliest, or by chance if the new set's log is continuous since another epoch.
+    fn of(continuous_since: Epoch, generation: u64) -> Self {
+        let generation: u64 = if generation < FIRST_MOVED_GENERATION { 0 } else { generation };
+        match continuous_since.0.saturating_sub(1).wrapping_mul(179).wrapping_add(generation) {
+            0 => Self::NONE,
+            mixed => Self(PREFIXES.start + mixed % (PREFIXES.end - PREFIXES.start)),
+        }
+    }
+
+    pub(super) fn id(self, index: u64) -> String {
+        (self.0 * INDEXES).saturating_add(index).to_string()
+    }
+
+    /// The message that an ID names.
+    pub(super) fn index(self, id: u64) -> Result<Index> {
+        if id / INDEXES == self.0 || self == Self::NONE && !PREFIXES.contains(&(id / INDEXES)) {
+            return Ok(Index(id - self.0 * INDEXES));
+        }
+        Err(stale_ids())
+    }
+
+    /// Where a list continues. Any position will do, because listing changes nothing.
+    pub(super) fn position(self, id: u64) -> Index {
+        Index(if self == Self::NONE { id } else { id % INDEXES })
+    }
+}
+
+pub(super) fn stale_ids() -> ApiError {
+    let reason: &str = "these message IDs are out of date, because the queue was recreated, restored or moved to another set, \
+                        or a promotion was forced; search again";
+    ApiError::new(StatusCode::CONFLICT, "stale_ids", reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_valid_only_in_its_own_numbering() {
+        let numberings =
+            [(1, 1), (1, 3), (1, 5), (4, 1), (4, 3), (5, 3)].map(|(since, it)| IdPrefix::of(Epoch(since), it));
+        assert_eq!((numberings[0].id(207).as_str(), IdPrefix::of(Epoch(0), 0)), ("207", IdPrefix::NONE));
+        for (own, prefix) in numberings.into_iter().enumerate() {
+            let id: i64 = prefix.id(207).parse().unwrap();
+            for (other, reader) in numberings.into_iter().enumerate() {
+                assert_eq!(
+                    reader.index(id.cast_unsigned()).ok(),
+                    (own == other).then_some(Index(207)),
+                    "{id} in {reader:?}"
+                );
+            }
+        }
+    }
+}
