@@ -120,6 +120,12 @@ async fn run(args: RunArgs) -> anyhow::Result<bool> {
     let report = run_load(&target, &args.plan()).await.context("cannot start the load")?;
     print(&report, &report, args.json)?;
     let (account, repeated) = (&report.account, report.account.repeated());
+    if account.sent >= args.publishers as u64 * understudy_loadgen::MAX_MESSAGES {
+        eprintln!(
+            "warning: each publisher stopped early, at the limit of {} messages",
+            understudy_loadgen::MAX_MESSAGES
+        );
+    }
     let has_refused_repeats = repeated > 0 && !args.allow_repeats;
     if has_refused_repeats && account.is_clean() {
         eprintln!("{repeated} messages were delivered again after a lost connection; --allow-repeats accepts that");
