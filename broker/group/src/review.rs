@@ -11,6 +11,8 @@ use crate::{GroupVariant, Held, Hint, Hints, Role, Target};
 pub(crate) struct Witness<'a> {
     pub(crate) set: &'a str,
     pub(crate) is_stale: bool,
+    /// Of its catalog.
+    pub(crate) term: u64,
     pub(crate) vhosts: &'a [Held],
 }
 
@@ -52,11 +54,14 @@ impl Evidence<'_> {
         hints.max_by_key(|(hint, is_claim)| (hint.generation, *is_claim)).map(|(hint, _)| hint)
     }
 
-    /// Whether no stale set can know better: the owner is current, and has not handed the virtual host to a stale set.
+    /// Whether no stale set can know better: the owner is current, and has not handed the virtual host to a stale set. A stale
+    /// set of an earlier term than the owner's may be from an abandoned history, and then has never had the sealed copy.
     fn is_settled(&self, hint: &Hint) -> bool {
         let Target::Set(owner) = &hint.target else { return true };
+        let term = |set: &str| self.witnesses.iter().find(|witness| witness.set == set).map(|witness| witness.term);
+        let may_know_better = |to: &str| !self.is_current(to) && term(to).is_none_or(|own| Some(own) >= term(owner));
         let is_handed_over =
-            matches!(self.held_by(owner), Some(Held { role: Role::Sealed(to), .. }) if !self.is_current(to));
+            matches!(self.held_by(owner), Some(Held { role: Role::Sealed(to), .. }) if may_know_better(to));
         self.is_current(owner) && !is_handed_over && !GroupVariant::TrustRestoredGeneration.is_enabled()
     }
 
@@ -84,5 +89,21 @@ impl Evidence<'_> {
 
     fn held_by(&self, set: &str) -> Option<&Held> {
         self.copies.iter().find(|(witness, _)| witness.set == set).map(|(_, held)| *held)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sealed_copy_gives_way_only_to_a_stale_target_of_its_own_term() {
+        let held = |role, generation| [Held { name: "v".into(), role, generation, ..Held::default() }];
+        let (sealed, restored) = (held(Role::Sealed("target".into()), 9), held(Role::Owned, 10));
+        for (term, generation) in [(7, 10), (6, 9)] {
+            let source = Witness { set: "source", is_stale: false, term: 7, vhosts: &sealed };
+            let hints = review(&[source, Witness { set: "target", is_stale: true, term, vhosts: &restored }]);
+            assert_eq!(hints.get("v").map(|hint| hint.generation), Some(generation));
+        }
     }
 }

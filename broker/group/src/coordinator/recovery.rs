@@ -272,16 +272,22 @@ impl Coordinator {
         let others = answered.filter(|(set, _)| self.state.is_admitted(set)).filter_map(|(set, contact)| {
             let is_outside = contact.standing.as_ref().is_some_and(|standing| !self.is_member(standing));
             let has_no_state = contact.standing.as_ref().is_some_and(|standing| standing.origin.is_none());
+            let term: u64 = contact.standing.as_ref().map_or(0, |standing| standing.stamp.term());
             Some(match &contact.review {
                 // The catalog has what this set knew, and it may be serving already.
-                Some(review) if review.is_done => Witness { set, is_stale: false, vhosts: &[] },
-                _ if is_outside => Witness { set, is_stale: has_no_state, vhosts: &[] },
-                Some(review) => Witness { set, is_stale: true, vhosts: &review.vhosts },
-                None => Witness { set, is_stale: false, vhosts: &contact.peer.as_ref()?.report.vhosts },
+                Some(review) if review.is_done => Witness { set, is_stale: false, term, vhosts: &[] },
+                _ if is_outside => Witness { set, is_stale: has_no_state, term, vhosts: &[] },
+                Some(review) => Witness { set, is_stale: true, term, vhosts: &review.vhosts },
+                None => Witness { set, is_stale: false, term, vhosts: &contact.peer.as_ref()?.report.vhosts },
             })
         });
         others
-            .chain([Witness { set: self.state.own_set(), is_stale: local.is_stale(), vhosts: &local.vhosts }])
+            .chain([Witness {
+                set: self.state.own_set(),
+                is_stale: local.is_stale(),
+                term: self.state.stamp().term(),
+                vhosts: &local.vhosts,
+            }])
             .collect()
     }
 }
