@@ -52,6 +52,26 @@ browserTest("a queue is created, filled, purged and deleted in the selected virt
   await ui.page.getByText("There are no queues.").waitFor();
 });
 
+browserTest("a queue shows where its messages went, and its dialogs count the waiting dead letters", async (ui) => {
+  const rules = { "x-dead-letter-exchange": "nowhere", "x-dead-letter-strategy": "at-least-once" };
+  const args = { ...rules, "x-overflow": "reject-publish", "x-message-ttl": 1 };
+  await cluster.api("PUT", queuePath("accounted"), { durable: true, arguments: args });
+  await cluster.withChannel(async (channel) => {
+    for (const body of ["a", "b", "c"]) channel.sendToQueue("accounted", Buffer.from(body));
+  });
+  await ui.logInAtQueue("accounted");
+  await ui.expectFigure("Dead letters waiting", "3");
+  await ui.button("Delete").click();
+  await ui.dialog.getByText("3 messages (including 3 dead letters)").waitFor();
+  await ui.page.keyboard.press("Escape");
+  await ui.button("Pause").click();
+  await ui.dialog.getByText("a pause does not stop its messages from expiring").waitFor();
+  await ui.page.keyboard.press("Escape");
+  await ui.perform("Purge dead letters", "Purge");
+  await ui.page.getByRole("row", { name: "Purged discarded 3" }).waitFor();
+  await ui.perform("Delete", "Delete");
+});
+
 browserTest("names, headers and bodies that contain markup are shown as text", async (ui) => {
   const markup = '<img id="injected" src=x><b>bold</b>&amp;';
   const name = `${markup} a/b%2F#c?d=e&f+ü`;

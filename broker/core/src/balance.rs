@@ -10,6 +10,8 @@ pub(crate) enum Departure {
     Acknowledged,
     /// An administrator has moved or redriven it.
     Moved,
+    /// Another fragment of its queue has taken it.
+    Pulled,
     /// Its delay has ended, and a queue has taken it.
     Released,
     DeadLettered(Reason),
@@ -37,7 +39,8 @@ const REASONS: [Reason; 4] = [Reason::Rejected, Reason::Expired, Reason::MaxLeng
 impl Departure {
     fn all() -> impl Iterator<Item = Self> {
         use Departure::*;
-        let others = [Acknowledged, Moved, Released, Duplicate, Purged, Deleted, Retention, GivenUp, NotReplicated];
+        let others =
+            [Acknowledged, Moved, Pulled, Released, Duplicate, Purged, Deleted, Retention, GivenUp, NotReplicated];
         let deaths = REASONS.into_iter().flat_map(|reason| [DeadLettered(reason), Dropped(reason), Lost(reason)]);
         others.into_iter().chain(deaths).chain([Unroutable])
     }
@@ -51,6 +54,7 @@ impl Departure {
         let (outcome, reason): (&str, &str) = match self {
             Self::Acknowledged => ("consumed", "acknowledged"),
             Self::Moved => ("forwarded", "moved"),
+            Self::Pulled => ("forwarded", "pulled"),
             Self::Released => ("forwarded", "released"),
             Self::DeadLettered(reason) => ("forwarded", reason.name()),
             Self::Dropped(reason) => ("discarded", reason.name()),

@@ -353,3 +353,6 @@ pub(crate) const MAX_DISPLACED: usize = 4096;
 
 /// The records whose queues one step looks for.
 pub const RECORDS_PER_LOOKUP: usize = 64;
+
+/// A loss of messages is reported for this long, as long as its alert fires.
+pub const LOSS_SHOWN: std::time::Duration = std::time::Duration::from_secs(15 * 60);

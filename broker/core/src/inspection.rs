@@ -190,7 +190,7 @@ pub struct DelayFigures {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RemovalEntry {
-    /// `None`: a rule has removed the object, or the first set of a group.
+    /// `None`: a rule has caused it, or a command whose user has an entry of its own.
     pub user: Option<String>,
     /// It contains names as clients sent them, unescaped.
     pub change: String,

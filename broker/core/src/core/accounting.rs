@@ -7,6 +7,7 @@ use crate::core::Core;
 use crate::inspection::{Contents, RemovalEntry};
 use crate::primary::Primary;
 use crate::queue::rules::DeadLetterTo;
+use crate::routing::exchange::Exchange;
 
 impl Core {
     /// Of a queue, or of [delayed messages](Self::find_delay_queue).
@@ -40,13 +41,20 @@ impl Core {
         let (DeadLetterTo { exchange: name, routing_key }, vhost) =
             (queue.rules.dead_letter.as_deref()?, self.state().vhost(queue.vhost));
         if name.is_empty() {
+            let dies_unrejected: bool = queue.rules.message_ttl.is_some() || queue.drops_oldest();
+            if dies_unrejected && routing_key.as_ref() == Some(&queue.spec.name) {
+                return Some(
+                    "its dead letters go to the queue itself, which is a cycle unless they were rejected".into(),
+                );
+            }
             let missing = routing_key.as_ref().filter(|key| !vhost.names.contains_key(*key));
             return missing.map(|key| format!("its dead-letter queue '{key}' does not exist"));
         }
         let Some(exchange) = vhost.exchanges.get(name) else {
             return Some(format!("its dead-letter exchange '{name}' does not exist"));
         };
-        if exchange.alternate().is_some_and(|it| it.is_empty() || vhost.exchanges.contains_key(it)) {
+        let leads_on = |it: &Exchange| it.bindings().next().is_some() || it.alternate().is_some();
+        if exchange.alternate().is_some_and(|it| it.is_empty() || vhost.exchanges.get(it).is_some_and(leads_on)) {
             return None;
         }
         if exchange.bindings().next().is_none() {

@@ -17,6 +17,7 @@ pub struct QueueBacklog {
     messages: u64,
     bytes: u64,
     has_consumers: bool,
+    has_dead_letter_fault: bool,
     /// The ages of a stream's oldest and newest messages.
     ages_ms: [u64; 2],
 }
@@ -33,6 +34,7 @@ impl Core {
             messages: queue.available() as u64,
             bytes: if queue.is_stream() { queue.bytes() } else { queue.ready_bytes() },
             has_consumers: self.primary()?.consumers().has_any(id),
+            has_dead_letter_fault: self.dead_letter_fault(id).is_some(),
             ages_ms: times.map(|time| self.shared().1.time.wall_ms.saturating_sub(time)),
         })
     }
@@ -49,7 +51,12 @@ impl Core {
             _ => format!("under policy {}", names.join(" and ")),
         };
         let effect: String = if let Some((excess @ 1.., is_exact)) = backlog.excess(&rules) {
-            let verb: &str = if rules.dead_letter.is_some() { "dead-lettered" } else { "dropped" };
+            let verb: &str = match &rules.dead_letter {
+                None => "dropped",
+                route if *route != before.dead_letter => "dead-lettered, or lost if the new route leads nowhere,",
+                _ if backlog.has_dead_letter_fault => "lost, because their dead letters have no route,",
+                _ => "dead-lettered",
+            };
             format!("{}{excess} of its {messages} messages would be {verb}", if is_exact { "" } else { "about " })
         } else {
             let expires: u64 = rules.expires.filter(|_| rules.expires != before.expires && !backlog.has_consumers)?;

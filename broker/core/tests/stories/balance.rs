@@ -135,6 +135,11 @@ fn a_preview_counts_what_a_policy_then_drops() {
         // Messages from before a byte limit count with their properties.
         (vec![number("max-length-bytes", 25)], "about 92 of its 100 messages would be dropped under policy 'p'", 8),
         (vec![number("max-length", 10), ("overflow", text_value("reject-publish"))], "", 100),
+        (
+            vec![number("max-length", 10), ("dead-letter-exchange", text_value("x"))],
+            "90 of its 100 messages would be dead-lettered, or lost if the new route leads nowhere, under policy 'p'",
+            10,
+        ),
         (vec![number("max-length", 100), number("message-ttl", 1)], "", 100),
         (
             vec![number("expires", 20)],

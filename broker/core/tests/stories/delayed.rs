@@ -326,8 +326,12 @@ fn an_auto_delete_exchange_follows_its_last_message() {
         story.say(1, 1, [part("one"), part("two"), after(10, "large"), after(10, "small"), after(900, "later")]);
         story.evict().hold_parts().wait(11).answer_parts().say(1, 1, [removal]).answer_parts();
         assert_eq!(pending(&story.core), Some(1));
-        assert_eq!((pending(&story.wait(1000).core), story.core.message_bytes(), story.core.parts()), (None, 0, 0));
-        assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
+        for mut story in [story.taken_over_by(story.replica()), story] {
+            // Its losses are reported for a quarter of an hour.
+            assert_eq!(pending(&story.wait(1000).wait(899_000).core), Some(0));
+            assert_eq!((pending(&story.wait(1000).core), story.core.message_bytes(), story.core.parts()), (None, 0, 0));
+            assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
+        }
     }
 }
 

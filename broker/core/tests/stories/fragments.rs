@@ -301,6 +301,13 @@ fn a_pulled_message_keeps_its_deadline_and_no_client_sees_how() {
 }
 
 #[test]
+fn a_pulled_message_is_not_counted_as_consumed() {
+    let mut story = spread(&[]);
+    story.say(1, 1, [publish("q", "a")]).say(SOURCE, 1, [consume("q", "c", "")]).say(SOURCE, 1, [ack(1)]);
+    assert_eq!(crate::balance::left(&story.core), "1 forwarded pulled");
+}
+
+#[test]
 fn bcc_keys_reach_the_other_fragment_and_no_client() {
     let mut story = spread(&[]);
     let headers = FieldTable::new().with("BCC", FieldValue::Array(vec![text_value("secret")]));

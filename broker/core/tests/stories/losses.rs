@@ -54,6 +54,9 @@ fn a_retried_message_is_no_duplicate_of_itself_but_a_resent_one_is() {
         ([remembering(), dies_to("later", "q")].concat(), vec![delaying("", &[]), bind("q", "later", "q")], ""),
         (dies_to("", "retry"), [front(), vec![retry("x")]].concat(), "x"),
         (dies_to("x", "q"), front(), "x"),
+        (dies_to("amq.fanout", "q"), [front(), vec![bind_exchange("x", "amq.fanout", "")]].concat(), "x"),
+        (dies_to("later", "q"), [front(), vec![delaying("", &[]), bind_exchange("x", "later", "q")]].concat(), "x"),
+        (dies_to("x", "q"), [front(), vec![bind_exchange("x", "amq.fanout", "")]].concat(), "amq.fanout"),
     ] {
         let mut story = marked_story();
         story.say(1, 1, [queue("q", &of_queue)]).say(1, 1, others).say(1, 1, [message(exchange, "q")]);
@@ -86,6 +89,41 @@ fn only_an_at_least_once_letter_waits_for_a_route_behind_a_delay_also_through_a_
         rest(rest(&mut next).say(1, 1, [queue("out", &[]), bind("out", "later", "k")]));
         assert_eq!(drain(&mut next, "out"), expected);
     }
+}
+
+#[test]
+fn a_delayed_letter_outlasts_the_strategy_and_the_existence_of_its_source() {
+    let safe = Vec::from_iter(safely_to("later", "k").into_iter().map(|(name, value)| (&name[2..], value)));
+    for is_deleted in [false, true] {
+        let mut story = marked_story();
+        story.say(1, 1, [queue("q", &[("x-queue-type", text_value("quorum"))]), delaying("", &[]), message("", "q")]);
+        reject(story.administer([policy("p", "^q$", 0, &safe)]), 1);
+        match is_deleted {
+            true => story.say(1, 1, [delete("q", "")]),
+            false => rest(&mut story).administer([clear_policy("p")]),
+        };
+        rest(rest(&mut story).say(1, 1, [queue("out", &[]), bind("out", "later", "k")]));
+        assert_eq!(drain(&mut story, "out"), ["m"]);
+    }
+}
+
+#[test]
+fn a_large_refused_message_does_not_wait_for_a_target_that_has_filled() {
+    let limited = |length, overflow| vec![number("x-max-length", length), ("x-overflow", text_value(overflow))];
+    let mut story = marked_story();
+    story.say(
+        1,
+        1,
+        [queue("q", &[dies_to("", "dead"), limited(0, "reject-publish-dlx")].concat()), queue("audit", &[])],
+    );
+    story.say(
+        1,
+        1,
+        [queue("dead", &limited(1, "reject-publish")), bind("q", "amq.fanout", ""), bind("audit", "amq.fanout", "")],
+    );
+    story.say(1, 1, (0..3).flat_map(|_| [part("one"), publish_to("amq.fanout", "", "end")]));
+    assert_eq!(lengths(&rest(rest(&mut story)).core), [0, 3, 1]);
+    assert_eq!(left(&story.core), "1 forwarded maxlen, 2 lost maxlen");
 }
 
 #[test]

@@ -20,6 +20,7 @@ const WAITING = /** @type {const} */ ({
 const REASONS = {
   acknowledged: "Acknowledged",
   moved: "Moved",
+  pulled: "Pulled to another fragment",
   released: "Released when due",
   rejected: "Rejected",
   expired: "Expired",

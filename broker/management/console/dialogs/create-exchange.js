@@ -5,12 +5,15 @@ import { FormDialog } from "../components/dialog.js";
 import { Checkbox, Field, parseObject, Select } from "../components/form.js";
 import { VhostField } from "../components/vhosts.js";
 import { path, put } from "../lib/api.js";
-import { EXCHANGE, HASH } from "../lib/arguments.js";
+import { DELAYED, EXCHANGE, HASH } from "../lib/arguments.js";
 import { navigate } from "../lib/route.js";
 import { html, useState } from "../lib/vendor.js";
 
 const ROUTING_TYPES = ["direct", "fanout", "topic", "headers"];
 const TYPES = [...ROUTING_TYPES, "x-delayed-message", "x-consistent-hash", "x-message-deduplication"];
+
+/** @type {Record<string, typeof EXCHANGE>} */
+const OF_TYPE = { "x-consistent-hash": HASH, "x-delayed-message": DELAYED };
 
 /** @param {import("../components/form.js").Values} values */
 async function create({ vhost, name, type, delayedType, durable, autoDelete, internal, args }) {
@@ -41,6 +44,6 @@ export function CreateExchangeDialog({ allowedIn }) {
     <${Checkbox} label="Durable" name="durable" initial />
     <${Checkbox} label="Delete when the last binding is removed" name="autoDelete" />
     <${Checkbox} label="Internal: clients cannot publish to it" name="internal" />
-    <${ArgumentsField} known=${type === "x-consistent-hash" ? [...HASH, ...EXCHANGE] : EXCHANGE} />
+    <${ArgumentsField} known=${[...(OF_TYPE[type] ?? []), ...EXCHANGE]} />
   <//>`;
 }

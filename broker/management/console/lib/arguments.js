@@ -59,6 +59,10 @@ const ALTERNATE = list({
   "alternate-exchange": ["text", "unrouted", "The exchange for messages that match no binding."],
 });
 
+const DELAY = list({
+  "max-delayed-messages": ["integer", 100_000, "A delayed-message exchange rejects further messages with a delay."],
+});
+
 const UPSTREAMS = list({
   "federation-upstream": ["text", "europe", "Federates from this upstream."],
   "federation-upstream-set": ["text", "all", "Federates from each upstream of this set."],
@@ -73,6 +77,8 @@ export const QUEUE = [
 ];
 export const STREAM = prefixed([...RETENTION, ...TIMEOUT]);
 export const EXCHANGE = [...ALTERNATE, ...prefixed(REPLICATION), ...DEDUPLICATION];
+
+export const DELAYED = prefixed(DELAY);
 
 export const HASH = list({
   "hash-header": ["text", "customer", "Hashes this header instead of the routing key."],
@@ -99,8 +105,8 @@ export function policyKeys(target, operator) {
     quorum_queues: ofQueues,
     streams: [...RETENTION, ...TIMEOUT],
     queues: [...ofQueues, ...RETENTION],
-    exchanges: [...ALTERNATE, ...REPLICATION, ...UPSTREAMS],
-  }[target] ?? [...ofQueues, ...RETENTION, ...ALTERNATE];
+    exchanges: [...ALTERNATE, ...DELAY, ...REPLICATION, ...UPSTREAMS],
+  }[target] ?? [...ofQueues, ...RETENTION, ...ALTERNATE, ...DELAY];
   const distinct = keys.filter((it) => it === keys.find(({ key }) => key === it.key));
   return operator ? distinct.filter((it) => LIMITS.some(({ key }) => key === it.key)) : distinct;
 }

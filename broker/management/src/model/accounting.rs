@@ -1,12 +1,7 @@
 //! A queue's or an exchange's contents and message balance in a response. Both hold only figures, so fragments add up.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 use understudy_core::{Balance, Contents};
-
-/// A loss remains a problem for this long, as long as its alert fires.
-pub(crate) const LOSS_SHOWN: Duration = Duration::from_secs(15 * 60);
 
 /// The sums of one or more queues' contents. `messages` counts all that deleting them would destroy.
 pub(crate) fn contents(all: &[Contents]) -> Value {

@@ -44,7 +44,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     if source.is_stream() {
         return streams::browse(&call, &source, count, truncate).await;
     }
-    let page: BrowsePage = source::browse(&call, source.prefix().position(after), count).await?;
+    let page: BrowsePage = source::browse(&call, source.prefix().position(after)?, count).await?;
     if call.query("offset").or(call.query("time_ms")).is_some() {
         return Err(ApiError::bad_request("a start offset or time applies only to streams"));
     }

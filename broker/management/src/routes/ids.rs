@@ -29,21 +29,23 @@ impl IdPrefix {
     pub(super) async fn read(call: &Call) -> Result<Self> {
         let (vhost, name): (ShortStr, ShortStr) = (call.name("vhost")?, call.name("name")?);
         let since: Epoch = call.primary().shared().continuous_since();
+        let log: String = call.primary().shared().log_id().map(|id| id.to_string()).unwrap_or_default();
         let read = move |core: &Core| {
             let is_stream: bool = core.find_queue(&vhost, &name).and_then(|id| core.stream_figures(id)).is_some();
             let generation: u64 = core.placement(&vhost).map_or(0, |placement| placement.generation);
-            if is_stream || core.is_spread(&vhost) { Self::NONE } else { Self::of(since, generation) }
+            if is_stream || core.is_spread(&vhost) { Self::NONE } else { Self::of(&log, since, generation) }
         };
         call.primary().inspect(read).await
     }
 
-    /// Both arguments only grow within one set, and the generation grows with every move. A prefix recurs after 89 moves at the
-    /// earliest, or by chance if the new set's log is continuous since another epoch.
-    fn of(continuous_since: Epoch, generation: u64) -> Self {
+    /// Every release must compute the same value. Within one log, a prefix recurs after 89 moves at the earliest. Those of two logs
+    /// are equal only by chance.
+    fn of(log: &str, continuous_since: Epoch, generation: u64) -> Self {
+        let of_log: u64 = log.bytes().fold(0, |sum: u64, byte| (sum * 257 + u64::from(byte)) % 1_000_003);
         let generation: u64 = if generation < FIRST_MOVED_GENERATION { 0 } else { generation };
         match continuous_since.0.saturating_sub(1).wrapping_mul(179).wrapping_add(generation) {
             0 => Self::NONE,
-            mixed => Self(PREFIXES.start + mixed % (PREFIXES.end - PREFIXES.start)),
+            mixed => Self(PREFIXES.start + mixed.wrapping_add(of_log) % (PREFIXES.end - PREFIXES.start)),
         }
     }
 
@@ -59,9 +61,9 @@ impl IdPrefix {
         Err(stale_ids())
     }
 
-    /// Where a list continues. Any position will do, because listing changes nothing.
-    pub(super) fn position(self, id: u64) -> Index {
-        Index(if self == Self::NONE { id } else { id % INDEXES })
+    /// The message after which a list continues. 0 is the start in every numbering.
+    pub(super) fn position(self, id: u64) -> Result<Index> {
+        if id == 0 { Ok(Index(0)) } else { self.index(id) }
     }
 }
 
@@ -77,9 +79,9 @@ mod tests {
 
     #[test]
     fn an_id_is_valid_only_in_its_own_numbering() {
-        let numberings =
-            [(1, 1), (1, 3), (1, 5), (4, 1), (4, 3), (5, 3)].map(|(since, it)| IdPrefix::of(Epoch(since), it));
-        assert_eq!((numberings[0].id(207).as_str(), IdPrefix::of(Epoch(0), 0)), ("207", IdPrefix::NONE));
+        let numberings = [("a", 1, 1), ("a", 1, 3), ("a", 1, 5), ("a", 4, 1), ("b", 4, 1), ("a", 4, 3), ("a", 5, 3)];
+        let numberings = numberings.map(|(log, since, generation)| IdPrefix::of(log, Epoch(since), generation));
+        assert_eq!((numberings[0].id(207).as_str(), IdPrefix::of("b", Epoch(0), 0)), ("207", IdPrefix::NONE));
         for (own, prefix) in numberings.into_iter().enumerate() {
             let id: i64 = prefix.id(207).parse().unwrap();
             for (other, reader) in numberings.into_iter().enumerate() {

@@ -11,6 +11,7 @@ use crate::error::{ApiError, Result};
 use crate::request::call::Call;
 use crate::request::message;
 use crate::response::{self, Response};
+use crate::sets;
 
 /// Oldest first. A message that is due and waits for a queue has no `due_ms`.
 pub(super) async fn list_delayed(call: Call) -> Result<Response> {
@@ -18,6 +19,9 @@ pub(super) async fn list_delayed(call: Call) -> Result<Response> {
     let after: Index = Index(call.number("after")?.unwrap_or(0));
     call.primary().await_commit().await?;
     let id: QueueId = find::<true>(&call).await?;
+    if call.query("set").is_none() && sets::is_spread(&call).await? {
+        call.warn("these are the delayed messages of one set; choose another with ?set=NAME, or --set");
+    }
     let found = call.primary().inspect(move |core| core.browse_delayed(id, after, count)).await?;
     let (page, times): (BrowsePage, Vec<Option<u64>>) = found.ok_or_else(ApiError::not_found)?;
     let times: Vec<(u64, Option<u64>)> = page.messages.iter().map(|message| message.index.0).zip(times).collect();
@@ -53,7 +57,9 @@ async fn find<const IS_EXCHANGE: bool>(call: &Call) -> Result<QueueId> {
             let id: QueueId = core.find_queue(&user.vhost, &name).ok_or_else(ApiError::not_found)?;
             return Ok(id);
         }
-        core.describe_exchange(&user.vhost, &name).ok_or_else(ApiError::not_found)?;
+        if name.as_bytes() != b"amq.default" {
+            core.describe_exchange(&user.vhost, &name).ok_or_else(ApiError::not_found)?;
+        }
         let other_type = || ApiError::bad_request("only an exchange of type x-delayed-message has delayed messages");
         core.find_delay_queue(&user.vhost, &name).ok_or_else(other_type)
     };

@@ -267,7 +267,7 @@ impl Node {
         for RemovalEntry { user, change, messages, .. } in self.cx.core.take_removals() {
             match user {
                 Some(user) => tracing::info!(target: AUDIT_TARGET, ?user, ?change, messages, "removal by a user"),
-                None => tracing::info!(target: AUDIT_TARGET, ?change, messages, "automatic removal"),
+                None => tracing::info!(target: AUDIT_TARGET, ?change, messages, "messages removed"),
             }
         }
         if let Role::Primary(role) = &mut self.role {

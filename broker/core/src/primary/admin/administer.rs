@@ -160,6 +160,11 @@ impl Primary {
         let failure = error::deleted("vhost", self.state.vhost(vhost).name());
         let closed = self.end_connections(|_, connection| connection.vhost == vhost, out);
         let queues: BTreeSet<QueueId> = self.state.vhost(vhost).queue_ids().collect();
+        let here = self.state.vhost(vhost);
+        let messages: u64 = queues.iter().filter_map(|id| self.state.queue(*id)).map(|queue| queue.held()).sum();
+        if messages > 0 && !here.is_copy() {
+            self.report_change(format!("delete vhost '{}'", here.name()), messages, None);
+        }
         queues.iter().for_each(|id| self.state.count_deleted(*id));
         let gate = self.state.write(Record::Admin(Admin::VhostDelete { vhost }), out);
         // The remaining consumers belong to closed connections, and need no cancel.

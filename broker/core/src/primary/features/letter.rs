@@ -101,12 +101,15 @@ impl Letter {
         self.own_deaths().any(|death| says(death, "queue", queue.as_bytes()))
     }
 
-    /// Whether the message may have passed the exchanges on its way before: it goes back to the exchange that it was published
-    /// to, or this is not its first death.
-    pub(crate) fn is_returning(&self) -> bool {
+    /// The exchange through which the message reached that queue.
+    pub(crate) fn original_exchange(&self) -> Option<ShortStr> {
+        ShortStr::new(entry(self.own_deaths().next()?, "exchange")?.clone())
+    }
+
+    /// Whether an earlier letter of this message may have left its deduplication key at an exchange.
+    pub(crate) fn has_died_before(&self) -> bool {
         let is_repeated = |death: &FieldValue| death.as_table().and_then(|it| it.get(COUNT)?.as_int()) > Some(1);
-        let returns = |death| is_repeated(death) || says(death, "exchange", self.message.exchange.as_bytes());
-        self.own_deaths().nth(1).is_some() || self.own_deaths().any(returns)
+        self.own_deaths().nth(1).is_some() || self.own_deaths().any(is_repeated)
     }
 
     /// The deaths since a client last published the message, newest first.

@@ -8,7 +8,8 @@
 //! | A target or exchange knows its deduplication key from another message | dropped there | dropped there |
 //!
 //! A full target with `reject-publish-dlx` dead-letters an at-most-once letter in turn. A letter that is retained stays so until
-//! it is forwarded or purged, even if its queue's rules change.
+//! it is forwarded or purged, even if its queue's rules change. The exception is a large refused publish, which is retained
+//! only while its parts are copied.
 //!
 //! A delayed message that is due counts as an at-least-once letter of its internal queue. Without a route it is dropped, unless
 //! it came as an at-least-once letter.
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use understudy_protocol::Properties;
 use understudy_protocol::discovery::PULLED_AGAIN_HEADER;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
+use understudy_record::{DeathReason as Reason, Destination, Index, Message, QueueId, ShortStr};
 
 use crate::balance::Departure;
 use crate::bounds::{MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
@@ -39,6 +40,9 @@ use crate::state::State;
 
 /// Consumers whose free prefetch counts as room in a full queue. The bound keeps the cost per letter constant.
 const MAX_COUNTED_CONSUMERS: usize = 64;
+
+/// Beyond this many exchanges before its queue, a dead letter counts as having passed a deduplicating one.
+const MAX_TRACED_EXCHANGES: usize = 64;
 
 /// Rewriting this many bytes of a letter's properties is one unit of work.
 const LETTER_BYTES_PER_UNIT: usize = 64;
@@ -167,7 +171,7 @@ impl<'a> Router<'a> {
             return retain(Obstacle::TooCostly);
         }
         let retains: bool = self.retains_letter(source, index);
-        if !source.rules.dead_letters_at_least_once() && !retains {
+        if !retains && (!source.rules.dead_letters_at_least_once() || source.retained.reason(index).is_some()) {
             return Ok(self.route_at_most_once(source, letter, targets, batch));
         }
         let targets: Vec<QueueId> = targets.unwrap_or_default();
@@ -177,7 +181,9 @@ impl<'a> Router<'a> {
             let moves_within = |id: QueueId| id == source.id && source.retained.reason(index).is_some();
             let is_full = |id: &QueueId| !moves_within(*id) && self.is_full_for(*id, &letter.message, batch);
             let obstacle = match targets.is_empty() {
-                true => (!batch.is_duplicate() && self.awaits_route(source, &letter)).then_some(Obstacle::NoRoute),
+                true => {
+                    (!batch.is_duplicate() && self.awaits_route(source, index, &letter)).then_some(Obstacle::NoRoute)
+                }
                 false => targets.iter().copied().find(is_full).map(Obstacle::TargetFull),
             };
             if let Some(obstacle) = obstacle {
@@ -232,16 +238,44 @@ impl<'a> Router<'a> {
         letter
     }
 
-    /// Whether a retained letter of `source` would wait for a route.
-    fn awaits_route(&self, source: &Queue, letter: &Letter) -> bool {
-        let origin = || self.state.queue_named(source.vhost, &letter.last_source()?);
-        !source.is_internal() || origin().is_some_and(|origin| origin.rules.dead_letters_at_least_once())
+    /// Whether the letter waits for a route. A delayed message does so only if it is a dead letter, unless that is known to have
+    /// come at most once.
+    fn awaits_route(&self, source: &Queue, index: Index, letter: &Letter) -> bool {
+        let is_expendable = |name: &ShortStr| {
+            let origin: Option<&Queue> = self.state.queue_named(source.vhost, name);
+            origin.is_some_and(|it| !it.rules.dead_letters_at_least_once()) && source.retained.reason(index).is_none()
+        };
+        !source.is_internal() || letter.last_source().is_some_and(|name| !is_expendable(&name))
     }
 
     fn retains_letter(&self, queue: &Queue, index: Index) -> bool {
-        queue.is_internal()
-            || queue.retained.reason(index).is_some()
-            || queue.rules.dead_letters_at_least_once() && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
+        match queue.retained.reason(index) {
+            Some(reason) => reason != Reason::MaxLength,
+            None => {
+                queue.is_internal()
+                    || queue.rules.dead_letters_at_least_once() && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
+            }
+        }
+    }
+
+    /// Whether the letter's message may have passed a deduplicating exchange on its way to the queue in which it died.
+    fn may_have_passed(&self, source: &Queue, letter: &Letter) -> bool {
+        let Some(name) = letter.last_source() else { return false };
+        let (vhost, Some(origin)) = (self.state.vhost(source.vhost), self.state.queue_named(source.vhost, &name))
+        else {
+            return true;
+        };
+        let (mut open, mut visited) = (vhost.sources_of(&Destination::Queue(origin.id)), BTreeSet::new());
+        open.extend(letter.original_exchange());
+        while let Some(name) = open.pop() {
+            self.state.work().add(1);
+            if visited.len() == MAX_TRACED_EXCHANGES || vhost.exchanges.get(&name).is_some_and(|it| it.keys.is_some()) {
+                return true;
+            } else if visited.insert(name.clone()) {
+                open.extend(vhost.sources_of(&Destination::Exchange(name)));
+            }
+        }
+        false
     }
 
     /// `targets` are the letter's [`Self::letter_targets`].
@@ -285,9 +319,15 @@ impl<'a> Router<'a> {
     /// `None` if routing exceeds its limit.
     fn letter_targets(&self, source: &Queue, letter: &Letter, batch: &RoutingBatch) -> Option<Vec<QueueId>> {
         let Message { routing_key, properties, exchange, .. } = &letter.message;
-        let is_returning: bool = letter.is_returning();
-        let routed = Routed::new(routing_key, &letter.more_keys, properties, batch).returning(is_returning);
-        let mut targets = self.state.route(source.vhost, source.delaying_exchange().unwrap_or(exchange), &routed);
+        let route = |is_returning: bool| {
+            let routed = Routed::new(routing_key, &letter.more_keys, properties, batch).returning(is_returning);
+            (self.state.route(source.vhost, source.delaying_exchange().unwrap_or(exchange), &routed), routed)
+        };
+        let (mut targets, mut routed) = route(letter.has_died_before());
+        if batch.is_duplicate() && self.may_have_passed(source, letter) {
+            batch.passed();
+            (targets, routed) = route(true);
+        }
         targets.retain(|id| self.state.queue(*id).is_some_and(|queue| !letter.forms_cycle(&queue.spec.name)));
         (!routed.is_too_costly()).then_some(targets)
     }

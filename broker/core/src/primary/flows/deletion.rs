@@ -2,6 +2,7 @@
 
 use understudy_record::{Destination, Index, QueueId, Record, ShortStr, VhostId, VhostRole};
 
+use crate::bounds::LOSS_SHOWN;
 use crate::command::ConnectionId;
 use crate::effect::{EffectKind, Outputs};
 use crate::primary::Primary;
@@ -73,11 +74,29 @@ impl Primary {
         }
     }
 
-    /// Resumes the deletion of an auto-delete exchange that has waited for this internal queue.
+    /// Resumes the deletion of an auto-delete exchange that has waited for this internal queue. One that has just lost messages
+    /// stays for as long as that is reported.
     pub(in crate::primary) fn delete_drained_exchange(&mut self, id: QueueId, out: &mut Outputs) {
         let queue = self.state.queue(id).filter(|queue| self.unused.has_left(id) && !self.is_unserved(queue.id));
-        if let Some((vhost, name)) = queue.and_then(|it| Some((it.vhost, it.delaying_exchange()?.clone()))) {
-            self.write_auto_deletes(vhost, vec![name], out);
+        let Some((queue, name)) = queue.and_then(|it| Some((it, it.delaying_exchange()?.clone()))) else { return };
+        let is_recent = |(_, at): (u64, u64)| u128::from(self.cx.time.wall_ms.abs_diff(at)) < LOSS_SHOWN.as_millis();
+        match queue.balance().lost.is_some_and(is_recent) {
+            true => self.unused.postpone(id, &self.cx),
+            false => self.write_auto_deletes(queue.vhost, vec![name], out),
+        }
+    }
+
+    /// The log does not say which auto-delete exchanges have lost their last binding, so any with messages and no binding counts.
+    pub(super) fn inherit_draining_exchanges(&mut self) {
+        for queue in self.state.queues().internal_ids().filter_map(|id| self.state.queue(id)) {
+            let vhost = self.state.vhost(queue.vhost);
+            let exchange = queue.delaying_exchange().and_then(|name| vhost.exchanges.get(name));
+            if queue.len() > 0
+                && !vhost.is_spread()
+                && exchange.is_some_and(|it| it.spec.auto_delete && !vhost.has_bindings(it))
+            {
+                self.unused.note_left(queue.id);
+            }
         }
     }
 
@@ -159,7 +178,7 @@ impl Primary {
 
     /// Gives clients the whole time to return to a queue whose deletion has waited for the end of a pause or a branch.
     pub(in crate::primary) fn restart_postponed(&mut self, id: QueueId) {
-        if self.unused.is_postponed(id) {
+        if self.unused.is_postponed(id) && self.state.queue(id).is_some_and(|queue| !queue.is_internal()) {
             self.unused.note_returned(id);
             self.note_use(id);
         }
@@ -169,6 +188,10 @@ impl Primary {
     pub(super) fn delete_unused(&mut self, out: &mut Outputs) -> bool {
         for _ in 0..MAX_DELETIONS_PER_STEP {
             let Some(id) = self.unused.pop_due(&self.cx) else { return false };
+            if self.state.queue(id).is_some_and(Queue::is_internal) {
+                self.delete_drained_exchange(id, out);
+                continue;
+            }
             // One set cannot tell whether a fragmented queue is unused.
             if self.state.queue(id).is_some_and(|queue| self.state.vhost(queue.vhost).is_spread()) {
                 self.unused.note_lapsed(id);

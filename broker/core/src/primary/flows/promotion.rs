@@ -45,6 +45,7 @@ impl Primary {
         self.state.queues().values().for_each(|queue| self.expiries.watch(queue));
         let streams = self.state.queues().values().filter(|queue| queue.is_stream()).map(|queue| queue.id);
         Vec::from_iter(streams).into_iter().for_each(|id| self.watch_stream(id, Index(0)));
+        self.inherit_draining_exchanges();
         self.restart_unused_timers();
         self.warn_of_uncompiled_policies();
         self.adopt_quotas();

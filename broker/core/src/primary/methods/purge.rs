@@ -69,6 +69,7 @@ impl Primary {
             return;
         }
         self.state.work().add(messages.len());
+        self.report_removal(Removal::Purge, id, messages.len() as u64, None);
         self.retries.forget(id, messages.iter().copied());
         self.state.write_dequeue(id, messages, Departure::Purged, out);
         self.dead_letters.wake(id);

@@ -3,6 +3,7 @@
 use understudy_protocol::DeliveryTag;
 use understudy_record::QueueId;
 
+use crate::balance::Departure;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
 use crate::primary::connections::deliveries::Settlement;
@@ -64,9 +65,13 @@ impl Primary {
             true => (None, channel.deliveries.take_up_to(tag)?),
             false => (Some(channel.deliveries.take_one(tag)?), Vec::new()),
         };
+        let is_pull: bool = origin.connection.rules().bypasses_routing;
         for unacked in one.into_iter().chain(many.iter().map(|(_, unacked)| *unacked)) {
             self.count_acknowledgement(unacked.queue, settlement);
-            self.note_settled(unacked.queue, unacked.index, settlement);
+            match is_pull && settlement == Settlement::Dequeue && self.state.queue(unacked.queue).is_some() {
+                true => self.settlements.remove(unacked.queue, unacked.index, Departure::Pulled),
+                false => self.note_settled(unacked.queue, unacked.index, settlement),
+            }
             self.note_read(unacked, settlement);
             let now = self.cx.time.steady;
             self.consumers.note_settled(origin, unacked, settlement, was_at_limit, now, &mut self.connections);

@@ -101,8 +101,13 @@ impl Primary {
             Command::ExchangeUnbind { no_wait, .. } => (no_wait, EffectKind::ExchangeUnbindOk),
             _ => return false,
         };
-        if let Command::QueueDelete { queue, .. } = command {
-            let change: String = format!("delete queue '{queue}' in '{}', in all sets", self.state.vhost(vhost).name());
+        let deleted = match command {
+            Command::QueueDelete { queue, .. } => Some(("queue", queue)),
+            Command::ExchangeDelete { name, .. } => Some(("exchange", name)),
+            _ => None,
+        };
+        if let Some((kind, name)) = deleted {
+            let change: String = format!("delete {kind} '{name}' in '{}', in all sets", self.state.vhost(vhost).name());
             self.report_change(change, count.into(), Some(origin.connection));
         }
         // A session must not repeat it: the object may have been declared again by then.

@@ -290,5 +290,8 @@ pub(super) fn full_queue(transaction: &Transaction, state: &State) -> Option<Str
     let full = incoming
         .into_iter()
         .find_map(|(id, (messages, bytes))| state.queue(id).filter(|it| it.refuses(messages, bytes)));
-    full.map(|full| error::queue(state.vhost(full.vhost).name(), &full.spec.name))
+    full.map(|full| match (state.vhost(full.vhost).name(), full.delaying_exchange()) {
+        (vhost, Some(exchange)) => error::exchange(vhost, exchange),
+        (vhost, None) => error::queue(vhost, &full.spec.name),
+    })
 }

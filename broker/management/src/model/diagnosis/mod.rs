@@ -2,8 +2,8 @@
 //! queue are judged by the same rules as a whole one.
 
 use serde_json::Value;
+use understudy_core::LOSS_SHOWN;
 
-use super::accounting::LOSS_SHOWN;
 use super::queue::Diagnosis;
 use super::{ConsumerView, Field, QueueView};
 

@@ -4,13 +4,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use understudy_core::{DelayFigures, QueueFigures};
+use understudy_core::{DelayFigures, LOSS_SHOWN, QueueFigures};
 use understudy_record::{Epoch, QueueId};
 
 use super::monitor::STALE_AFTER;
 use super::summary::Summary;
 use super::{Findings, Reason, span};
-use crate::model::accounting::LOSS_SHOWN;
 use crate::state::access::User;
 use crate::state::sample::{DelaySample, QueueSample};
 
