@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::EvictParams;
+use kube::{Api, Config};
 use serde_json::json;
 use tokio::time::sleep;
 use understudy_e2e::{Cluster, Load, StoppedProcess, eventually, with_temp_ns};
@@ -28,8 +29,12 @@ async fn a_throttled_backup_leaves_the_set_and_uses_up_the_disruption_budget() {
                 Ok(())
             })
             .await?;
+            // A refused eviction has the status 429, which the default client retries for many minutes.
+            let mut config = Config::infer().await?;
+            config.default_retry = false;
+            let pods = Api::<Pod>::namespaced(config.try_into()?, &space.namespace);
             for member in cluster.in_sync().await? {
-                let evicted = cluster.api::<Pod>().evict(member.name.as_str(), &EvictParams::default()).await;
+                let evicted = pods.evict(member.name.as_str(), &EvictParams::default()).await;
                 ensure!(evicted.is_err_and(|it| it.to_string().contains("disruption budget")), "{member} was evicted");
             }
             load.confirms(400, PATIENCE).await?;
