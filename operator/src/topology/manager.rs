@@ -71,6 +71,8 @@ pub(super) async fn record_manager(
 ///
 /// The successor has its finalizer before `resource` loses its own, so deleting both still deletes the object. Users and
 /// permissions are never passed on: access must end even if the successor cannot be applied.
+///
+/// Fails if the object has messages, and is wanted by a resource that cannot take it over. A rename must not destroy them.
 pub(super) async fn pass_on(
     cx: &Context,
     broker: &Broker<'_>,
@@ -81,19 +83,33 @@ pub(super) async fn pass_on(
         return Ok(None);
     }
     let identity = BrokerObject::recorded(resource)?.identity();
+    let mut rival: Option<Resource> = None;
     for mut other in cx.waiting(resource.kind()) {
         // Deleting a resource and creating it again asks for a new object.
         let is_recreated = (other.namespace(), other.name()) == (resource.namespace(), resource.name());
         if !is_recreated
             && let Some(object) = object_at(cx, broker, &other).await?
             && object.identity() == identity
-            && object.check_is_own(live, &other).is_ok()
         {
+            if object.check_is_own(live, &other).is_err() {
+                rival.get_or_insert(other);
+                continue;
+            }
             // `Outdated` would end the deletion, although it refers to the successor here.
             let retry = |problem: Problem| Reason::KubernetesError.with(problem.message());
             record_manager(cx, &mut other, &object, true).await.map_err(retry)?;
             return Ok(Some(other));
         }
     }
-    Ok(None)
+    match rival.filter(|_| has_messages(live)) {
+        Some(rival) => Err(Reason::Conflict.with(format!(
+            "it has messages, and {rival} names it with other properties; correct those, or delete the object to replace it"
+        ))),
+        None => Ok(None),
+    }
+}
+
+/// Brokers before 0.3.0 report no `contents`.
+fn has_messages(live: &Value) -> bool {
+    [&live["contents"]["messages"], &live["messages"], &live["messages_delayed"]].iter().any(|it| it.as_u64() > Some(0))
 }
