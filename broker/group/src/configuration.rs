@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use understudy_core::{AdminCommand, GroupRepair, Limit, LimitOf, SpreadObject};
+use understudy_core::{AdminCommand, GroupRepair, Limit, LimitOf, SpreadObject, decode_arguments};
 use understudy_record::{LogId, ParameterSpec, QueueType, ShortStr};
 
 /// The owner of a parameter whose links run. Each set replaces it with the ID of its own log.
@@ -63,7 +63,7 @@ impl Configuration {
     }
 
     /// The declarations. A queue limit that was set below the number of queues is lifted for them, or a set would stay without
-    /// queues that the others have.
+    /// queues that the others have. So is a default queue type that was set after a classic queue had been created.
     pub(crate) fn topology_within_limits(&self) -> Vec<AdminCommand> {
         let mut queues = BTreeMap::<&ShortStr, u64>::new();
         for command in &self.topology {
@@ -78,7 +78,11 @@ impl Configuration {
             _ => None,
         };
         let (lift, restore): (Vec<_>, Vec<_>) = queues.into_iter().filter_map(exceeded).unzip();
-        lift.into_iter().chain(self.topology.iter().cloned()).chain(restore).collect()
+        let untyped: BTreeSet<&ShortStr> = self.topology.iter().filter_map(vhost_if_untyped).collect();
+        let types = untyped.into_iter().map(|vhost| Key::QueueType(vhost.clone()));
+        let types = types.filter_map(|key| Some((key.clone().removal(), self.items.get(&key)?.clone())));
+        let (lift_types, restore_types): (Vec<_>, Vec<_>) = types.unzip();
+        [lift, lift_types, self.topology.clone(), restore, restore_types].concat()
     }
 
     /// The declarations of `other` that this lacks, in the virtual hosts that both have and that `counts` accepts.
@@ -148,6 +152,14 @@ impl Configuration {
     pub(crate) fn has_stored_guest(&self) -> bool {
         self.items.contains_key(&Key::User(ShortStr::from_static(GUEST)))
     }
+}
+
+/// The virtual host of a queue declaration that would take its default type.
+fn vhost_if_untyped(command: &AdminCommand) -> Option<&ShortStr> {
+    let AdminCommand::DeclareQueue { vhost, durable: true, auto_delete: false, arguments, .. } = command else {
+        return None;
+    };
+    decode_arguments(arguments).is_some_and(|it| !it.contains("x-queue-type")).then_some(vhost)
 }
 
 /// Identifies an exchange, a queue or a binding.
@@ -258,5 +270,35 @@ impl Key {
                 SetParameter { vhost, parameter }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_core::{Core, Outputs};
+
+    use super::*;
+
+    #[test]
+    fn a_new_sets_fragment_does_not_take_a_later_default_type() {
+        let [vhost, name] = ["/", "jobs"].map(ShortStr::from_static);
+        let declare = |name: ShortStr| AdminCommand::DeclareQueue {
+            vhost: vhost.clone(),
+            name,
+            durable: true,
+            auto_delete: false,
+            arguments: Default::default(),
+        };
+        let default = AdminCommand::SetDefaultQueueType { vhost: vhost.clone(), queue_type: QueueType::Quorum };
+        let catalog = Configuration::new([default.clone(), declare(name.clone())], true);
+        let (mut core, later) = (Core::new(1), ShortStr::from_static("later"));
+        core.set_cluster_version(4);
+        core.promote(&mut Outputs::default());
+        for command in [vec![default], catalog.topology_within_limits(), vec![declare(later.clone())]].concat() {
+            core.administer(command, &mut Outputs::default()).unwrap();
+        }
+        let has_type =
+            |name| !core.describe_queue(core.find_queue(&vhost, &name).unwrap()).unwrap().spec.arguments.is_empty();
+        assert_eq!([name, later].map(has_type), [false, true]);
     }
 }
