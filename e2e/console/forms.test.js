@@ -34,6 +34,29 @@ browserTest("the permission form shows current values, and does not overwrite a 
   });
 });
 
+browserTest("the forms for links and virtual hosts do not overwrite a later change", async (ui) => {
+  const upstream = "parameters/federation-upstream/%2F/contested";
+  await cluster.api("PUT", upstream, { value: { uri: "amqp://127.0.0.1:1" } });
+  await cluster.api("PUT", "vhosts/contested", { description: "first" });
+  await ui.logIn("#/links");
+  await ui.button("Edit upstream contested").click();
+  await cluster.api("PUT", upstream, { value: { uri: "amqp://127.0.0.1:2" } });
+  await ui.submit("Save", { "Maximum hops": "2" });
+  await ui.dialog.getByText("Nothing was saved").waitFor();
+  await ui.button("Cancel").click();
+  assert.deepEqual((await cluster.api("GET", upstream)).value, { uri: "amqp://127.0.0.1:2" });
+
+  await ui.open("Virtual hosts");
+  await ui.page.getByRole("link", { name: "contested" }).click();
+  await ui.button("Edit").click();
+  await cluster.api("PUT", "vhosts/contested", { description: "second" });
+  await ui.submit("Save", { Tags: "mine" });
+  await ui.dialog.getByText("Nothing was saved").waitFor();
+  assert.equal((await cluster.api("GET", "vhosts/contested")).description, "second");
+  await cluster.api("DELETE", "vhosts/contested");
+  await cluster.api("DELETE", upstream);
+});
+
 browserTest("the user forms set and clear limits and topic permissions", async (ui) => {
   const limits = async () => (await cluster.api("GET", "users/limited")).limits;
   await ui.logIn("#/users");

@@ -5,7 +5,7 @@ import { Field, parseObject } from "../components/form.js";
 import { VhostField } from "../components/vhosts.js";
 import { path, put } from "../lib/api.js";
 import { settingText } from "../lib/links.js";
-import { requireUnused } from "../lib/names.js";
+import { requireUnchanged, requireUnused } from "../lib/names.js";
 import { navigate } from "../lib/route.js";
 import { html } from "../lib/vendor.js";
 
@@ -43,7 +43,7 @@ export function LinkDialog({ kind: { component, noun, settings, example }, param
     const known = settings.map((it) => [it.key, parseSetting(it, values[it.key], stored[it.key])]);
     const value = { ...Object.fromEntries(known), ...parseObject("Other settings", values.others) };
     const list = path`parameters/${component}/${vhost}`;
-    if (!parameter) await requireUnused(list, noun, name);
+    await (parameter ? requireUnchanged(list, noun, parameter, ["value"]) : requireUnused(list, noun, name));
     const notice = await put(list + path`/${name}`, { value }, `Saved the ${noun} ${name}.`);
     if (!parameter) navigate("link", { vhost, name });
     return notice;

@@ -5,7 +5,7 @@ import { Field } from "../components/form.js";
 import { VhostField } from "../components/vhosts.js";
 import { path, request } from "../lib/api.js";
 import { PROXY_KEY, UPSTREAM } from "../lib/links.js";
-import { requireUnused } from "../lib/names.js";
+import { requireUnchanged, requireUnused } from "../lib/names.js";
 import { html } from "../lib/vendor.js";
 
 /**
@@ -15,7 +15,9 @@ import { html } from "../lib/vendor.js";
 export function ProxyDialog({ policy }) {
   /** @param {import("../components/form.js").Values} values */
   async function onSubmit({ name = policy?.name ?? "", vhost = policy?.vhost ?? "", pattern, upstream, priority }) {
-    if (!policy) await requireUnused(path`policies/${vhost}`, "policy", name);
+    const list = path`policies/${vhost}`;
+    if (policy) await requireUnchanged(list, "policy", policy, ["pattern", "definition", "priority", "apply-to"]);
+    else await requireUnused(list, "policy", name);
     /** @type {{name: string}[]} */
     const upstreams = await request("GET", path`parameters/${UPSTREAM.component}/${vhost}?columns=name`);
     if (!upstreams.some((it) => it.name === upstream)) {

@@ -3,7 +3,7 @@
 import { FormDialog } from "../components/dialog.js";
 import { Checkbox, Field, Select } from "../components/form.js";
 import { path, request } from "../lib/api.js";
-import { requireUnused } from "../lib/names.js";
+import { requireUnchanged, requireUnused } from "../lib/names.js";
 import { navigate } from "../lib/route.js";
 import { html } from "../lib/vendor.js";
 
@@ -30,6 +30,9 @@ const QUOTAS = [
 ];
 const MIB = 2 ** 20;
 
+/** @type {(keyof Vhost)[]} */
+const EDITED = ["description", "tags", "default_queue_type", "protected_from_deletion"];
+
 /**
  * Without `vhost`, it creates one.
  * @param {{vhost?: Vhost}} props
@@ -38,7 +41,8 @@ export function VhostDialog({ vhost }) {
   const shownTags = vhost?.tags.join(", ");
   /** @param {Values} values */
   async function onSubmit({ name = vhost?.name ?? "", description, tags, type, protect }) {
-    if (!vhost) await requireUnused("vhosts", "virtual host", name);
+    if (vhost) await requireUnchanged("vhosts", "virtual host", vhost, EDITED);
+    else await requireUnused("vhosts", "virtual host", name);
     const body = {
       description,
       // A stored tag may contain a comma.
