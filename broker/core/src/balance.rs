@@ -93,6 +93,8 @@ pub struct Balance {
     pub left: Vec<DepartureCount>,
     /// The number of lost messages, and the time of the last loss in Unix milliseconds.
     pub lost: Option<(u64, u64)>,
+    /// The publishes that its length limit has rejected since a message last entered.
+    pub rejected_in_a_row: u64,
 }
 
 impl Balance {
@@ -126,6 +128,8 @@ pub(crate) struct Ledger {
     published_before: u64,
     left: Counts,
     last_loss_ms: u64,
+    /// The queue's count of publishes at the last rejection, and the rejections at that count.
+    rejected: (u64, u64),
 }
 
 impl Ledger {
@@ -141,6 +145,14 @@ impl Ledger {
         self.last_loss_ms = wall_ms;
     }
 
+    pub(crate) fn note_rejected(&mut self, published: u64) {
+        self.rejected = (published, self.rejected_at(published) + 1);
+    }
+
+    fn rejected_at(&self, published: u64) -> u64 {
+        if self.rejected.0 == published { self.rejected.1 } else { 0 }
+    }
+
     pub(crate) fn balance(&self, held: u64, published: u64) -> Balance {
         let lost: u64 = self.left.0.iter().filter(|(it, _)| it.is_loss()).map(|(_, count)| count).sum();
         Balance {
@@ -149,6 +161,7 @@ impl Ledger {
             held,
             left: self.left.0.iter().map(|(departure, count)| departure.with_count(*count)).collect(),
             lost: (lost > 0).then_some((lost, self.last_loss_ms)),
+            rejected_in_a_row: self.rejected_at(published),
         }
     }
 }

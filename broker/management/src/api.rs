@@ -97,7 +97,7 @@ impl Api {
         self.context.report()
     }
 
-    /// The figures of at most `limit` queues, the deepest first. Empty unless this replica is the primary.
+    /// The figures of at most `limit` queues, preferring stuck and deep ones. Empty unless this replica is the primary.
     pub async fn queue_metrics(&self, limit: usize) -> Arc<QueueMetrics> {
         self.context.statistics().queue_metrics(self.context.primary(), limit).await
     }

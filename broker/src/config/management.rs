@@ -26,7 +26,7 @@ pub(crate) struct Management {
         value_name = "ADDRESS"
     )]
     pub(crate) tls_listen: Option<SocketAddr>,
-    /// Number of queues with their own metrics, the deepest first. 0 disables per-queue metrics.
+    /// Number of queues with their own metrics: those with a message older than 10 minutes, then the deepest. 0 disables per-queue metrics.
     #[arg(long, env = "UNDERSTUDY_QUEUE_METRICS", value_name = "N", default_value_t = 1000)]
     pub(crate) queue_metrics: usize,
     /// Redact the passwords of a shovel or an upstream also for an administrator who reads that one parameter.

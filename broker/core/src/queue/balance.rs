@@ -31,6 +31,10 @@ impl Queue {
         self.ledger.note_loss(wall_ms);
     }
 
+    pub(crate) fn note_rejected(&mut self) {
+        self.ledger.note_rejected(self.traffic.read().published);
+    }
+
     pub(crate) fn balance(&self) -> Balance {
         self.ledger.balance(self.held(), self.traffic.read().published)
     }

@@ -64,6 +64,21 @@ fn a_nearly_full_queue_is_a_problem_only_if_it_rejects_publishes() {
 }
 
 #[test]
+fn an_empty_queue_that_rejects_every_publish_is_a_problem() {
+    let (broker, guest) = single();
+    let queue = json!({"durable": true, "arguments": {"x-max-length-bytes": 3, "x-overflow": "reject-publish"}});
+    guest.expect(201, "PUT", "/api/queues/%2F/tiny", queue);
+    let mut client = broker.client();
+    (0..10).for_each(|_| client.publish("tiny", "four"));
+    let problem = await_some("it is a problem", || guest.get(PROBLEMS)["problems"].get(0).cloned());
+    assert_eq!((&problem["reason"], &problem["object"]["name"]), (&json!("QueueFull"), &json!("tiny")));
+    assert!(problem["message"].as_str().unwrap().contains("rejected its last 10 publishes"), "{problem}");
+
+    client.publish("tiny", "x");
+    await_true("an accepted message ends it", || guest.get(PROBLEMS)["problems"] == json!([]));
+}
+
+#[test]
 fn without_an_operator_each_change_of_primary_has_its_reason_and_duration() {
     let (mut cluster, apis) = start();
     for reason in ["Switchover", "PrimaryShutdown", "LeaseExpired"] {

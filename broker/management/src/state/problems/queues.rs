@@ -17,6 +17,10 @@ const OLD_MESSAGE: Duration = Duration::from_secs(3600);
 const WITHOUT_CONSUMERS: Duration = Duration::from_secs(30 * 60);
 const OVERTAKEN_SHOWN: Duration = Duration::from_secs(15 * 60);
 
+/// A queue that is not full is a problem after this many rejections in a row, until this long after the last.
+const REJECTIONS: u64 = 10;
+const REJECTIONS_SHOWN: Duration = Duration::from_secs(60);
+
 /// Applications declare a queue and the route of its dead letters in any order.
 const DECLARATION_GRACE: Duration = Duration::from_secs(3);
 
@@ -91,6 +95,12 @@ impl Pass {
         self.check_dead_letters(queue, before);
         if queue.is_nearly_full() {
             let state = || "is at or near its length limit, where it rejects publishes".to_owned();
+            self.add(Reason::QueueFull, queue, figures.ready, state);
+        } else if let rejected @ REJECTIONS.. = queue.balance().rejected_in_a_row
+            && self.unchanged_for(figures.id, Reason::QueueFull, rejected, before) < REJECTIONS_SHOWN
+        {
+            let state =
+                || format!("has rejected its last {rejected} publishes, for which its length limit is too small");
             self.add(Reason::QueueFull, queue, figures.ready, state);
         }
         if queue.is_paused() {

@@ -262,7 +262,10 @@ impl Statistics {
     }
 }
 
-/// Keeps the deepest queues. Among equally deep ones, those with traffic come first, then those with consumers, then the oldest.
+/// A message of this age gives its queue metrics, so that the alerts on stuck and unattended queues see it.
+const STALE_AGE: Duration = Duration::from_secs(600);
+
+/// Keeps the queues with a stale message, and then the deepest. Among equally deep ones, those with traffic come first, then those with consumers, then the oldest.
 fn busiest(mut queues: Vec<QueueSample>, limit: usize) -> QueueMetrics {
     let omitted = queues.len().saturating_sub(limit);
     if omitted > 0 {
@@ -270,10 +273,42 @@ fn busiest(mut queues: Vec<QueueSample>, limit: usize) -> QueueMetrics {
             // A stream's retained messages are no backlog.
             let depth: u64 =
                 queue.stream().map_or(figures.ready, |_| queue.max_lag()) + figures.unacknowledged + figures.retained;
-            (Reverse(depth), *rates == Rates::default(), figures.consumers == 0, figures.id)
+            let is_stale: bool = queue.stream().is_none() && queue.oldest_age >= Some(STALE_AGE);
+            (!is_stale, Reverse(depth), *rates == Rates::default(), figures.consumers == 0, figures.id)
         });
         queues.truncate(limit);
         queues.shrink_to_fit();
     }
     QueueMetrics { queues, omitted }
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_core::QueueFigures;
+    use understudy_record::{Index, QueueId, ShortStr};
+
+    use super::*;
+
+    #[test]
+    fn a_stuck_queue_has_metrics_before_a_deeper_one() {
+        let queue = |(ready, age): (u64, u64)| {
+            let figures = QueueFigures {
+                id: QueueId(Index(ready)),
+                vhost: ShortStr::from_static("/"),
+                name: ShortStr::from_static("jobs"),
+                ready,
+                unacknowledged: 0,
+                retained: 0,
+                bytes: 0,
+                consumers: 1,
+                oldest: None,
+                traffic: Default::default(),
+            };
+            QueueSample::new(figures, Some(Duration::from_secs(age)))
+        };
+        let chosen = busiest([(50, 5), (1, 600), (90, 5), (2, 599)].map(queue).into(), 2).queues;
+        let mut depths = Vec::from_iter(chosen.iter().map(|queue| queue.figures.ready));
+        depths.sort_unstable();
+        assert_eq!(depths, [1, 90]);
+    }
 }

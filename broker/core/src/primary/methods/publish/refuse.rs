@@ -6,6 +6,7 @@ use crate::bounds::{MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::connections::origin::Origin;
+use crate::queue::Queue;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
 
 impl Primary {
@@ -20,6 +21,7 @@ impl Primary {
         self.arm_stamp(origin, || vec![OutcomeKind::Refused]);
         self.state.attached_mut().note_unlogged(&message);
         self.write_refused(message, targets, full, out);
+        full.iter().for_each(|id| self.state.queue_mut(*id).into_iter().for_each(Queue::note_rejected));
         self.state.write_armed_stamp(out);
         self.connections.nack_now(origin, out);
     }
