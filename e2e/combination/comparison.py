@@ -31,6 +31,8 @@ class Cause(Enum):
     """What an event did that can justify a difference."""
 
     LINK_FAILURE = auto()
+    # More than a change of primary, so that a link's sessions may end.
+    LINK_SESSION_END = auto()
     # A broker of the applications' cluster stopped serving.
     BROKER_FAILURE = auto()
     INTERRUPTION = auto()
@@ -91,8 +93,9 @@ def as_redelivered_by_priority_queues(stream: list[Observation], affected: Affec
 # Each entry needs a documented reason. A fault of the product does not belong here.
 ALLOWANCES = (
     Allowance(
-        "after a failure, a link may deliver a message twice unless its destination deduplicates (docs/links.md)",
-        Cause.LINK_FAILURE,
+        "after its sessions have ended, a link may deliver a message twice unless its destination deduplicates "
+        "(docs/links.md)",
+        Cause.LINK_SESSION_END,
         "link without deduplication",
         without_repeats,
     ),

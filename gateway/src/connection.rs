@@ -29,6 +29,7 @@ use understudy_net::socket::{Written, await_hang_up, part, write_some};
 use understudy_net::timer::Timer;
 use understudy_protocol::discovery::{NUMBERED_DECLARATIONS_CAPABILITY, SESSIONS_CAPABILITY};
 use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
+use understudy_protocol::pull::LINK_RECEIPTS_CAPABILITY;
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{ChannelId, FieldTable, FieldValue, MethodId, ReplyCode, ServerConfig};
 use understudy_session::Fault;
@@ -157,6 +158,7 @@ async fn server_properties(shared: &Shared) -> Result<FieldTable, String> {
     capabilities.remove(SESSIONS_CAPABILITY);
     capabilities.remove(SESSION_LOGIN_CAPABILITY);
     capabilities.remove(EXTENSIONS_CAPABILITY);
+    capabilities.remove(LINK_RECEIPTS_CAPABILITY);
     capabilities.remove(NUMBERED_DECLARATIONS_CAPABILITY);
     Ok(properties.with("capabilities", FieldValue::Table(capabilities)))
 }

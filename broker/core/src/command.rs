@@ -29,8 +29,8 @@ impl ConnectionId {
     /// ([`crate::Core::has_session`]). Limits on connections do not refuse them, and they can only resume a session.
     pub const FIRST_RESUMING: Self = Self(1 << 61);
 
-    /// IDs from this one on are for the connections of shovels and federation links, of this cluster or another. They must not
-    /// carry sessions. Neither the consumer timeout nor delivery limits apply to them.
+    /// IDs from this one on are for the connections of shovels and federation links, of this cluster or another. Their sessions
+    /// log receipts. Neither the consumer timeout nor delivery limits apply to them.
     pub const FIRST_LINK: Self = Self(1 << 62);
 
     /// IDs from this one on are for the connections on which the broker carries out administrators' requests. Limits on

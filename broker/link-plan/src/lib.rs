@@ -5,6 +5,7 @@
 //! match, and removes the [`bridges`] that have drained.
 
 pub mod bridges;
+mod count;
 pub mod own_queue;
 mod plan;
 mod planner;
@@ -14,6 +15,7 @@ use sha2::{Digest, Sha256};
 use understudy_core::Core;
 use understudy_record::ParameterSpec;
 
+pub use self::count::Count;
 pub use self::plan::{Plan, Setup, Wanted};
 pub use self::planner::{bridge_queue, is_deleting, plan, record_bridge_queue, runs_links};
 
@@ -68,6 +70,34 @@ mod tests {
             Poll::Ready(plan) => plan.unwrap(),
             Poll::Pending => panic!("the planner waits only for inspections"),
         }
+    }
+
+    #[test]
+    fn a_shovels_count_lasts_until_it_is_changed_or_deleted() {
+        let mut core = Core::new(1);
+        core.set_cluster_version(4);
+        core.promote(&mut Outputs::default());
+        let core = Mutex::new(core);
+        let limited = |limit| {
+            let ends = r#""src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b""#;
+            shovel(&format!(r#"{{{ends}, "src-delete-after": {limit}}}"#))
+        };
+        let count_of = |plan: &Plan| plan.links.values().next().unwrap().count.clone().unwrap();
+        let first = plan_after(&core, vec![limited(9)], OWN);
+        let mut count = count_of(&first);
+        let mut progress = count.progress();
+        (progress.limit, progress.moved) = (Some(9), 4);
+        let changes = first.record_changes.into_iter().chain(count.advance(progress)).collect();
+        let later = plan_after(&core, changes, OWN);
+        assert_eq!((count_of(&later), later.record_changes.len()), (count.clone(), 0));
+        assert_eq!(count_of(&plan_after(&core, Vec::new(), LogId(8))), count, "a restored copy continues");
+
+        let changed = plan_after(&core, vec![limited(10)], OWN);
+        assert_eq!((count_of(&changed).progress().moved, changed.record_changes.len()), (0, 2));
+        let deleted = plan_after(&core, [changed.record_changes, vec![shovel("")]].concat(), OWN);
+        let again = plan_after(&core, [deleted.record_changes, vec![limited(9)]].concat(), OWN);
+        assert_eq!((count_of(&again).progress().moved, again.record_changes.len()), (0, 1));
+        assert_ne!(count_of(&again).run(), count.run());
     }
 
     #[test]

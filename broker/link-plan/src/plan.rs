@@ -7,6 +7,7 @@ use understudy_definitions::links::{Upstream, Uri};
 use understudy_link::{Binding, LinkId, LinkSpec};
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
+use crate::count::Count;
 use crate::own_queue::{self, OwnQueue};
 
 pub(crate) const PAUSED: &str =
@@ -24,7 +25,7 @@ pub struct Plan {
     pub unbound_bridges: BTreeMap<i64, (ShortStr, ShortStr)>,
     /// Former links whose recorded queues are no longer wanted, by record key.
     pub leftovers: BTreeMap<ShortStr, (LinkId, Wanted)>,
-    /// Changes to the [`own_queue`] records. They must be committed before the links start.
+    /// Changes to the [`own_queue`] and [`Count`] records. They must be committed before the links start.
     pub record_changes: Vec<AdminCommand>,
     /// Messages for the caller to log.
     pub warnings: Vec<String>,
@@ -39,6 +40,8 @@ pub struct Wanted {
     /// The link only drains its own queue, and then ends.
     pub drains: bool,
     pub record: Option<OwnQueue>,
+    /// Of a shovel with a limit.
+    pub count: Option<Count>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -97,7 +100,7 @@ impl Plan {
                     self.record_changes.push(own_queue::delete(parameter.name));
                 }
             } else if !is_unbound && !self.unserved.contains(&id.vhost) {
-                let link = Wanted { setup, bindings, drains: false, record: Some(record) };
+                let link = Wanted { setup, bindings, drains: false, record: Some(record), count: None };
                 self.leftovers.insert(parameter.name, (id, link));
             }
         }
@@ -108,7 +111,7 @@ impl Plan {
 impl Wanted {
     /// A link that only drains its own queue, and deletes it if [`Setup::cleans_up`].
     pub fn draining(setup: Setup, bindings: Vec<Binding>) -> Self {
-        Self { setup, bindings, drains: true, record: None }
+        Self { setup, bindings, drains: true, record: None, count: None }
     }
 }
 

@@ -71,9 +71,11 @@ impl Publisher {
             ClientEvent::Unblocked => return self.blocked = None,
             _ => return,
         };
+        // A destination that logs receipts sends a nack after each return.
+        let returned: Option<String> = self.returned.take_if(|_| !is_ack && window.expects_receipts());
         if window.note_confirm(sequence, multiple, is_ack) {
             self.paused_until.get_or_insert(now + spec.retry.unwrap_or_default().max(MIN_PAUSE));
-            let reason = if is_ack { self.returned.clone() } else { self.nack_reason.clone() };
+            let reason = if is_ack { self.returned.clone() } else { self.nack_reason.clone().or(returned) };
             self.problem = Some(reason.unwrap_or_else(|| "a message was refused; the queue may be full".to_owned()));
         } else {
             self.suspects = self.suspects.saturating_sub(1);

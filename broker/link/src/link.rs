@@ -1,10 +1,12 @@
 //! A link with its two connections. They fail and reconnect independently: while the destination is away, the source's
 //! deliveries are kept, because requeueing them would count against a delivery limit. If the source requeues them all the
-//! same, the link publishes its copies before it consumes again, so an outage costs a message one delivery. A link between
-//! fragments is the exception: it replaces both connections together, and relies on receipts.
+//! same, the link publishes its copies before it consumes again, so an outage costs a message one delivery. Between two
+//! Understudy brokers, it relies on [`sessions`] instead.
 //!
 //! The caller dials an end when [`Link::wants_connection`] says so, moves the bytes of [`Link::connection`], and calls
 //! [`Link::advance`] after anything has happened. It closes an end's socket when that has no connection.
+
+mod sessions;
 
 use std::time::Duration;
 
@@ -12,10 +14,12 @@ use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, ClientEvent, Delivery, FieldTable, Method, queue,
 };
 
+use self::sessions::Sessions;
 use crate::destination::Publisher;
 use crate::peer::{Event, Failure, Peer};
 use crate::position::Position;
-use crate::receipts::Receipts;
+use crate::progress::{Count, Progress};
+use crate::receipts::{MAX_PREFETCH, Need, Receipts};
 use crate::removal::{Removal, Remover};
 use crate::rewrite::{MAX_VISITS, Place, VISITED, Verdict, rewrite};
 use crate::source::{Subscription, upstream_bindings};
@@ -45,6 +49,13 @@ pub enum End {
 
 impl End {
     pub const BOTH: [Self; 2] = [Self::Source, Self::Destination];
+
+    const fn other(self) -> Self {
+        match self {
+            Self::Source => Self::Destination,
+            Self::Destination => Self::Source,
+        }
+    }
 
     const fn name(self) -> &'static str {
         match self {
@@ -97,7 +108,9 @@ pub struct Link {
     position: Position,
     /// The ends whose queues the link no longer declares, because they were streams.
     protected: [bool; 2],
-    /// Only between fragments.
+    /// `None` if the link never asks for sessions.
+    sessions: Option<Sessions>,
+    /// While both connections have a session.
     receipts: Option<Receipts>,
     bindings: Vec<Binding>,
     /// `None` unless the link taps an exchange.
@@ -106,8 +119,7 @@ pub struct Link {
     has_memory: bool,
     /// How many messages the link of a fragment or a federated queue may move in all.
     allowance: u64,
-    /// How many messages a shovel moves in all, once that is known.
-    limit: Option<u64>,
+    count: Count,
     holds_cycle: bool,
     /// Why the source holds messages back.
     withheld: Option<String>,
@@ -121,12 +133,12 @@ pub struct Link {
 
 impl Link {
     pub fn new(spec: LinkSpec) -> Self {
-        let limit =
-            if let Kind::Shovel { limit: Some(Limit::Messages(count)), .. } = spec.kind { Some(count) } else { None };
         Self {
             has_demand: true,
             source_counts_requeues: spec.kind != Kind::Fragment,
-            receipts: (spec.kind == Kind::Fragment).then(Receipts::default),
+            sessions: (spec.kind == Kind::Fragment).then(Sessions::default),
+            receipts: None,
+            count: Count::new(&spec),
             remover: None,
             allowance: 0,
             prefetch: spec.prefetch,
@@ -141,7 +153,6 @@ impl Link {
             position: Position::default(),
             protected: [false; 2],
             bindings: Vec::new(),
-            limit,
             has_memory: true,
             holds_cycle: false,
             withheld: None,
@@ -179,7 +190,16 @@ impl Link {
 
     /// Whether a shovel with a limit has moved all its messages.
     pub fn is_complete(&self) -> bool {
-        self.limit.is_some_and(|limit| self.window.confirmed() >= limit)
+        self.count.left(self.window.confirmed()) == Some(0)
+    }
+
+    pub fn progress(&self) -> Progress {
+        self.count.progress(self.window.confirmed())
+    }
+
+    /// Continues the count of an earlier link. The destination's session may know a later one.
+    pub fn resume(&mut self, progress: Progress) {
+        self.count.resume(progress, self.window.confirmed());
     }
 
     /// Whether [`Self::remove`] has finished.
@@ -207,7 +227,7 @@ impl Link {
     pub fn handle_connected(&mut self, now: Duration, end: End, config: ClientConfig, uri: String) {
         if let side @ Side::Dialling = &mut self.sides[end as usize] {
             let mut peer = Peer::new(now, config, uri);
-            self.receipts.iter().for_each(|_| peer.defer_channels());
+            self.sessions.iter().for_each(|_| peer.defer_channels());
             *side = Side::Up(Box::new(peer));
         }
     }
@@ -322,18 +342,18 @@ impl Link {
                 self.handle(now, unix_seconds, end, event);
             }
         }
-        if let Some((receipts, peers)) = self.receipts.as_mut().zip(open_peers(&mut self.sides)) {
-            receipts.advance(&self.spec, peers);
-        }
+        self.tend_sessions(now);
         if self.stop.is_some() || self.discards() {
             self.window.drop_copies();
         }
         if let Some(peer) = peer_of(&mut self.sides, End::Destination)
+            && !self.receipts.as_ref().is_some_and(Receipts::is_full)
             && let Err(failure) = self.publisher.publish(now, peer, &self.spec, &mut self.window)
         {
             self.fail(now, End::Destination, &failure);
         }
-        if self.is_complete() {
+        // It needs a subscription to delete its own queue.
+        if self.is_complete() && self.subscription.is_some() {
             self.stop(now, true);
         }
         self.tend_source();
@@ -341,7 +361,8 @@ impl Link {
         self.tend_removal(now);
         self.wind_down(now);
         for end in End::BOTH {
-            let awaits_confirm: bool = end == End::Destination && self.window.unconfirmed() > 0;
+            let awaits_confirm: bool = end == End::Destination && self.window.unconfirmed() > 0
+                || self.receipts.as_ref().and_then(Receipts::awaited) == Some(end);
             // An end that is not read may have answered.
             let may_read: bool = self.may_read(end);
             if let Some(peer) = peer_of(&mut self.sides, end) {
@@ -361,7 +382,7 @@ impl Link {
             (_, Event::Closed) => self.sides[end as usize] = Side::Ended,
             (_, Event::Connected) => {
                 self.places[end as usize] = Place::of(peer);
-                if end == End::Destination && self.receipts.is_none() {
+                if end == End::Destination && self.sessions.is_none() {
                     Publisher::start(peer, &self.spec);
                 }
             }
@@ -383,6 +404,11 @@ impl Link {
             }
             (End::Destination, Event::Other(event)) => {
                 self.publisher.handle(now, event, &self.spec, &mut self.window);
+                let stored = self.window.take_receipts();
+                match &mut self.receipts {
+                    Some(receipts) => receipts.note_stored(stored),
+                    None => drop(stored),
+                }
                 // Closing returns the refused messages to their fragment, where other sets can take them.
                 if self.spec.kind == Kind::Fragment && self.publisher.is_paused() {
                     self.stop(now, false);
@@ -413,7 +439,7 @@ impl Link {
             return self.fail(now, end, &Failure::new(reason));
         }
         if let Kind::Shovel { limit: Some(Limit::QueueLength), .. } = self.spec.kind {
-            self.limit.get_or_insert(queue.message_count.into());
+            self.count.note_length(queue.message_count.into(), self.window.confirmed());
         }
         if let (Some(remover), Some(subscription)) = (&mut self.remover, &self.subscription) {
             remover.handle_count(now, queue, subscription.is_consuming());
@@ -432,7 +458,8 @@ impl Link {
 
     fn take(&mut self, delivery: Delivery, unix_seconds: u64) {
         let (tag, is_redelivered) = (delivery.delivery_tag, delivery.redelivered);
-        let id = self.receipts.as_mut().and_then(Receipts::take_delivery);
+        let need: Need = self.receipts.as_mut().map_or(Need::Publish(None), |it| it.take_delivery(&delivery));
+        let Need::Publish(id) = need else { return self.window.skip(tag) };
         if self.has_taken_all() || self.window.has_copies() || self.discards() {
             return self.window.hold(tag);
         }
@@ -451,7 +478,7 @@ impl Link {
     }
 
     fn has_taken_all(&self) -> bool {
-        self.limit.is_some_and(|limit| self.window.confirmed() + self.window.in_flight() as u64 >= limit)
+        self.count.left(self.window.confirmed()).is_some_and(|left| self.window.in_flight() as u64 >= left)
     }
 
     /// Subscribes once the destination is ready, and sends the acknowledgements that are due.
@@ -462,10 +489,14 @@ impl Link {
         let may_consume = self.subscription.as_ref().is_some_and(Subscription::is_consuming)
             || is_destination_ready && !self.window.has_copies();
         let consumes = is_wanted && may_consume && self.stop.is_none() && !self.has_taken_all();
-        let Some(peer) = peer_of(&mut self.sides, End::Source).filter(|peer| peer.is_open()) else { return };
+        let has_started: bool = self.receipts.as_ref().is_none_or(Receipts::is_running);
+        let peer = peer_of(&mut self.sides, End::Source).filter(|peer| has_started && peer.has_channels());
+        let Some(peer) = peer else { return };
+        let most: u16 = if peer.has_session() { self.prefetch.min(MAX_PREFETCH) } else { self.prefetch };
         let source = &self.spec.source;
         if self.subscription.is_none() && self.stop.is_none() {
-            let prefetch = self.limit.map_or(u64::MAX, |limit| limit.max(1)).min(self.prefetch.into()) as u16;
+            let left: Option<u64> = self.count.left(self.window.confirmed());
+            let prefetch = left.map_or(u64::MAX, |left| left.max(1)).min(most.into()) as u16;
             if self.remover.is_some() {
                 self.subscription = Some(Subscription::start_without_bindings(peer, source, prefetch));
             } else if is_destination_ready {
@@ -478,21 +509,24 @@ impl Link {
         let left = if consumes { self.allowance.saturating_sub(self.window.confirmed()) } else { 0 };
         match (self.subscription.as_mut().filter(|_| peer.is_idle()), &self.spec.kind) {
             (Some(subscription), Kind::Fragment) => {
-                subscription.set_window(peer, source, left.min(self.prefetch.into()) as u16);
+                subscription.set_window(peer, source, left.min(most.into()) as u16);
             }
             (Some(subscription), Kind::Queue) => {
-                subscription.set_allowance(peer, source, left, self.prefetch, self.window.unacknowledged() > 0);
+                subscription.set_allowance(peer, source, left, most, self.window.unacknowledged() > 0);
             }
             (Some(subscription), _) => subscription.set_consuming(peer, source, consumes),
             // The acknowledgements wait until the window can be changed first.
             (None, Kind::Fragment) => return,
             (None, _) => {}
         }
-        for ack in self.window.take_acks() {
-            self.position.note_ack(&ack);
+        let acks = self.window.take_acks(self.receipts.as_ref().is_some_and(Receipts::needs_ordered_acks));
+        for ack in &acks {
+            self.position.note_ack(ack);
             peer.acknowledge(ack.tag, ack.multiple);
         }
-        self.receipts.iter_mut().for_each(|receipts| receipts.note_acknowledged(peer, self.window.confirmed()));
+        if let Some((receipts, tag)) = self.receipts.as_mut().zip(acks.iter().map(|ack| ack.tag).max()) {
+            receipts.note_acknowledged(peer, tag);
+        }
     }
 
     fn rebind(&mut self, now: Duration) {
@@ -522,7 +556,7 @@ impl Link {
         let Some(stop) = &mut self.stop else { return };
         let is_late = now >= stop.deadline;
         let is_source_busy = peer_of(&mut self.sides, End::Source).is_some_and(|peer| peer.is_open() && peer.is_busy());
-        let is_in_doubt = self.receipts.as_ref().is_some_and(|it| !it.is_settled(self.window.confirmed()));
+        let is_in_doubt = self.receipts.as_ref().is_some_and(|it| !it.is_settled());
         if (self.window.unconfirmed() > 0 || is_source_busy || is_in_doubt) && !is_late {
             return;
         }
@@ -534,8 +568,13 @@ impl Link {
                 return;
             }
         }
-        for side in &mut self.sides {
+        let keeps_receipts: bool = self.keeps_receipts();
+        for (end, side) in End::BOTH.into_iter().zip(&mut self.sides) {
             match side {
+                // Dropping a connection, unlike closing it, leaves its session to the next link.
+                Side::Up(peer) if end == End::Destination && peer.has_session() && keeps_receipts => {
+                    *side = Side::Ended
+                }
                 Side::Up(peer) if !is_late => peer.connection().close(now, "the link has stopped"),
                 _ => *side = Side::Ended,
             }
@@ -543,40 +582,42 @@ impl Link {
     }
 
     fn fail(&mut self, now: Duration, end: End, failure: &Failure) {
+        if self.withdraw_sessions(now, failure) {
+            return;
+        }
         let uri = peer_of(&mut self.sides, end).map(|peer| format!(" {}", peer.uri())).unwrap_or_default();
         if self.position.suggests_stream() {
             self.protect_stream(End::Source);
         }
         let remedy: &str = if failure.is_not_found && self.protected[end as usize] { DELETED_STREAM } else { "" };
         self.failures[end as usize] = Some(format!("{}{uri}: {}{remedy}", end.name(), failure.reason));
-        // Dropping a connection, unlike closing it, leaves its session to the next attempt.
-        match self.receipts.as_mut().filter(|receipts| receipts.has_begun()) {
-            Some(receipts) => {
-                *receipts = Receipts::new(self.window.confirmed());
-                End::BOTH.into_iter().for_each(|end| self.disconnect(now, end, failure));
-            }
-            None => self.disconnect(now, end, failure),
+        // Otherwise it would be ended again and again, and each time would count against a delivery limit.
+        if end == End::Source && !self.may_read(end) {
+            self.prefetch = u16::try_from(self.window.unacknowledged() / 2).unwrap_or(u16::MAX).max(1);
         }
+        let retry: Option<Duration> = self.retry_after(now, end, failure);
+        if self.end_pair() {
+            self.disconnect(now, end.other(), failure, retry);
+        }
+        self.disconnect(now, end, failure, retry);
     }
 
-    fn disconnect(&mut self, now: Duration, end: End, failure: &Failure) {
+    /// Drops the connection, which leaves its session to the next attempt.
+    fn disconnect(&mut self, now: Duration, end: End, failure: &Failure, retry: Option<Duration>) {
         match end {
             End::Source => {
+                let has_session: bool = peer_of(&mut self.sides, end).is_some_and(|peer| peer.has_session());
                 (self.subscription, self.holds_cycle, self.withheld) = (None, false, None);
-                // Otherwise it would be ended again and again, and each time would count against a delivery limit.
-                if !self.may_read(end) {
-                    self.prefetch = u16::try_from(self.window.unacknowledged() / 2).unwrap_or(u16::MAX).max(1);
-                }
                 self.window.forget_source();
                 self.position.forget_connection(failure.is_not_found);
-                if !self.source_counts_requeues {
+                if has_session || !self.source_counts_requeues {
                     self.window.drop_copies();
                 }
                 self.remover.iter_mut().for_each(Remover::forget_source);
             }
             End::Destination => self.publisher.note_failure(failure, &mut self.window),
         }
-        let retry = self.spec.retry.filter(|_| self.stop.is_none());
+        let retry = retry.filter(|_| self.stop.is_none());
         self.sides[end as usize] = retry.map_or(Side::Ended, |pause| Side::Down(now + pause));
         if retry.is_none() {
             self.stop(now, false);

@@ -77,11 +77,13 @@ pub(crate) struct Failure {
     pub(crate) is_refusal: bool,
     /// The broker closed the channel with reply code 404, or cancelled the consumer.
     pub(crate) is_not_found: bool,
+    /// The broker closed the connection with reply code 540.
+    pub(crate) is_unsupported: bool,
 }
 
 impl Failure {
     pub(crate) fn new(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_refusal: false, is_not_found: false }
+        Self { reason: reason.into(), is_refusal: false, is_not_found: false, is_unsupported: false }
     }
 }
 
@@ -103,6 +105,8 @@ pub(crate) struct Peer {
     opening_channels: u8,
     /// The steps and acknowledgements that have been sent.
     commands: u64,
+    acknowledgements: u64,
+    has_session: bool,
     handshake_deadline: Option<Duration>,
     is_late: bool,
     stall: Stall,
@@ -124,6 +128,8 @@ impl Peer {
             defers_channels: false,
             opening_channels: 0,
             commands: 0,
+            acknowledgements: 0,
+            has_session: false,
             handshake_deadline: Some(now + HANDSHAKE_TIMEOUT),
             is_late: false,
             stall: Stall::None,
@@ -144,8 +150,25 @@ impl Peer {
         self.commands
     }
 
+    pub(crate) fn acknowledgements(&self) -> u64 {
+        self.acknowledgements
+    }
+
+    pub(crate) fn note_session(&mut self) {
+        self.has_session = true;
+    }
+
+    pub(crate) fn has_session(&self) -> bool {
+        self.has_session
+    }
+
+    /// Whether it is connected, and has neither channels nor a session yet.
+    pub(crate) fn is_new(&self) -> bool {
+        self.is_open() && self.defers_channels && !self.has_session
+    }
+
     pub(crate) fn acknowledge(&mut self, tag: DeliveryTag, multiple: bool) {
-        self.commands += 1;
+        (self.commands, self.acknowledgements) = (self.commands + 1, self.acknowledgements + 1);
         self.connection.send_ack(DATA, tag, multiple);
     }
 
@@ -191,9 +214,14 @@ impl Peer {
         self.connection.is_open()
     }
 
+    /// Whether it can take steps.
+    pub(crate) fn has_channels(&self) -> bool {
+        self.is_open() && !self.defers_channels
+    }
+
     /// Whether it is connected and every step has been answered.
     pub(crate) fn is_idle(&self) -> bool {
-        self.is_open() && !self.defers_channels && !self.is_busy()
+        self.has_channels() && !self.is_busy()
     }
 
     /// Whether it waits for an answer.
@@ -278,7 +306,7 @@ impl Peer {
                     let is_missing = channel == CONTROL && code == ReplyCode::NotFound.number();
                     let Some(Step::IfMissing(_, remedy)) = self.finish_step().filter(|_| is_missing) else {
                         let (reason, is_not_found) = (format!("{code} {text}"), code == ReplyCode::NotFound.number());
-                        return Some(Event::Failed(Failure { reason, is_refusal: true, is_not_found }));
+                        return Some(Event::Failed(Failure { is_refusal: true, is_not_found, ..Failure::new(reason) }));
                     };
                     (self.sent, self.has_missed) = (0, true);
                     remedy.into_iter().for_each(|method| self.steps.push_front(Step::Call(method)));
@@ -288,7 +316,13 @@ impl Peer {
                 ClientEvent::Ended(end) => {
                     let forced = ReplyCode::ConnectionForced.number();
                     let is_refusal = matches!(end, ClientEnd::ByServer { code, .. } if code != forced);
-                    return Some(Event::Failed(Failure { is_refusal, ..Failure::new(end.to_string()) }));
+                    let unsupported = ReplyCode::NotImplemented.number();
+                    let is_unsupported = matches!(end, ClientEnd::ByServer { code, .. } if code == unsupported);
+                    return Some(Event::Failed(Failure {
+                        is_refusal,
+                        is_unsupported,
+                        ..Failure::new(end.to_string())
+                    }));
                 }
                 event => return Some(Event::Other(event)),
             }

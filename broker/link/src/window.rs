@@ -19,7 +19,7 @@ pub(crate) struct Message {
     pub(crate) mandatory: bool,
     pub(crate) properties: Properties,
     pub(crate) body: Body,
-    /// For the destination's receipt, if the source is a fragment.
+    /// For the destination's receipt, if the link has sessions.
     pub(crate) delivery: Option<DeliveryId>,
 }
 
@@ -59,6 +59,8 @@ pub(crate) struct Window {
     /// The waiting and published messages are copies, and their tags only order them.
     has_copies: bool,
     arrivals: Arrivals,
+    /// The receipts of the confirmed messages, until they are taken.
+    receipts: Vec<DeliveryId>,
 }
 
 impl Message {
@@ -110,6 +112,10 @@ impl Window {
         self.has_copies
     }
 
+    pub(crate) fn expects_receipts(&self) -> bool {
+        self.published.values().next().is_some_and(|it| it.message.delivery.is_some())
+    }
+
     /// Call it only without copies.
     pub(crate) fn add(&mut self, tag: DeliveryTag, message: Message, is_redelivered: bool) {
         if self.arrivals.take(&message, is_redelivered) {
@@ -148,7 +154,8 @@ impl Window {
     /// A return names no sequence number, and precedes its confirm, so it is matched by content. Among equal messages it counts
     /// against the first that is confirmed. If it could be one of several that differ, it is taken to mean them all.
     pub(crate) fn note_return(&mut self, returned: &Return) {
-        if is_broken(Variant::AckAfterReturn) {
+        // A destination that logs receipts also sends a nack.
+        if self.expects_receipts() || is_broken(Variant::AckAfterReturn) {
             return;
         }
         let is_alike = |it: &Message| {
@@ -191,6 +198,7 @@ impl Window {
         {
             if is_ack && !published.is_returned && !self.take_return(&published.message) {
                 self.bytes -= published.message.bytes();
+                self.receipts.extend(published.message.delivery);
                 match published.tag {
                     Some(_) if self.has_copies => self.arrivals.add(&published.message),
                     Some(tag) => {
@@ -214,13 +222,18 @@ impl Window {
         retains
     }
 
-    /// The acknowledgements that are due. One covers all deliveries before the first unfinished one.
-    pub(crate) fn take_acks(&mut self) -> Vec<Ack> {
+    pub(crate) fn take_receipts(&mut self) -> impl Iterator<Item = DeliveryId> {
+        self.receipts.drain(..)
+    }
+
+    /// The acknowledgements that are due. One covers all deliveries before the first unfinished one. The later ones wait if
+    /// they must be `in_order`.
+    pub(crate) fn take_acks(&mut self, in_order: bool) -> Vec<Ack> {
         let first_unfinished = self.unfinished.first().copied();
-        let is_covered = |tag: &DeliveryTag| first_unfinished.is_none_or(|first| *tag < first);
-        let covering = self.finished.iter().copied().filter(is_covered).max().map(|tag| Ack { tag, multiple: true });
-        let single = self.finished.drain(..).filter(|tag| !is_covered(tag)).map(|tag| Ack { tag, multiple: false });
-        covering.into_iter().chain(single).collect()
+        let is_covered = |tag: &mut DeliveryTag| first_unfinished.is_none_or(|first| *tag < first);
+        let covering = self.finished.extract_if(.., is_covered).max().map(|tag| Ack { tag, multiple: true });
+        let single = self.finished.drain(..if in_order { 0 } else { self.finished.len() });
+        covering.into_iter().chain(single.map(|tag| Ack { tag, multiple: false })).collect()
     }
 
     /// The source has requeued every delivery. The messages stay as copies.
@@ -308,7 +321,7 @@ mod tests {
     }
 
     fn acks(window: &mut Window) -> Vec<(u64, bool)> {
-        window.take_acks().into_iter().map(|ack| (ack.tag.0, ack.multiple)).collect()
+        window.take_acks(false).into_iter().map(|ack| (ack.tag.0, ack.multiple)).collect()
     }
 
     #[test]

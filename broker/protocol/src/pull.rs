@@ -1,4 +1,4 @@
-//! What the links between fragments add to the session protocol. See "Pulls between fragments" in `docs/replication.md`.
+//! What links add to the session protocol. See "Links and receipts" in `docs/replication.md`.
 
 use bytes::{BufMut, Bytes};
 use understudy_record::{Index, Outcome, OutcomeKind, QueueId, ShortStr};
@@ -9,21 +9,24 @@ use crate::table::{FieldTable, FieldValue};
 /// The server capability of a pull connection that can carry a [`PullSession`].
 pub const RECEIPTS_CAPABILITY: &str = "understudy.pull-receipts";
 
+/// The server capability of a broker that lets a shovel or a federation link attach a [`PullSession`].
+pub const LINK_RECEIPTS_CAPABILITY: &str = "understudy.link-receipts";
+
 /// Adds [`RECEIPTS_CAPABILITY`] to a server's properties.
 pub fn offer_receipts(properties: FieldTable) -> FieldTable {
     let capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
     properties.with("capabilities", capabilities.with(RECEIPTS_CAPABILITY, true))
 }
 
-/// Names one of the two sessions of a link between fragments, in place of a secret. A later link finds it by the same name.
+/// Names one of the two sessions of a link, in place of a secret. A later link finds it by the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PullSession {
     /// The session publishes the pulled messages. Otherwise it consumes them.
     pub is_destination: bool,
-    /// The fragment at this end.
+    /// The fragment at this end, or the source queue of another kind of link.
     pub queue: ShortStr,
-    /// The cluster ID of the other end.
+    /// The cluster ID of the other fragment, or whatever else identifies the link.
     pub peer: Bytes,
 }
 

@@ -329,6 +329,8 @@ pub enum ExtraVariant {
     KeepUselessRemoval,
     /// Dead-lettered messages are missing from their queue's balance.
     UncountedDeadLetters,
+    /// A shovel does not claim the messages that its destination has stored.
+    ShovelIgnoresReceipts,
 }
 
 impl ExtraVariant {
@@ -379,6 +381,7 @@ impl ExtraVariant {
         Self::KeepLogForOutlier,
         Self::KeepUselessRemoval,
         Self::UncountedDeadLetters,
+        Self::ShovelIgnoresReceipts,
     ];
 
     /// Enables this variant on this thread.

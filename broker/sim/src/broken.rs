@@ -101,7 +101,9 @@ impl Bug {
                 | ExtraVariant::UncountedDeadLetters,
             ) => Scenario::Elections,
             Self::Extra(ExtraVariant::ConfirmDropAtOnce) => Scenario::Standard,
-            Self::Extra(ExtraVariant::IgnoreReceipts | ExtraVariant::ReceiptBeforeMessage) => Scenario::Links,
+            Self::Extra(
+                ExtraVariant::IgnoreReceipts | ExtraVariant::ReceiptBeforeMessage | ExtraVariant::ShovelIgnoresReceipts,
+            ) => Scenario::Links,
             Self::Extra(
                 ExtraVariant::CarryWithoutStamp
                 | ExtraVariant::ArriveWithoutHold

@@ -131,6 +131,7 @@ pub(crate) enum Situation {
     LinkReturned,
     LinkDuplicate,
     LinkUndisturbed,
+    LinkRestarted,
     FragmentPulled,
     StoreMoved,
     StoreAwaited,
@@ -185,7 +186,7 @@ pub(crate) enum Situation {
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 76] = [
+const SITUATIONS: [(Situation, Scenario, &str); 77] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -244,6 +245,7 @@ const SITUATIONS: [(Situation, Scenario, &str); 76] = [
     (Situation::LinkReturned, Scenario::Links, "waits of a link for a binding"),
     (Situation::LinkDuplicate, Scenario::Links, "duplicates after a link's connection failed"),
     (Situation::LinkUndisturbed, Scenario::Links, "runs in which no link's connection failed"),
+    (Situation::LinkRestarted, Scenario::Links, "shovels with sessions that lost their memory"),
     (Situation::FragmentPulled, Scenario::Links, "messages pulled from another fragment"),
     (Situation::StoreMoved, Scenario::SharedStore, "moves of a store to another machine"),
     (Situation::StoreAwaited, Scenario::SharedStore, "waits for the store of a frozen writer"),

@@ -456,7 +456,7 @@ impl Connection {
     /// If the backup that proxied this client has gone, closes the connection administratively, so that the requeues do
     /// not count against delivery limits. A session is left to resume.
     async fn note_io_error(&mut self, error: &std::io::Error) {
-        if error.kind() == RELAY_LOST && self.peer.via.is_some() && self.registered && !self.traffic.is_session() {
+        if error.kind() == RELAY_LOST && self.peer.via.is_some() && self.registered && !self.traffic.is_numbered() {
             let reason = "the backup that proxied this connection has gone".to_owned();
             _ = self.amqp.core.administer(vec![AdminCommand::CloseConnection { id: self.id, reason }]).await;
         }

@@ -13,6 +13,7 @@ use understudy_protocol::discovery::{
     Announcement, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, NUMBERED_DECLARATIONS_CAPABILITY, SESSIONS_CAPABILITY,
 };
 use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
+use understudy_protocol::pull::LINK_RECEIPTS_CAPABILITY;
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::version::ClusterVersion;
@@ -177,6 +178,7 @@ impl Discovery {
             .with(SESSIONS_CAPABILITY, snapshot.sessions)
             .with(SESSION_LOGIN_CAPABILITY, true)
             .with(EXTENSIONS_CAPABILITY, true)
+            .with(LINK_RECEIPTS_CAPABILITY, snapshot.sessions)
             .with(NUMBERED_DECLARATIONS_CAPABILITY, true);
         let mut server_properties = (self.properties.clone())
             .with("capabilities", FieldValue::Table(capabilities))

@@ -2,6 +2,7 @@
 
 mod memory;
 mod routes;
+mod upstreams;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -10,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use tokio::io::DuplexStream;
 use understudy_core::ConnectionInfo;
-use understudy_definitions::links::Upstream;
 use understudy_link::LINK_CAPABILITY;
 use understudy_link::proxy::{BrokerId, Proxy, Request};
 use understudy_net::read_buffer::ReadBuffer;
@@ -19,10 +19,11 @@ use understudy_protocol::{ChannelId, ClientConfig, FieldTable, FieldValue, Metho
 
 use self::memory::Memory;
 use self::routes::{Refusal, Routes};
+use self::upstreams::Upstreams;
 use super::Amqp;
 use super::excuse::Excuse;
 use super::socket::part;
-use crate::links::{Socket, dial};
+use crate::links::Socket;
 use crate::tunnel::RELAY_LOST;
 
 /// Marks a proxy's connection to its upstream. The upstream does not proxy it again, so proxies cannot form a cycle.
@@ -47,9 +48,8 @@ struct Driver {
     amqp: Arc<Amqp>,
     proxy: Proxy,
     client: Socket,
-    /// The sockets to the brokers, in the order of [`Proxy::brokers`].
-    sockets: Vec<Socket>,
-    upstreams: Vec<(Arc<Upstream>, BrokerId)>,
+    home: Socket,
+    upstreams: Upstreams,
     routes: Routes,
     memory: Memory,
     excuse: Excuse,
@@ -78,8 +78,8 @@ pub(super) async fn serve(
     let mut driver = Driver {
         proxy: Proxy::new(amqp.started.elapsed(), protocol, config),
         client,
-        sockets: vec![Socket::new(home, ReadBuffer::default())],
-        upstreams: Vec::new(),
+        home: Socket::new(home, ReadBuffer::default()),
+        upstreams: Upstreams::new(amqp.clone(), info.clone()),
         memory: Memory::new(amqp.memory.tenant(&info.vhost.to_text())),
         excuse,
         routes: Routes::new(amqp.clone(), info),
@@ -108,7 +108,7 @@ pub(super) async fn serve(
         }
     }
     let is_closed_by_peer = driver.proxy.client().is_closed_by_peer();
-    drop((driver.sockets, driver.proxy, driver.memory));
+    drop((driver.home, driver.upstreams, driver.proxy, driver.memory));
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
     if is_closed_by_peer {
         understudy_net::socket::await_hang_up(&mut reading).await;
@@ -137,7 +137,7 @@ impl Driver {
         let mut steps = Vec::with_capacity(route.steps.len());
         for (place, request) in route.steps {
             steps.push(match place {
-                Some(place) => (self.connect(&place.name, place.upstream).await?, request),
+                Some(place) => (self.upstreams.connect(&mut self.proxy, &place.name, place.upstream).await?, request),
                 None => (BrokerId::HOME, request),
             });
         }
@@ -145,42 +145,25 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns this client's own connection to the upstream, dialling it if necessary. The proxy stalls while it dials.
-    async fn connect(&mut self, name: &str, upstream: Arc<Upstream>) -> Result<BrokerId, Refusal> {
-        if let Some((_, broker)) = self.upstreams.iter().find(|(known, _)| known.uris == upstream.uris) {
-            return Ok(*broker);
-        }
-        let (ConnectionInfo { user, vhost, .. }, mut problem) = (self.routes.client().clone(), String::new());
-        for uri in &upstream.uris {
-            match dial(&self.amqp.link_host(), uri, &vhost.to_text(), &format!("proxy for user '{user}'")).await {
-                Ok((socket, mut config)) => {
-                    let capabilities = capabilities_for(self.proxy.client(), &config).with(PROXY_CAPABILITY, true);
-                    config.client_properties = config.client_properties.with("capabilities", capabilities);
-                    let broker = self.proxy.add_upstream(self.now(), name, config);
-                    self.sockets.push(socket);
-                    self.upstreams.push((upstream.clone(), broker));
-                    return Ok(broker);
-                }
-                Err(reason) => problem = format!("upstream '{name}': {reason}"),
-            }
-        }
-        tracing::warn!(?user, "closing a client's connection: {problem}");
-        Err(Refusal { code: ReplyCode::ConnectionForced, text: problem })
-    }
-
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (now, unsent) = (self.now(), self.proxy.client().output().len());
         let is_stalled = unsent >= OUTPUT_BYTES && self.proxy.client().is_open();
         let reads_brokers = self.memory.admits_replies(context, &mut self.proxy, is_stalled) && !is_stalled;
         let is_overfull = unsent as u64 > OVERFULL_BYTES + self.amqp.server.max_message_bytes;
-        let has_room =
-            !is_overfull && self.proxy.brokers().all(|it| it.is_closed() || it.output().len() < OUTPUT_BYTES);
+        // A session cannot empty while the brokers are not read, and the client may be stuck in a write.
+        let (kept, is_full) = self.proxy.kept_requests();
+        let has_room = !is_overfull
+            && (!is_full || !reads_brokers && (kept as u64) < OVERFULL_BYTES)
+            && self.proxy.brokers().all(|it| it.is_closed() || it.output().len() < OUTPUT_BYTES);
         let reads_client =
             self.memory.admits_requests(context, &mut self.proxy) && has_room && self.proxy.wants_requests();
 
         let mut progress = self.client.transfer(context, now, self.proxy.client(), reads_client);
-        for (connection, socket) in self.proxy.brokers().zip(&mut self.sockets) {
-            progress |= socket.transfer(context, now, connection, reads_brokers);
+        progress |= self.upstreams.poll_redials(context, &mut self.proxy);
+        for (connection, socket) in
+            self.proxy.brokers().zip([Some(&mut self.home)].into_iter().chain(self.upstreams.sockets()))
+        {
+            progress |= socket.is_some_and(|socket| socket.transfer(context, now, connection, reads_brokers));
             if !reads_brokers {
                 connection.handle_unread(now);
             }
@@ -200,7 +183,8 @@ impl Driver {
             (false, true) => self.deadline.or(Some(Instant::now() + self.amqp.config.clients.send_timeout)),
             (false, false) => None,
         };
-        let timeout = self.proxy.poll_timeout().map(|at| self.amqp.started + at);
+        let of_links: Option<Duration> = self.proxy.brokers().filter_map(|it| it.poll_timeout()).min();
+        let timeout = self.proxy.poll_timeout().into_iter().chain(of_links).min().map(|at| self.amqp.started + at);
         let review = (!reads_brokers).then(|| Instant::now() + EXCUSE_INTERVAL);
         let wake = [timeout, self.deadline, review, self.memory.recheck_at()].into_iter().flatten().min();
         if self.timer.poll_until(context, wake).is_ready() {

@@ -16,7 +16,9 @@ pub(super) struct Traffic {
     confirming: Vec<Option<Box<Confirming>>>,
     since: Counts,
     session: Option<Box<SessionPublishes>>,
-    ignores_session: bool,
+    /// A link uses ordinary confirms within its session.
+    is_link: bool,
+    is_numbered: bool,
 }
 
 /// A session's client generates the confirms, so every publish that is not refused counts once it is confirmable.
@@ -87,12 +89,12 @@ struct Confirming {
 
 impl Traffic {
     pub(super) fn new(metrics: Arc<Metrics>) -> Self {
-        Self { metrics, confirming: Vec::new(), since: Counts::default(), session: None, ignores_session: false }
+        let since: Counts = Counts::default();
+        Self { metrics, confirming: Vec::new(), since, session: None, is_link: false, is_numbered: false }
     }
 
-    /// For a link between fragments, which uses ordinary confirms within its session.
-    pub(super) fn ignore_session(&mut self) {
-        self.ignores_session = true;
+    pub(super) fn note_link(&mut self) {
+        self.is_link = true;
     }
 
     /// Whether the client has asked for a resumable session.
@@ -102,14 +104,17 @@ impl Traffic {
 
     /// Whether the core numbers the connection's commands, as it does in any kind of session.
     pub(super) fn is_numbered(&self) -> bool {
-        self.is_session() || self.ignores_session
+        self.is_numbered
     }
 
     pub(super) fn note_read(&mut self, channel: ChannelId, command: &Command) {
         self.session.iter_mut().for_each(|session| session.note_read(command));
         match command {
-            Command::Session(SessionCommand::Attach(_)) if !self.ignores_session => {
-                _ = self.session.get_or_insert_default()
+            Command::Session(SessionCommand::Attach(_)) => {
+                self.is_numbered = true;
+                if !self.is_link {
+                    self.session.get_or_insert_default();
+                }
             }
             Command::BasicPublish { .. } => {
                 self.since.published += 1;

@@ -11,7 +11,7 @@ use understudy_link::{Binding, Removal, Status};
 use understudy_management::{LinkId, LinkReport, LinkState};
 use understudy_record::ShortStr;
 
-use super::task::Control;
+use super::task::{Control, Counter};
 use super::unbinds::Unbind;
 use understudy_link_plan::{Setup, Wanted};
 
@@ -19,6 +19,7 @@ pub(super) struct Entry {
     setup: Setup,
     /// The key of the stored record of the link's own queue.
     record: Option<ShortStr>,
+    counter: Option<Counter>,
     control: watch::Sender<Control>,
     status: watch::Receiver<Status>,
     /// `None` if the link has not started, or has ended.
@@ -37,6 +38,10 @@ impl Entry {
         Self {
             setup: wanted.setup.clone(),
             record: wanted.record.as_ref().map(|record| record.key().clone()),
+            counter: wanted
+                .count
+                .as_ref()
+                .map(|it| Counter { run: it.run(), progress: watch::Sender::new(it.progress()) }),
             control: watch::Sender::new(Control { bindings, removal, ..Control::default() }),
             status: watch::channel(Status::default()).1,
             task: None,
@@ -78,6 +83,10 @@ impl Entry {
 
     pub(super) fn record(&self) -> Option<&ShortStr> {
         self.record.as_ref()
+    }
+
+    pub(super) fn counter(&self) -> Option<&Counter> {
+        self.counter.as_ref()
     }
 
     pub(super) fn has_task(&self) -> bool {

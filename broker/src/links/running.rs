@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::FutureExt;
+use understudy_core::AdminCommand;
 use understudy_definitions::links::Uri;
 use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
 use understudy_record::ShortStr;
@@ -12,7 +13,7 @@ use super::Host;
 use super::LinkMetrics;
 use super::entry::Entry;
 use super::same_source::is_same_source;
-use super::task::{Address, Task};
+use super::task::Task;
 use understudy_link_plan::{Plan, Wanted};
 
 /// The limit on running links. Each has two connections.
@@ -70,7 +71,17 @@ impl Running {
         all.map(|(id, entry)| entry.report(id)).collect()
     }
 
-    /// Drops all links. The sources requeue the messages in flight, and the links' queues stay for the next primary.
+    /// Notes the running shovels' counts in the plan, and returns the commands that store them.
+    pub(super) fn changed_counts(&self, plan: &mut Plan) -> Vec<AdminCommand> {
+        let change = |(id, entry): (&LinkId, &Entry)| {
+            let (counter, count) = (entry.counter()?, plan.links.get_mut(id)?.count.as_mut()?);
+            let progress = *counter.progress.borrow();
+            (entry.has_task() && counter.run == count.run()).then(|| count.advance(progress))?
+        };
+        self.entries.iter().filter_map(change).collect()
+    }
+
+    /// Drops all links. Their sessions and queues stay for the next primary.
     pub(super) fn clear(&mut self) {
         self.entries.clear();
         self.predecessors.clear();
@@ -183,9 +194,7 @@ impl Running {
                     tracing::info!("{link} has a new address for the same source");
                     true
                 }
-                Ok(false) => {
-                    Task::new(host, link, spec, uris.map(Address::Uris)).run(controlled, reporter, metrics).await
-                }
+                Ok(false) => Task::between(host, link, spec, uris, None).run(controlled, reporter, metrics).await,
                 Err(reason) => {
                     tracing::warn!(
                         "cannot compare the old source of {link} with the new one: {reason}; if {:?} is another broker, delete \
@@ -203,8 +212,8 @@ impl Running {
         let full = format!("{MAX_LINKS} links are running; remove one, and restart this one");
         match entry.setup().spec.clone().and_then(|spec| if has_room { Ok(spec) } else { Err(full) }) {
             Ok(spec) => {
-                let task =
-                    Task::new(self.host.clone(), id.clone(), spec, entry.setup().uris.clone().map(Address::Uris));
+                let (uris, counter) = (entry.setup().uris.clone(), entry.counter().cloned());
+                let task = Task::between(self.host.clone(), id.clone(), spec, uris, counter);
                 entry.spawn(|controlled, reporter| task.run(controlled, reporter, self.metrics.clone()));
             }
             Err(why) => {

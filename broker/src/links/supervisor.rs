@@ -31,6 +31,9 @@ use understudy_link_plan::{Plan, own_queue, plan};
 /// How often changed settings and the demand of federated queues are checked.
 const INTERVAL: Duration = Duration::from_millis(50);
 
+/// How often the count of a shovel with a limit is stored. Each change causes a new plan.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The next plan waits this many times as long as the last one took, which bounds planning's share of the core thread.
 const PLANNING_PAUSE: u32 = 10;
 
@@ -128,6 +131,7 @@ impl Links {
         let (mut wanted, mut planned_for, mut plan_after) = (Plan::default(), None, Instant::now());
         let (mut federated, mut tidy_after) = (FederatedQueues::default(), Instant::now());
         let (mut unbound_since, mut next_interval) = (BTreeMap::new(), Instant::now());
+        let mut count_after = Instant::now();
         loop {
             if !wanted.has_work() && self.running().is_empty() {
                 index.wait_for(|index| *index != planned_for).await.ok()?;
@@ -141,6 +145,13 @@ impl Links {
                 (planned_for, plan_after) = (current, Instant::now() + began.elapsed() * PLANNING_PAUSE);
                 self.await_commit().await?;
                 self.change_records(std::mem::take(&mut wanted.record_changes)).await?;
+            }
+            if Instant::now() >= count_after {
+                let counts = self.running().changed_counts(&mut wanted);
+                if !counts.is_empty() {
+                    count_after = Instant::now() + COUNT_INTERVAL;
+                }
+                self.change_records(counts).await?;
             }
             let finished = self.running().reconcile(&wanted, is_new);
             let unbinds = self.running().entries().values().flat_map(Entry::unbinds).collect();
@@ -176,12 +187,12 @@ impl Links {
         self.host.core.shared().status.subscribe().wait_for(|status| status.committed >= end).await.ok().map(drop)
     }
 
-    /// Changes the stored records of links' queues, and waits for the commit.
+    /// Changes the stored records of links' queues and counts, and waits for the commit.
     async fn change_records(&self, commands: Vec<AdminCommand>) -> Option<()> {
         if !commands.is_empty() {
             for refusal in self.host.core.administer(commands).await.ok()?.into_iter().filter_map(Result::err) {
                 tracing::warn!(
-                    "cannot record the queue of a link, which may stay at its source when it is removed: {refusal}"
+                    "cannot record the queue or count of a link, so the queue may outlast it or the count restart: {refusal}"
                 );
             }
         }

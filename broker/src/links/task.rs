@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use understudy_definitions::links::Uri;
-use understudy_link::{Binding, End, Link, LinkSpec, Removal, Status};
+use understudy_link::{Binding, End, Link, LinkSpec, Progress, Removal, Status};
 use understudy_management::LinkId;
 use understudy_net::timer::Timer;
 use understudy_protocol::ClientConfig;
@@ -42,8 +42,17 @@ pub(super) struct Task {
     offset_name: Option<String>,
     was_stream: bool,
     is_within_vhost: bool,
+    counter: Option<Counter>,
     started: Instant,
     timer: Timer,
+}
+
+/// The count of a shovel with a limit, which its task continues.
+#[derive(Clone)]
+pub(super) struct Counter {
+    /// See [`understudy_link_plan::Count::run`].
+    pub(super) run: u64,
+    pub(super) progress: watch::Sender<Progress>,
 }
 
 /// The address of one end of a link.
@@ -82,9 +91,29 @@ impl Task {
             offset_name,
             was_stream: false,
             is_within_vhost,
+            counter: None,
             started: Instant::now(),
             timer: Timer::default(),
         }
+    }
+
+    /// Any link other than between fragments.
+    pub(super) fn between(
+        host: Arc<Host>,
+        id: LinkId,
+        spec: LinkSpec,
+        uris: [Vec<Uri>; 2],
+        counter: Option<Counter>,
+    ) -> Self {
+        let log: String = host.core.shared().log_id().map(|log| log.to_string()).unwrap_or_default();
+        let upstream: String = id.upstream.as_ref().map(|(name, _)| name.to_string()).unwrap_or_default();
+        let run: u64 = counter.as_ref().map_or(0, |counter| counter.run);
+        // The next primary finds the link's sessions by this name, so later releases must keep it.
+        let name: String = format!("{log}\0{}\0{}\0{}\0{upstream}\0{run}", id.kind.name(), id.vhost, id.name);
+        let mut task: Self = Self::new(host, id, spec, uris.map(Address::Uris));
+        task.link.use_sessions(name);
+        counter.iter().for_each(|counter| task.link.resume(*counter.progress.borrow()));
+        Self { counter, ..task }
     }
 
     /// Runs the link. Returns whether a shovel has reached its limit, or the link has removed its own queue.
@@ -117,6 +146,7 @@ impl Task {
             if !self.link.is_binding() {
                 superseded.clear();
             }
+            self.counter.iter().for_each(|counter| _ = counter.progress.send_replace(self.link.progress()));
             let mut now: Status = self.link.status();
             now.problem = now.problem.or_else(|| self.memory.problem());
             let before = status.send_replace(now.clone());

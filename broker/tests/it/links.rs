@@ -2,6 +2,7 @@
 
 mod destinations;
 mod federation;
+mod once;
 mod pages;
 mod proxies;
 mod shovels;

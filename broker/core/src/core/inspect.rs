@@ -236,7 +236,8 @@ impl Core {
     /// The sessions of clients, oldest first.
     pub fn session_ids(&self) -> Vec<SessionId> {
         let table = self.state().session_table();
-        table.ids().into_iter().filter(|id| table.get(*id).is_some_and(|stored| !stored.is_pull())).collect()
+        let is_clients = |id: &SessionId| table.get(*id).is_some_and(|it| !it.is_pull() && it.link_end().is_none());
+        table.ids().into_iter().filter(is_clients).collect()
     }
 
     pub fn describe_session(&self, id: SessionId) -> Option<SessionDescription> {

@@ -84,7 +84,7 @@ impl Core {
         let table = self.state().session_table();
         let absent =
             self.primary().map(Primary::sessions).filter(|sessions| sessions.absent() > 0).map_or(0, |sessions| {
-                sessions.absent().saturating_sub(table.pulls().filter(|(id, _)| sessions.has_deadline(*id)).count())
+                sessions.absent().saturating_sub(table.of_links().filter(|id| sessions.has_deadline(*id)).count())
             });
         (table.clients(), absent)
     }

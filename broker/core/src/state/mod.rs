@@ -22,6 +22,7 @@ pub(crate) mod error;
 pub(crate) mod export;
 pub(crate) mod holders;
 pub(crate) mod incoming;
+pub(crate) mod link_key;
 mod memory;
 pub(crate) mod parameters;
 pub(crate) mod parts;

@@ -12,6 +12,7 @@ use understudy_record::{
 
 use crate::state::State;
 use crate::state::error::ApplyError;
+use crate::state::link_key::LinkEnd;
 use crate::state::pull_key::PullKey;
 
 /// Tracked queues in one snapshot piece: 64 KiB.
@@ -23,6 +24,8 @@ pub(crate) struct SessionTable {
     by_key: BTreeMap<SessionKey, SessionId>,
     /// The sessions of links between fragments.
     pulls: BTreeMap<SessionId, PullKey>,
+    /// The sessions of shovels and federation links.
+    links: BTreeSet<SessionId>,
     /// The inverse of [`StoredSession::queues`]. No set is empty.
     users: HashMap<QueueId, BTreeSet<SessionId>>,
     /// See [`SessionChange::Track`].
@@ -73,6 +76,11 @@ impl StoredSession {
         PullKey::of(&self.key).is_some()
     }
 
+    /// `None` unless it belongs to a shovel or a federation link.
+    pub(crate) fn link_end(&self) -> Option<LinkEnd> {
+        LinkEnd::of(&self.key)
+    }
+
     /// A queue that it uses, or a link's fragment.
     pub(crate) fn any_queue(&self) -> Option<QueueId> {
         self.queues.first().copied().or_else(|| Some(PullKey::of(&self.key)?.queue))
@@ -88,9 +96,14 @@ impl SessionTable {
         self.by_id.len()
     }
 
-    /// The number of sessions other than [`Self::pulls`].
+    /// The number of sessions other than [`Self::of_links`].
     pub(crate) fn clients(&self) -> usize {
-        self.by_id.len() - self.pulls.len()
+        self.by_id.len() - self.pulls.len() - self.links.len()
+    }
+
+    /// The sessions of all kinds of link.
+    pub(crate) fn of_links(&self) -> impl Iterator<Item = SessionId> {
+        self.pulls.keys().chain(&self.links).copied()
     }
 
     pub(crate) fn pulls(&self) -> impl Iterator<Item = (SessionId, PullKey)> {
@@ -228,6 +241,7 @@ impl SessionTable {
         self.outcome_weight += outcome_weight;
         self.by_key.insert(key, id);
         self.pulls.extend(PullKey::of(&key).map(|key| (id, key)));
+        self.links.extend(LinkEnd::of(&key).map(|_| id));
         self.by_id.insert(
             id,
             StoredSession {
@@ -249,6 +263,7 @@ impl SessionTable {
         let Some(session) = self.by_id.remove(&id) else { return };
         self.by_key.remove(&session.key);
         self.pulls.remove(&id);
+        self.links.remove(&id);
         self.outcome_weight -= session.outcome_weight;
         for queue in session.queues {
             self.tracked.remove(&queue);

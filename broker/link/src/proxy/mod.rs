@@ -3,9 +3,11 @@
 //! a prefetch limit all pass through, and an upstream has a consumer only while the client has.
 //!
 //! The caller takes each [`Request`] from [`Proxy::advance`], decides where it belongs, and answers with [`Proxy::forward`] or
-//! [`Proxy::refuse`]. `requests` handles the client's side, `replies` the brokers', and `channel` translates their numbers.
+//! [`Proxy::refuse`]. `requests` handles the client's side, `replies` the brokers', `channel` translates their numbers, and `line`
+//! hides an upstream's failover.
 
 mod channel;
+mod line;
 mod replies;
 mod requests;
 
@@ -17,6 +19,7 @@ use understudy_protocol::{
 };
 
 use self::channel::Channel;
+use self::line::Line;
 
 /// One of a proxy's broker connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,7 +40,7 @@ pub enum Request {
 struct Broker {
     /// Begins its error texts. Empty for the home.
     label: String,
-    connection: ClientConnection,
+    line: Line,
     is_blocked: bool,
 }
 
@@ -67,13 +70,33 @@ impl Proxy {
             is_closing: false,
             is_forced: false,
         };
-        proxy.add_broker(now, String::new(), home);
+        proxy.add_broker(String::new(), Line::new(now, home, None));
         proxy
     }
 
     /// Starts a connection to an upstream. Requests for it wait until that is open.
     pub fn add_upstream(&mut self, now: Duration, name: &str, config: ClientConfig) -> BrokerId {
-        self.add_broker(now, format!("upstream '{name}': "), config)
+        self.add_broker(format!("upstream '{name}': "), Line::new(now, config, None))
+    }
+
+    /// Like [`Self::add_upstream`], with a session if the upstream offers one. `secret` must come from the operating system's
+    /// random generator. The caller must also poll [`Self::wants_connection`], and the timeouts of [`Self::brokers`].
+    pub fn add_resumable(&mut self, now: Duration, name: &str, config: ClientConfig, secret: [u8; 32]) -> BrokerId {
+        self.add_broker(format!("upstream '{name}': "), Line::new(now, config, Some(secret)))
+    }
+
+    /// The next upstream whose socket is to be replaced. Answer with [`Self::handle_dialled`].
+    pub fn wants_connection(&mut self, now: Duration) -> Option<BrokerId> {
+        self.brokers.iter_mut().position(|broker| broker.line.wants_connection(now)).map(BrokerId)
+    }
+
+    pub fn handle_dialled(&mut self, now: Duration, broker: BrokerId, outcome: Result<ClientConfig, String>) {
+        self.brokers[broker.0].line.handle_dialled(now, outcome);
+    }
+
+    /// The memory of the requests that sessions keep until they have taken effect, and whether one has no room for more.
+    pub fn kept_requests(&self) -> (usize, bool) {
+        self.brokers.iter().map(|broker| broker.line.kept()).fold((0, false), |all, it| (all.0 + it.0, all.1 || it.1))
     }
 
     pub fn client(&mut self) -> &mut ServerConnection {
@@ -82,7 +105,7 @@ impl Proxy {
 
     /// In the order in which they were added, the home first.
     pub fn brokers(&mut self) -> impl Iterator<Item = &mut ClientConnection> {
-        self.brokers.iter_mut().map(|broker| &mut broker.connection)
+        self.brokers.iter_mut().map(|broker| broker.line.connection())
     }
 
     /// Whether the client's events have all been handled, so that more may be read.
@@ -92,11 +115,11 @@ impl Proxy {
 
     /// Whether every connection is closed. Their last output may still have to be written.
     pub fn has_ended(&self) -> bool {
-        self.client.is_closed() && self.brokers.iter().all(|broker| broker.connection.is_closed())
+        self.client.is_closed() && self.brokers.iter().all(|broker| broker.line.is_closed())
     }
 
     pub fn poll_timeout(&self) -> Option<Duration> {
-        let of_brokers = self.brokers.iter().filter_map(|broker| broker.connection.poll_timeout());
+        let of_brokers = self.brokers.iter().filter_map(|broker| broker.line.poll_timeout());
         of_brokers.chain(self.client.poll_timeout()).min()
     }
 
@@ -108,7 +131,12 @@ impl Proxy {
     /// Handles everything that needs no decision, and returns the next request that does. Call it until it returns `None`.
     pub fn advance(&mut self, now: Duration) -> Option<(ChannelId, Request)> {
         self.handle_replies(now);
-        self.next_request(now)
+        let request = self.next_request(now);
+        // A session does its pending work, such as a close, only when it is polled.
+        if request.is_none() && self.is_closing {
+            self.handle_replies(now);
+        }
+        request
     }
 
     /// Sends the requests one after the other, each when the previous one has succeeded. `main` is the position of the
@@ -139,15 +167,15 @@ impl Proxy {
         self.client.close_connection(now, code, text, cause);
     }
 
-    fn add_broker(&mut self, now: Duration, label: String, config: ClientConfig) -> BrokerId {
-        self.brokers.push(Broker { label, connection: ClientConnection::new(now, config), is_blocked: false });
+    fn add_broker(&mut self, label: String, line: Line) -> BrokerId {
+        self.brokers.push(Broker { label, line, is_blocked: false });
         BrokerId(self.brokers.len() - 1)
     }
 
     /// Each broker requeues its own deliveries.
     fn close_channel(&mut self, id: ChannelId) {
         let Some(channel) = self.channels.get_mut(&id) else { return };
-        channel.begin_close().for_each(|broker| self.brokers[broker.0].connection.close_channel(id));
+        channel.begin_close().for_each(|broker| self.brokers[broker.0].line.close_channel(id));
         if channel.is_closed() {
             self.channels.remove(&id);
             self.client.channel_closed(id);

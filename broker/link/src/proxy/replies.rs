@@ -13,7 +13,7 @@ use super::{BrokerId, Proxy};
 impl Proxy {
     pub(super) fn handle_replies(&mut self, now: Duration) {
         for broker in (0..self.brokers.len()).map(BrokerId) {
-            while let Some(event) = self.brokers[broker.0].connection.poll_event() {
+            while let Some(event) = self.brokers[broker.0].line.poll_event(now) {
                 if let Err(error) = self.handle_reply(now, broker, event) {
                     let text = format!("{error}: reconnect with a larger frame_max");
                     self.client.close_connection(now, ReplyCode::FrameError, &text, MethodId::NONE);
@@ -24,7 +24,7 @@ impl Proxy {
 
     /// Answers the client's `connection.close` once every broker has answered ours.
     pub(super) fn finish_close(&mut self) {
-        if self.brokers.iter().all(|broker| broker.connection.is_closed()) {
+        if self.brokers.iter().all(|broker| broker.line.is_closed()) {
             self.client.connection_closed();
         }
     }
@@ -39,7 +39,7 @@ impl Proxy {
                 let Some(channel) = self.channels.get_mut(&id) else { return Ok(()) };
                 channel.note_opened(broker);
                 if channel.is_closing() {
-                    self.brokers[broker.0].connection.close_channel(id);
+                    self.brokers[broker.0].line.close_channel(id);
                 }
                 if broker == BrokerId::HOME {
                     self.client.open_channel(id);
@@ -152,7 +152,7 @@ impl Proxy {
         self.refuse(now, id, code, &text);
     }
 
-    /// Deliveries and unconfirmed publishes are lost with a broker's connection, so the client's ends too.
+    /// Deliveries and unconfirmed publishes are lost with a broker's connection or session, so the client's ends too.
     fn handle_ended(&mut self, now: Duration, broker: BrokerId, end: &ClientEnd) {
         let label = &self.brokers[broker.0].label;
         let (code, text) = match end {
@@ -163,7 +163,7 @@ impl Proxy {
             }
             end => (ReplyCode::ConnectionForced, format!("{label}{end}")),
         };
-        self.close_client(now, code, &text, self.brokers[broker.0].connection.close_cause());
+        self.close_client(now, code, &text, self.brokers[broker.0].line.close_cause());
         self.client.refuse_close(code, &text);
     }
 }

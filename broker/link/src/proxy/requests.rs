@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use understudy_protocol::{ChannelId, DeliveryTag, Event, Method, PublishRef, ReplyCode, basic, connection};
+use understudy_protocol::{ChannelId, DeliveryTag, Event, Method, ReplyCode, basic, connection};
 
 use super::channel::Channel;
 use super::{BrokerId, Proxy, Request};
@@ -18,7 +18,7 @@ impl Proxy {
             match event {
                 Event::ChannelOpen(id) => {
                     self.channels.entry(id).or_default().add_leg(BrokerId::HOME);
-                    self.brokers[BrokerId::HOME.0].connection.open_channel(id);
+                    self.brokers[BrokerId::HOME.0].line.open_channel(id);
                 }
                 Event::ChannelClose(id) if !self.channels.contains_key(&id) => self.client.channel_closed(id),
                 Event::ChannelClose(id) | Event::ChannelFailed { channel: id, .. } => self.close_channel(id),
@@ -37,13 +37,11 @@ impl Proxy {
                 }
                 Event::UpdateSecret { secret, reason } => {
                     let update = connection::UpdateSecret { new_secret: secret, reason }.into();
-                    self.brokers[BrokerId::HOME.0].connection.send_method(ChannelId::CONNECTION, &update);
+                    self.brokers[BrokerId::HOME.0].line.send_method(ChannelId::CONNECTION, &update);
                 }
                 Event::Ended(_) => {
                     self.is_closing = true;
-                    // Understudy does not count the requeues of a forced close against delivery limits.
-                    let code = if self.is_forced { ReplyCode::ConnectionForced } else { ReplyCode::ReplySuccess };
-                    self.brokers().for_each(|connection| connection.close_with(now, code, "the client has gone"));
+                    self.brokers.iter_mut().for_each(|broker| broker.line.close(now, self.is_forced));
                     self.finish_close();
                 }
                 _ => {}
@@ -56,19 +54,15 @@ impl Proxy {
         while let Some(channel) = self.channels.get_mut(&id)
             && let Some(broker) = channel.next_broker()
         {
-            let connection = &mut self.brokers[broker.0].connection;
-            if connection.is_open() && channel.add_leg(broker) {
-                connection.open_channel(id);
+            let line = &mut self.brokers[broker.0].line;
+            if line.is_open() && channel.add_leg(broker) {
+                line.open_channel(id);
             }
             match channel.take_step() {
                 None => return,
-                Some(Request::Method(method)) => connection.send_method(id, &method),
-                Some(Request::Publish(it)) => {
-                    let (exchange, routing_key) = (it.exchange.as_bytes(), it.routing_key.as_bytes());
-                    let (mandatory, properties, body) = (it.mandatory, it.properties.as_bytes(), &it.body);
-                    if let Err(error) =
-                        connection.publish(id, &PublishRef { exchange, routing_key, mandatory, properties, body })
-                    {
+                Some(Request::Method(method)) => line.send_method(id, &method),
+                Some(Request::Publish(publish)) => {
+                    if let Err(error) = line.publish(id, publish) {
                         self.refuse(now, id, ReplyCode::PreconditionFailed, &error.to_string());
                     }
                 }
@@ -83,11 +77,11 @@ impl Proxy {
     fn must_wait(&self, event: &Event) -> bool {
         let is_busy = |channel: &Channel| !channel.is_ready() && !channel.is_closing();
         // After a failure, no answer may ever come.
-        if self.brokers.iter().any(|broker| broker.connection.is_closed()) {
+        if self.brokers.iter().any(|broker| broker.line.is_closed()) {
             return false;
         }
         match event {
-            Event::ChannelOpen(id) => self.channels.contains_key(id) || !self.brokers[0].connection.is_open(),
+            Event::ChannelOpen(id) => self.channels.contains_key(id) || !self.brokers[0].line.is_open(),
             Event::Method(id, _) | Event::Publish(id, _) | Event::ChannelClose(id) => {
                 self.channels.get(id).is_some_and(is_busy)
             }
@@ -132,7 +126,7 @@ impl Proxy {
                 return None;
             }
             Method::BasicRecoverAsync(_) => {
-                self.brokers[BrokerId::HOME.0].connection.send_method(id, &method);
+                self.brokers[BrokerId::HOME.0].line.send_method(id, &method);
                 return None;
             }
             Method::BasicQos(_) | Method::ConfirmSelect(_) => channel.brokers().map(|at| to(at, &method)).collect(),
@@ -168,9 +162,7 @@ impl Proxy {
         to: impl Fn(DeliveryTag) -> Method,
     ) {
         match self.channels.get_mut(&id).and_then(|channel| channel.settle(tag, multiple)) {
-            Some(tags) => {
-                tags.into_iter().for_each(|(at, tag)| self.brokers[at.0].connection.send_method(id, &to(tag)))
-            }
+            Some(tags) => tags.into_iter().for_each(|(at, tag)| self.brokers[at.0].line.send_method(id, &to(tag))),
             None => self.refuse(now, id, ReplyCode::PreconditionFailed, &format!("unknown delivery tag {}", tag.0)),
         }
     }

@@ -33,6 +33,12 @@ pub(super) struct Application {
     next_id: u32,
     confirmed: BTreeSet<u32>,
     received: BTreeMap<u32, u32>,
+    /// On this connection, which requeues nothing.
+    received_here: BTreeSet<u32>,
+    /// The messages that one connection has received twice, so that two copies were queued.
+    duplicated: BTreeSet<u32>,
+    /// The messages up to this one may have been in transit when a session ended.
+    may_repeat: u32,
 }
 
 impl Application {
@@ -58,9 +64,17 @@ impl Application {
         &self.received
     }
 
+    pub(super) fn note_session_ended(&mut self) {
+        self.may_repeat = self.next_id;
+    }
+
+    pub(super) fn repeated_by_link(&self) -> Option<u32> {
+        self.duplicated.first().copied()
+    }
+
     pub(super) fn forget_connection(&mut self) {
-        let Self { has_ended_copies, next_id, confirmed, received, .. } = std::mem::take(self);
-        *self = Self { has_ended_copies, next_id, confirmed, received, ..Self::default() };
+        let Self { has_ended_copies, next_id, confirmed, received, duplicated, may_repeat, .. } = std::mem::take(self);
+        *self = Self { has_ended_copies, next_id, confirmed, received, duplicated, may_repeat, ..Self::default() };
     }
 
     /// `may_publish`: the links have their bindings, and the run is not ending.
@@ -106,7 +120,11 @@ impl Application {
             ClientEvent::Method(..) => self.unanswered = self.unanswered.map(|count| count - 1),
             ClientEvent::Delivery(_, delivery) => {
                 let id = std::str::from_utf8(&delivery.body.to_contiguous()).ok().and_then(|text| text.parse().ok());
-                *self.received.entry(id.ok_or("a link has changed a body")?).or_default() += 1;
+                let id: u32 = id.ok_or("a link has changed a body")?;
+                *self.received.entry(id).or_default() += 1;
+                if !self.received_here.insert(id) && id > self.may_repeat {
+                    self.duplicated.insert(id);
+                }
                 self.unacknowledged.push_back(delivery.delivery_tag);
             }
             ClientEvent::ChannelClosed { text, .. } => {

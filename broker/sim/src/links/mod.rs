@@ -2,6 +2,7 @@
 //!
 //! One moves [`IN`] to [`OUT`], which is often full, through [`GATE`], which sometimes has no binding. Two copy between [`EAST`]
 //! and [`WEST`] in a cycle. Every confirmed message must arrive, twice only if a connection has failed, and the cycle must end.
+//! In half of the runs the shovels use sessions and lose their memory with the primary. Only a session's end then allows a repeat.
 //! In some runs the shovel from [`EAST`] is removed while its queue has messages. [`fragments`] adds the links of a fragmented queue.
 
 mod application;
@@ -11,7 +12,7 @@ pub(crate) mod pipe;
 use std::time::Duration;
 
 use rand::Rng;
-use understudy_core::Core;
+use understudy_core::{ConnectionId, Core};
 use understudy_link::{Binding, Declaration, Destination, End, Kind, Link, LinkSpec, Removal, Source, Tap};
 use understudy_protocol::{ClientConfig, ClientConnection, FieldTable};
 use understudy_record::{Index, Record, SessionChange, ShortStr};
@@ -45,6 +46,8 @@ pub(crate) struct Links {
     is_finishing: bool,
     /// A connection has failed since then.
     is_disturbed: bool,
+    /// Drawn in the first step.
+    uses_sessions: Option<bool>,
 }
 
 /// A link with its connections.
@@ -86,7 +89,12 @@ impl Runner {
     }
 }
 
-fn shovel(queue: &'static str, tapped: Option<&'static str>, to: &'static str) -> Runner {
+/// The source queue, the exchange that fills it, and the destination.
+const SHOVELS: [(&str, Option<&str>, &str); 3] =
+    [(IN, None, GATE), (TO_WEST, Some(EAST), WEST), ("link-to-east", Some(WEST), EAST)];
+
+fn shovel(at: usize, uses_sessions: bool) -> Runner {
+    let (queue, tapped, to) = SHOVELS[at];
     let tap = tapped.map(|it| Tap { exchange: name(it), exchange_type: None, uses_own_exchange: true });
     let queue = Declaration { name: name(queue), arguments: Some(FieldTable::new()) };
     let mut link = Link::new(LinkSpec {
@@ -98,17 +106,16 @@ fn shovel(queue: &'static str, tapped: Option<&'static str>, to: &'static str) -
         keeps_user_id: true,
     });
     link.set_bindings(vec![Binding { routing_key: ShortStr::EMPTY, arguments: FieldTable::new() }]);
+    if uses_sessions {
+        link.use_sessions(to.to_owned());
+    }
     Runner::new(link, config())
 }
 
 impl Links {
     pub(crate) fn new() -> Self {
         Self {
-            shovels: vec![
-                shovel(IN, None, GATE),
-                shovel(TO_WEST, Some(EAST), WEST),
-                shovel("link-to-east", Some(WEST), EAST),
-            ],
+            shovels: Vec::new(),
             application: Application::default(),
             fragments: Fragments::new(),
             connection: None,
@@ -116,6 +123,7 @@ impl Links {
             is_ready: false,
             is_finishing: false,
             is_disturbed: false,
+            uses_sessions: None,
         }
     }
 
@@ -125,6 +133,10 @@ impl Links {
     }
 
     fn step(&mut self, world: &mut World) -> Result<(), String> {
+        if self.uses_sessions.is_none() {
+            let uses_sessions: bool = *self.uses_sessions.insert(world.rng.random_bool(0.5));
+            self.shovels = (0..SHOVELS.len()).map(|at| shovel(at, uses_sessions)).collect();
+        }
         self.fragments.step(world)?;
         self.run_application(world)?;
         if self.application.is_done_with_copies() {
@@ -156,10 +168,17 @@ impl Links {
     }
 
     fn run_shovel(&mut self, world: &mut World, at: usize) -> Result<(), String> {
+        let uses_sessions: bool = self.uses_sessions == Some(true);
+        if uses_sessions && !world.is_calm && !self.shovels[at].link.is_removed() && world.rng.random_bool(0.002) {
+            // The link's own primary has changed.
+            let earlier: Runner = std::mem::replace(&mut self.shovels[at], shovel(at, true));
+            earlier.pipes.into_iter().flatten().try_for_each(|pipe| pipe.close(world))?;
+            world.counts.situations.note(Situation::LinkRestarted);
+        }
         let before = self.shovels[at].link.status();
         let has_ended = self.shovels[at].run(world, &mut || {
             self.connections += 1;
-            self.connections
+            self.connections + if uses_sessions { ConnectionId::FIRST_LINK.0 } else { 0 }
         })?;
         self.is_disturbed |= self.is_ready && has_ended && !self.shovels[at].link.is_removed();
         let after = self.shovels[at].link.status();
@@ -196,10 +215,16 @@ impl World {
         outcome
     }
 
-    /// The only sessions in this scenario are those between the fragments.
+    /// The only sessions in this scenario are those of links.
     pub(crate) fn note_link_record(&mut self, place: Place, index: Index, record: &Record) {
         match (&mut self.links, record) {
-            (Some(links), Record::Session(SessionChange::End { .. })) => links.fragments.note_session_ended(),
+            (Some(links), Record::Session(SessionChange::End { .. })) => {
+                links.fragments.note_session_ended();
+                // A shovel that is being removed ends its sessions once its queue is gone.
+                if !links.shovels.get(REMOVED).is_some_and(|it| it.link.is_removed()) {
+                    links.application.note_session_ended();
+                }
+            }
             (Some(_), Record::Session(SessionChange::Stamp(stamp))) if !stamp.outcomes.is_empty() => {
                 self.plan_torn_receipt(place, index);
             }
@@ -216,6 +241,7 @@ impl World {
             false => is_empty(TO_WEST),
         };
         links.application.is_idle()
+            && !links.shovels.is_empty()
             && links.shovels.iter().all(|it| is_settled(&it.link))
             && links.fragments.is_at_rest(self)
             && is_west_at_rest
@@ -229,8 +255,11 @@ impl World {
         if !missing.is_empty() {
             return Err(format!("links have lost the confirmed messages {missing:?}"));
         }
+        if let Some(id) = links.application.repeated_by_link().filter(|_| links.uses_sessions == Some(true)) {
+            return Err(format!("a shovel has duplicated message {id}, although no session has ended"));
+        }
         let mut repeated = links.application.received().iter().filter(|(_, count)| **count > 1);
-        if links.is_disturbed {
+        if links.is_disturbed || links.uses_sessions == Some(true) {
             repeated.for_each(|_| self.counts.situations.note(Situation::LinkDuplicate));
             return Ok(());
         }

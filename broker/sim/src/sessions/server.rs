@@ -10,9 +10,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 use understudy_core::{AmqpError, Command, ConnectionId, ConnectionInfo};
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost, read_part, wire};
-use understudy_protocol::discovery::redirected_set;
+use understudy_protocol::discovery::{SESSIONS_CAPABILITY, redirected_set};
 use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
-use understudy_protocol::pull::offer_receipts;
+use understudy_protocol::pull::{LINK_RECEIPTS_CAPABILITY, offer_receipts};
 use understudy_protocol::{ChannelId, End, Event, FieldTable, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_record::{Body, PartRef};
 
@@ -62,6 +62,9 @@ impl Server {
                 FieldTable::new().with("capabilities", FieldTable::new().with(EXTENSIONS_CAPABILITY, true));
         } else if id >= ConnectionId::FIRST_PULL {
             config.server_properties = offer_receipts(config.server_properties);
+        } else if id >= ConnectionId::FIRST_LINK {
+            let capabilities = FieldTable::new().with(SESSIONS_CAPABILITY, true).with(LINK_RECEIPTS_CAPABILITY, true);
+            config.server_properties = FieldTable::new().with("capabilities", capabilities);
         }
         let mut protocol = ServerConnection::new(Duration::ZERO, config);
         protocol.announce_parts();

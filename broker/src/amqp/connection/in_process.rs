@@ -32,7 +32,6 @@ impl LocalBroker for Amqp {
         let mut config = self.server_for(&Peer::in_process());
         config.server_properties = offer_receipts(config.server_properties);
         let mut connection = Connection::with_config(self, Peer::in_process(), config);
-        connection.traffic.ignore_session();
         connection.id.0 += ConnectionId::FIRST_PULL.0;
         connection.start_as(LINK_USER.to_owned(), Account::Elsewhere, Proof::Lasting, Mechanism::Plain)
     }

@@ -90,6 +90,9 @@ impl Connection {
             tokio::time::sleep(RECONNECT_DELAY).await;
         }
         (self.place, self.declaring) = (place, Declaring::new(virtual_host.detached()));
+        if self.is_pull() || self.id_range() == ConnectionId::FIRST_LINK {
+            self.traffic.note_link();
+        }
         self.id.0 += self.id_range().0;
         if self.protocol.client_capability(discovery::SESSION_MOVES_CAPABILITY) {
             self.id.0 += ConnectionId::FIRST_MOVABLE.0;

@@ -26,7 +26,9 @@ impl Memory {
 
     /// Whether there is memory to read the client.
     pub(super) fn admits_requests(&mut self, context: &mut Context<'_>, proxy: &mut Proxy) -> bool {
-        let whole = proxy.brokers().filter(|it| !it.is_closed()).map(|it| it.output().len()).sum();
+        let unsent: usize = proxy.brokers().filter(|it| !it.is_closed()).map(|it| it.output().len()).sum();
+        // A session's output shares the bodies that it keeps.
+        let whole: usize = unsent.max(proxy.kept_requests().0);
         let (partial, awaited) = proxy.client().incomplete_bytes();
         let has_completed = partial < std::mem::replace(&mut self.partial_requests, partial);
         self.is_forwarding |= has_completed && self.to_brokers.awaits_completion();

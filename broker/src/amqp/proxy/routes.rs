@@ -71,10 +71,6 @@ impl Routes {
         }
     }
 
-    pub(super) fn client(&self) -> &ConnectionInfo {
-        &self.client
-    }
-
     pub(super) async fn route(&mut self, request: Request) -> Result<Route, Refusal> {
         let method = match request {
             Request::Publish(publish) => return self.route_publish(publish).await,

@@ -36,17 +36,25 @@ pub(crate) struct Attachment {
     pub(crate) has_unstamped_publish: bool,
     /// The channels that it may restore whatever the user's limit is: the most that it has had.
     pub(crate) channel_allowance: usize,
-    /// On a pull connection: which of the source's deliveries the next message is.
+    /// On a link's connection: which of the source's deliveries the next message is.
     pub(crate) next_receipt: Option<DeliveryId>,
     /// This connection has logged a receipt.
     pub(crate) has_receipts: bool,
 }
 
 impl Attachment {
-    /// The stamp that logs a pulled message's receipt. Only a later attach is sent that outcome.
+    /// The stamp that logs a message's receipt. Only a later attach is sent that outcome.
     pub(crate) fn receipt_stamp(&mut self, delivery: DeliveryId) -> Stamp {
         (self.announced, self.has_receipts, self.has_outcomes) = (self.announced + 1, true, true);
         self.pull_stamp(vec![pull::receipt(delivery)])
+    }
+
+    /// The receipt for a shovel's or a federation link's current publish, if it has announced one. The session's sequence
+    /// number counts the receipts.
+    pub(crate) fn take_link_receipt(&mut self) -> Option<Stamp> {
+        let (delivery, sequence) = (self.next_receipt.take()?, self.sequence? + 1);
+        self.sequence = Some(sequence);
+        Some(Stamp { sequence, ..self.receipt_stamp(delivery) })
     }
 
     /// The commands of a pull connection are never repeated, so its stamps carry no sequence number.

@@ -34,7 +34,7 @@ pub(crate) struct ClientRules {
     pub(crate) gets_returns_at_commit: bool,
     /// It can abandon a large message after some of its parts.
     pub(crate) abandons_uploads: bool,
-    /// Its session belongs to a pair of fragments, and logs receipts instead of numbered commands.
+    /// Its session is one of the two of a link, and logs receipts instead of numbered commands.
     pub(crate) uses_receipts: bool,
 }
 
@@ -62,7 +62,7 @@ impl ConnectionId {
             gets_replies_returned: !is_translator,
             gets_returns_at_commit: !is_translator,
             abandons_uploads: is_translator,
-            uses_receipts: is_pull,
+            uses_receipts: self.0 & Self::FIRST_LINK.0 != 0,
         }
     }
 }
@@ -124,7 +124,7 @@ mod tests {
             (vec![Id::FIRST_TRANSLATOR], amqp10),
             (vec![Id::FIRST_TRANSLATOR, Id::FIRST_GATEWAY], ClientRules { is_indirect: true, ..amqp10 }),
             (vec![Id::FIRST_TRANSLATOR, Id::FIRST_LINK_SESSION], amqp10_link),
-            (vec![Id::FIRST_LINK], link),
+            (vec![Id::FIRST_LINK], ClientRules { uses_receipts: true, ..link }),
             (vec![Id::FIRST_LINK_SESSION, Id::FIRST_RESUMING], link),
             (vec![Id::FIRST_INTERNAL], internal),
             (vec![Id::FIRST_PULL], pull),

@@ -1,5 +1,5 @@
 //! Logs what a session's commands have done, so that none is repeated after a resume. These do nothing for other connections,
-//! or for the links between fragments.
+//! or for links, which log receipts instead.
 
 use std::time::Duration;
 
@@ -21,6 +21,15 @@ impl Primary {
     /// Stamps the current command before its next record. Returns whether it belongs to a session.
     pub(in crate::primary) fn arm_stamp(&mut self, origin: Origin, kinds: impl FnOnce() -> Vec<OutcomeKind>) -> bool {
         self.arm_stamp_at(origin, 1, kinds)
+    }
+
+    /// Stamps a publish that its queues accept, or logs its receipt.
+    #[inline]
+    pub(in crate::primary) fn arm_publish_stamp(&mut self, origin: Origin) {
+        match origin.connection.rules().uses_receipts {
+            true => self.arm_receipt(origin),
+            false => self.arm_stamp(origin, Vec::new),
+        };
     }
 
     /// Logs the error of a session's channel, which the client then closes. Returns whether it belongs to a session.

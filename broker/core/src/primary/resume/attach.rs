@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use understudy_protocol::{ChannelId, MethodId};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Record, SessionChange, SessionId, VhostId};
+use understudy_record::{Record, SessionChange, SessionId, SessionKey, VhostId};
 
 use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS, SESSIONS_SINCE};
 use crate::command::{Attach, ConnectionId, ConnectionInfo};
@@ -15,6 +15,7 @@ use crate::primary::connections::admission::check_connection_limits;
 use crate::primary::connections::attachment::Attachment;
 use crate::primary::connections::connection::Connection;
 use crate::primary::connections::origin::Origin;
+use crate::primary::connections::rules::ClientRules;
 use crate::primary::resume::commands::UNKNOWN_CHANNELS;
 use crate::primary::sessions::keys::{PortableKey, Provenance, native_key};
 use crate::primary::sessions::passports::Passport;
@@ -25,17 +26,21 @@ const SECRET_BYTES: usize = 32;
 impl Primary {
     pub(super) fn attach(&mut self, id: ConnectionId, attach: &Attach, out: &mut Outputs) -> Result<(), Failure> {
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
-        let pull = id.rules().uses_receipts.then(|| self.attach_of_pull(connection.vhost, attach)).transpose()?;
-        let attach = pull.as_ref().map_or(attach, |(_, attach)| attach);
+        let named: Option<(SessionKey, Attach)> = match id.rules() {
+            ClientRules { uses_receipts: false, .. } => None,
+            ClientRules { bypasses_routing: true, .. } => Some(self.attach_of_pull(connection.vhost, attach)?),
+            _ => Some(self.attach_of_link(connection, attach)?),
+        };
+        let attach = named.as_ref().map_or(attach, |(_, attach)| attach);
         self.check_attach(connection, attach)?;
         let (info, vhost) = (&connection.info, connection.vhost);
         let native = Provenance { origin: vhost, outcome_base: 0 };
-        let found = match &pull {
+        let found = match &named {
             Some((key, _)) => self.state.session_table().find(key).map(|(session, stored)| (session, stored, native)),
             None => self.find_session(info, vhost, &attach.secret),
         };
         let provenance = found.map_or(native, |(.., provenance)| provenance);
-        let key = pull.as_ref().map_or_else(|| native_key(info, provenance.origin, &attach.secret), |(key, _)| *key);
+        let key = named.as_ref().map_or_else(|| native_key(info, provenance.origin, &attach.secret), |(key, _)| *key);
         let passport = id.is_movable().then(|| Passport::new(vhost, PortableKey::of(info, &attach.secret), provenance));
         let Attach { generation, timeout_ms, .. } = *attach;
         // No session has as many outcomes as the fallback.

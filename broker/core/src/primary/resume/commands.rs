@@ -11,6 +11,7 @@ use crate::error::{self, Failure, method_id, not_allowed};
 use crate::primary::Primary;
 use crate::primary::connections::connection::Connection;
 use crate::primary::connections::origin::{Caller, Origin};
+use crate::primary::connections::rules::ClientRules;
 use crate::request::session::{ChannelRequest, SessionRequest};
 
 /// Far more than a session can reach, and far from overflowing.
@@ -68,9 +69,10 @@ impl Primary {
         match (sequence, command) {
             (_, Command::Session(command)) => {
                 let request = session_request(command, sequence.flatten().is_some());
-                let request = match origin.connection.rules().uses_receipts {
-                    true => self.intercept_pull(caller, request, out),
-                    false => Some(request),
+                let request = match origin.connection.rules() {
+                    ClientRules { uses_receipts: false, .. } => Some(request),
+                    ClientRules { bypasses_routing: true, .. } => self.intercept_pull(caller, request, out),
+                    _ => self.intercept_link(origin, request, out),
                 };
                 request.map_or(Ok(()), |request| self.handle_request(caller, sequence, request, out))
             }
@@ -82,6 +84,11 @@ impl Primary {
                 Ok(())
             }
             (Some(None), _) => Err(not_allowed(NOT_STARTED)),
+            (Some(Some(_)), command)
+                if origin.connection.rules().uses_receipts && !origin.connection.rules().bypasses_routing =>
+            {
+                self.execute_for_link(origin, command, out)
+            }
             (Some(Some(last)), command) => {
                 self.execute_stamped(origin, command, out);
                 self.note_handled(origin.connection, last + 1, out)
@@ -198,7 +205,7 @@ impl Primary {
         }
     }
 
-    fn note_handled(&mut self, id: ConnectionId, sequence: u64, out: &mut Outputs) -> Result<(), Failure> {
+    pub(super) fn note_handled(&mut self, id: ConnectionId, sequence: u64, out: &mut Outputs) -> Result<(), Failure> {
         let Some(attachment) = self.connections.attachment_mut(id) else { return Ok(()) };
         attachment.has_commands = attachment.sequence.replace(sequence).is_some();
         if !std::mem::replace(&mut attachment.is_active, true) {

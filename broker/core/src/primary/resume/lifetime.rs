@@ -14,6 +14,8 @@ use crate::error::{self, Failure};
 use crate::primary::Primary;
 use crate::primary::connections::origin::Origin;
 use crate::queue::Queue;
+use crate::state::link_key::LinkEnd;
+use crate::state::sessions::StoredSession;
 
 /// Owns the exclusive queues of sessions that have not resumed on this primary. No caller's connection has this ID.
 pub(super) const NOBODY: ConnectionId = ConnectionId(u64::MAX);
@@ -111,7 +113,9 @@ impl Primary {
 
     /// Ends a session, whether or not it has a connection.
     pub(super) fn evict_session(&mut self, session: SessionId, failure: Failure, out: &mut Outputs) {
-        if !self.is_obsolete_pull(session) {
+        // A link leaves its receipts and its count for a successor, which may never come.
+        let has_receipts = |stored: &StoredSession| stored.link_end() == Some(LinkEnd::Destination);
+        if !self.is_obsolete_pull(session) && !self.state.session_table().get(session).is_some_and(has_receipts) {
             self.warnings.warn(&format!("session {} has ended", session.0), &failure.text(), &self.cx);
         }
         match self.sessions.connection_of(session) {

@@ -7,6 +7,7 @@ pub(crate) mod commands;
 pub(crate) mod departure;
 pub(crate) mod holds;
 pub(crate) mod lifetime;
+pub(crate) mod links;
 pub(crate) mod pulls;
 pub(crate) mod restore;
 pub(crate) mod revocation;

@@ -19,7 +19,7 @@ use crate::request::session::SessionRequest;
 use crate::state::pull_key::PullKey;
 
 /// Fewer obsolete receipts than this are dropped with the next one, instead of by a record of their own.
-const RECEIPTS_PER_RECORD: u64 = 64;
+pub(super) const RECEIPTS_PER_RECORD: u64 = 64;
 
 impl Primary {
     /// The fragments whose link has lost its connection or its primary. Messages wait at the source until a link starts again.
@@ -44,14 +44,18 @@ impl Primary {
         let queue =
             self.state.queue_named(vhost, &name.queue).ok_or_else(|| not_allowed("the fragment does not exist"))?.id;
         let key = PullKey { is_destination: name.is_destination, queue }.with_peer(&Sha256::digest(&name.peer).into());
+        Ok((key, self.attach_by_key(key, name.is_destination, attach)))
+    }
+
+    pub(super) fn attach_by_key(&self, key: SessionKey, is_destination: bool, attach: &Attach) -> Attach {
         let stored = self.state.session_table().find(&key).map(|(_, stored)| stored);
-        // The destination is the link's own primary, where the latest attempt always comes last.
-        let generation = match name.is_destination {
+        // A link needs no memory, so any attempt may take over. The order of the attaches here decides at the source too.
+        let generation = match is_destination {
             true => stored.map_or(1, |stored| stored.generation.saturating_add(1)),
             false => attach.generation,
         };
         let (secret, received) = (Bytes::copy_from_slice(&key.0), stored.map_or(0, |stored| stored.received));
-        Ok((key, Attach { secret, generation, timeout_ms: attach.timeout_ms, received, resume: false }))
+        Attach { secret, generation, timeout_ms: attach.timeout_ms, received, resume: false }
     }
 
     /// Handles the commands that have another meaning on a pull connection. Returns any other, or one that is left to do.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use understudy_protocol::ChannelId;
 use understudy_record::{Index, QueueId, SessionId};
 
@@ -32,6 +32,8 @@ pub(crate) struct Sessions {
     /// The last committed command of each connection that is not confirmable yet, with its gate.
     unconfirmed: BTreeMap<ConnectionId, (Index, u64)>,
     active: Vec<ConnectionId>,
+    /// The sessions of links that have subscribed on this primary.
+    subscribed: HashSet<SessionId>,
 }
 
 /// A session that has no connection, or has not restored its state on it yet.
@@ -153,7 +155,16 @@ impl Sessions {
     /// The session has ended. Returns the queues that it held.
     pub(crate) fn forget(&mut self, session: SessionId) -> Vec<QueueId> {
         self.connections.remove(&session);
+        self.subscribed.remove(&session);
         self.end_absence(session)
+    }
+
+    pub(crate) fn note_subscribed(&mut self, session: SessionId) {
+        self.subscribed.insert(session);
+    }
+
+    pub(crate) fn has_subscribed(&self, session: SessionId) -> bool {
+        self.subscribed.contains(&session)
     }
 
     /// A move has closed the absent session's connection.

@@ -21,7 +21,7 @@ impl Primary {
         out: &mut Outputs,
     ) {
         if !is_broken(Variant::NoStamps) {
-            self.arm_stamp(origin, Vec::new);
+            self.arm_publish_stamp(origin);
         }
         self.state.attached_mut().detach_if_sparse(&mut routed.message);
         // The original of a duplicate may be persistent, and not on disk yet.

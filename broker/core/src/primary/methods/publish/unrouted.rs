@@ -51,6 +51,12 @@ impl Primary {
             .into_iter()
             .for_each(|it| it.has_unstamped_publish |= !in_session);
         self.drop_unrouted(message, code.filter(|_| !in_session), out).into_iter().for_each(|it| origin.emit(it, out));
+        // A return does not say which of several equal messages it means, and a link must know which ones have a receipt.
+        if is_returned && self.connections.attachment_mut(origin.connection).is_some_and(|it| it.next_receipt.is_some())
+        {
+            return self.connections.nack_now(origin, out);
+        }
+        let has_receipt: bool = self.arm_receipt(origin);
         let remembered = self.state.write_seen(seen, true, out).is_some();
         self.state.write_armed_stamp(out);
         // The confirm waits while a failover could undo the reason for dropping: the topology, or a duplicate's original.
@@ -58,7 +64,7 @@ impl Primary {
         let needs_barrier = !reaches_client && self.connections.channel(origin).is_confirming();
         let index = if needs_barrier && !ExtraVariant::ConfirmDropAtOnce.is_enabled() {
             self.state.write_barrier(out)
-        } else if is_duplicate || remembered {
+        } else if is_duplicate || remembered || has_receipt {
             self.state.last_index()
         } else {
             self.state.topology_index()

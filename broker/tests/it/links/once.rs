@@ -1,0 +1,167 @@
+//! Links between two Understudy ends move each message once, whichever primary changes.
+
+use super::*;
+
+/// Many windows, so that a link is still busy at each event.
+const MESSAGES: u32 = 6000;
+
+fn uris(cluster: &Cluster) -> Vec<String> {
+    cluster.addresses().iter().map(|address| format!("amqp://guest:guest@{address}")).collect()
+}
+
+fn filled(cluster: &Cluster, queue: &str, arguments: FieldTable) {
+    let mut client = confirming(cluster.client());
+    client.declare_with(queue, arguments).unwrap();
+    publish_numbers(&mut client, "", queue, 0..MESSAGES);
+}
+
+fn stream() -> FieldTable {
+    FieldTable::new().with("x-queue-type", "stream")
+}
+
+/// The messages in the queue, or 0 while that is not known.
+fn depth(cluster: &Cluster, queue: &str) -> u64 {
+    let shown = cluster.understudy(&["queue", "show", queue, "--json"]).unwrap_or_default();
+    serde_json::from_str::<Value>(&shown).unwrap_or_default()["messages"].as_u64().unwrap_or(0)
+}
+
+/// Returns while the link is busy, once this many messages have reached the queue.
+#[track_caller]
+fn await_busy(cluster: &Cluster, queue: &str, least: u32) {
+    let mut client = cluster.client();
+    client.declare(queue).unwrap();
+    let arrived = await_some("messages arrive", || Some(ready(&mut client, queue)).filter(|count| *count >= least));
+    assert!(arrived < MESSAGES - 100, "the link has finished already");
+}
+
+#[track_caller]
+fn assert_arrived_once(cluster: &Cluster, queue: &str, count: u32) {
+    await_true("the messages have arrived", || depth(cluster, queue) >= count.into());
+    await_true("the links are idle", || links(cluster).iter().all(|it| it["unacknowledged"] == 0));
+    let mut client = cluster.client();
+    assert_eq!(ready(&mut client, queue), count);
+    client.consume(queue, 0).unwrap();
+    let mut numbers = Vec::from_iter((0..count).map(|_| receive(&mut client).parse::<u32>().unwrap()));
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..count));
+}
+
+fn shovel(cluster: &Cluster, [from, to]: [(Value, &str); 2], limit: Value) {
+    let value = json!({
+        "src-uri": from.0, "src-queue": from.1, "dest-uri": to.0, "dest-queue": to.1,
+        "src-prefetch-count": 20, "src-delete-after": limit,
+    });
+    set(cluster, "shovel", to.1, value);
+}
+
+fn here(queue: &str) -> (Value, &str) {
+    (json!("amqp://"), queue)
+}
+
+#[test]
+fn a_local_shovel_repeats_nothing_at_a_switchover_or_a_failover() {
+    let mut cluster = Cluster::start();
+    let events: [fn(&mut Cluster); 2] =
+        [|cluster| _ = cluster.understudy(&["switchover"]).unwrap(), |cluster| _ = cluster.fail_over()];
+    for (event, [from, to]) in events.into_iter().zip([["a", "b"], ["c", "d"]]) {
+        cluster.await_all_in_sync();
+        filled(&cluster, from, FieldTable::new());
+        shovel(&cluster, [here(from), here(to)], json!("never"));
+        await_busy(&cluster, to, 1);
+        event(&mut cluster);
+        assert_arrived_once(&cluster, to, MESSAGES);
+    }
+}
+
+#[test]
+fn shovels_repeat_nothing_when_either_cluster_fails_over() {
+    let mut clusters = [Cluster::start(), Cluster::start()];
+    for (failing, [from, via, to]) in [(1, ["a", "b", "c"]), (0, ["d", "e", "f"])] {
+        let [near, far] = &clusters;
+        filled(near, from, FieldTable::new());
+        shovel(near, [(json!(uris(far)), via), here(to)], json!("never"));
+        await_link(near, to, "running");
+        shovel(near, [here(from), (json!(uris(far)), via)], json!("never"));
+        await_busy(near, to, 1);
+        clusters[failing].fail_over();
+        assert_arrived_once(&clusters[0], to, MESSAGES);
+    }
+}
+
+#[test]
+fn a_federated_exchange_repeats_nothing_at_a_failover() {
+    let (mut cluster, remote) = (Cluster::start(), Single::start());
+    let mut client = cluster.client();
+    declare_exchange(&mut client, "events", "fanout");
+    client.declare("out").unwrap();
+    bind(&mut client, "out", "events", "");
+    set(&cluster, "federation-upstream", "u", json!({"uri": uri(&remote), "prefetch-count": 20}));
+    set_policy(&cluster, "^events$", json!({"federation-upstream": "u"}));
+    await_link(&cluster, "events", "running");
+    fill(&cluster, "out");
+    publish_numbers(&mut confirming(remote.client()), "events", "", 0..MESSAGES);
+    make_room(&cluster);
+    await_busy(&cluster, "out", 1);
+    cluster.fail_over();
+    assert_arrived_once(&cluster, "out", MESSAGES);
+}
+
+#[test]
+fn streams_at_either_end_repeat_nothing_at_a_failover() {
+    let mut cluster = Cluster::start();
+    filled(&cluster, "log", stream());
+    cluster.client().declare_with("copy", stream()).unwrap();
+    shovel(&cluster, [here("copy"), here("out")], json!("never"));
+    shovel(&cluster, [here("log"), here("copy")], json!("never"));
+    await_busy(&cluster, "out", 1);
+    cluster.fail_over();
+    assert_arrived_once(&cluster, "out", MESSAGES);
+}
+
+#[test]
+fn a_shovel_keeps_its_count_and_its_limit_at_a_failover() {
+    for (limit, moved) in [(json!(MESSAGES - 7), MESSAGES - 7), (json!("queue-length"), MESSAGES)] {
+        let mut cluster = Cluster::start();
+        filled(&cluster, "in", FieldTable::new());
+        shovel(&cluster, [here("in"), here("out")], limit);
+        await_busy(&cluster, "out", 1);
+        publish_numbers(&mut confirming(cluster.client()), "", "in", MESSAGES..MESSAGES + 50);
+        await_busy(&cluster, "out", 1000);
+        cluster.fail_over();
+        await_true("it is deleted", || {
+            cluster.understudy(&["parameter", "list", "--json"]).is_ok_and(|it| it.trim() == "[]")
+        });
+        assert_arrived_once(&cluster, "out", moved);
+        assert_eq!(ready(&mut cluster.client(), "in"), MESSAGES + 50 - moved);
+    }
+}
+
+#[test]
+fn a_shovel_uses_a_virtual_host_with_proxies_without_sessions() {
+    let (near, far) = (Cluster::start(), Cluster::start());
+    far.add_unused_proxy();
+    filled(&near, "in", FieldTable::new());
+    shovel(&near, [here("in"), (json!(uris(&far)), "out")], json!("never"));
+    assert_arrived_once(&far, "out", MESSAGES);
+    assert_eq!(await_link(&near, "out", "running")["forwarded"], MESSAGES);
+}
+
+#[test]
+fn a_proxys_client_does_not_notice_the_upstreams_failover() {
+    let (near, mut far) = (Cluster::start(), Cluster::start());
+    set(&near, "federation-upstream", "far", json!({"uri": uris(&far)}));
+    set_policy(&near, r"^far\.", json!({"proxy-upstream": "far"}));
+    let (mut publisher, mut consumer) = (confirming(near.client()), near.client());
+    publisher.declare("far.jobs").unwrap();
+    publish_numbers(&mut publisher, "", "far.jobs", 0..100);
+    consumer.consume("far.jobs", 10).unwrap();
+    let mut received = Vec::from_iter((0..50).map(|_| receive(&mut consumer)));
+
+    (100..200).for_each(|number| publisher.publish("far.jobs", number.to_string()));
+    far.fail_over();
+    publish_numbers(&mut publisher, "", "far.jobs", 200..300);
+    received.extend((50..300).map(|_| receive(&mut consumer)));
+    assert_eq!(received, Vec::from_iter((0..300).map(|number| number.to_string())));
+    consumer.close();
+    assert_eq!(ready(&mut publisher, "far.jobs"), 0);
+}
