@@ -43,8 +43,9 @@ class ComparisonTest(unittest.TestCase):
         for stream, actual, causes, position in [
             (PLAIN_LINK, "abab", [], 2),
             (PLAIN_LINK, "ba", [Cause.INTERRUPTION], 0),
-            (PLAIN_LINK, "bab", [Cause.LINK_FAILURE], None),
-            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE], 0),
+            (PLAIN_LINK, "abb", [Cause.LINK_FAILURE], 2),
+            (PLAIN_LINK, "bab", [Cause.LINK_FAILURE, Cause.LINK_SESSION_END], None),
+            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE, Cause.LINK_SESSION_END], 0),
             (DEDUPLICATING_LINK, "ba", [Cause.LINK_FAILURE], None),
             (DEDUPLICATING_LINK, "abb", [Cause.LINK_FAILURE], 2),
         ]:
@@ -113,7 +114,7 @@ class ComparisonTest(unittest.TestCase):
     def test_only_needed_allowances_are_counted(self) -> None:
         used: Counter[str] = Counter()
         for actual, total in [("ab", 0), ("abb", 1)]:
-            incidents = [Incident(Cause.LINK_FAILURE, EVENT)]
+            incidents = [Incident(Cause.LINK_SESSION_END, EVENT)]
             compare({PLAIN_LINK: messages("ab")}, {PLAIN_LINK: messages(actual)}, incidents, used)
             self.assertEqual(used.total(), total)
 
