@@ -95,11 +95,8 @@ impl Bug {
     fn scenario(self) -> Scenario {
         match self {
             Self::Cluster(variant) => scenario_for(variant),
-            Self::Extra(
-                ExtraVariant::ForgetDisplaced
-                | ExtraVariant::ReferToEarlierSnapshot
-                | ExtraVariant::UncountedDeadLetters,
-            ) => Scenario::Elections,
+            Self::Extra(ExtraVariant::ForgetDisplaced | ExtraVariant::ReferToEarlierSnapshot) => Scenario::Elections,
+            Self::Extra(ExtraVariant::UncountedDeadLetters) => Scenario::Moves,
             Self::Extra(ExtraVariant::ConfirmDropAtOnce) => Scenario::Standard,
             Self::Extra(
                 ExtraVariant::IgnoreReceipts | ExtraVariant::ReceiptBeforeMessage | ExtraVariant::ShovelIgnoresReceipts,
