@@ -162,7 +162,7 @@ pub use state::accounts::GUEST;
 pub use state::backlog::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk, RunLimits};
 pub use state::divergence::Difference;
 pub use state::error::ApplyError;
-pub use state::parameters::is_internal_component;
+pub use state::parameters::{SHOVEL_RUN, is_internal_component, shovel_run_name};
 pub use state::scrub::ScrubPass;
 pub use state::single_bodies::SingleBodies;
 pub use state::topology::TopologyReader;

@@ -5,19 +5,19 @@
 //! match, and removes the [`bridges`] that have drained.
 
 pub mod bridges;
-mod count;
 pub mod own_queue;
 mod plan;
 mod planner;
+mod shovel_run;
 
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use understudy_core::Core;
 use understudy_record::ParameterSpec;
 
-pub use self::count::Count;
 pub use self::plan::{Plan, Setup, Wanted};
 pub use self::planner::{bridge_queue, is_deleting, plan, record_bridge_queue, runs_links};
+pub use self::shovel_run::ShovelRun;
 
 /// Read access to the primary's state, which may change between two calls.
 pub trait Inspect: Sync {
@@ -82,22 +82,25 @@ mod tests {
             let ends = r#""src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b""#;
             shovel(&format!(r#"{{{ends}, "src-delete-after": {limit}}}"#))
         };
-        let count_of = |plan: &Plan| plan.links.values().next().unwrap().count.clone().unwrap();
+        let link_of = |plan: &Plan| plan.links.values().next().unwrap().clone();
+        let state_of = |plan: &Plan| (link_of(plan).setup.run, link_of(plan).run.unwrap().progress().moved);
         let first = plan_after(&core, vec![limited(9)], OWN);
-        let mut count = count_of(&first);
-        let mut progress = count.progress();
+        let (mut run, (id, _)) = (link_of(&first).run.unwrap(), state_of(&first));
+        let mut progress = run.progress();
         (progress.limit, progress.moved) = (Some(9), 4);
-        let changes = first.record_changes.into_iter().chain(count.advance(progress)).collect();
+        let changes = first.record_changes.into_iter().chain(run.advance(progress)).chain([limited(9)]).collect();
         let later = plan_after(&core, changes, OWN);
-        assert_eq!((count_of(&later), later.record_changes.len()), (count.clone(), 0));
-        assert_eq!(count_of(&plan_after(&core, Vec::new(), LogId(8))), count, "a restored copy continues");
+        assert_eq!((state_of(&later), later.record_changes.len()), ((id, 4), 0));
+        assert_eq!(state_of(&plan_after(&core, Vec::new(), LogId(8))), (id, 4), "a restored copy continues");
 
-        let changed = plan_after(&core, vec![limited(10)], OWN);
-        assert_eq!((count_of(&changed).progress().moved, changed.record_changes.len()), (0, 2));
-        let deleted = plan_after(&core, [changed.record_changes, vec![shovel("")]].concat(), OWN);
-        let again = plan_after(&core, [deleted.record_changes, vec![limited(9)]].concat(), OWN);
-        assert_eq!((count_of(&again).progress().moved, again.record_changes.len()), (0, 1));
-        assert_ne!(count_of(&again).run(), count.run());
+        let mut ids = vec![id];
+        for changes in [vec![shovel(""), limited(9)], vec![limited(10)]] {
+            let next = plan_after(&core, changes, OWN);
+            let (id, moved) = state_of(&next);
+            assert!(moved == 0 && !ids.contains(&id), "run {id} has moved {moved}");
+            ids.push(id);
+            plan_after(&core, next.record_changes, OWN);
+        }
     }
 
     #[test]

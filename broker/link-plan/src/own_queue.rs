@@ -77,7 +77,7 @@ impl OwnQueue {
         let Some((_, remote)) = &self.id.upstream else {
             let (shovel, _) = Shovel::parse(&definition, &self.id.name.to_text(), queue).ok()?;
             let spec = shovel.link.map_err(str::to_owned);
-            let setup = Setup { uris: [shovel.source, shovel.destination], spec, cleans_up: true, bridge };
+            let setup = Setup { uris: [shovel.source, shovel.destination], spec, cleans_up: true, bridge, run: 0 };
             return Some((setup, shovel.binding.into_iter().collect()));
         };
         let (upstream, _) = Upstream::parse(&definition).ok()?;

@@ -7,8 +7,8 @@ use understudy_definitions::links::{Upstream, Uri};
 use understudy_link::{Binding, LinkId, LinkSpec};
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
-use crate::count::Count;
 use crate::own_queue::{self, OwnQueue};
+use crate::shovel_run::ShovelRun;
 
 pub(crate) const PAUSED: &str =
     "it was set in the cluster that this one was restored or promoted from; run `understudy link resume`";
@@ -25,7 +25,7 @@ pub struct Plan {
     pub unbound_bridges: BTreeMap<i64, (ShortStr, ShortStr)>,
     /// Former links whose recorded queues are no longer wanted, by record key.
     pub leftovers: BTreeMap<ShortStr, (LinkId, Wanted)>,
-    /// Changes to the [`own_queue`] and [`Count`] records. They must be committed before the links start.
+    /// Changes to the [`own_queue`] and [`ShovelRun`] records. They must be committed before the links start.
     pub record_changes: Vec<AdminCommand>,
     /// Messages for the caller to log.
     pub warnings: Vec<String>,
@@ -40,8 +40,8 @@ pub struct Wanted {
     /// The link only drains its own queue, and then ends.
     pub drains: bool,
     pub record: Option<OwnQueue>,
-    /// Of a shovel with a limit.
-    pub count: Option<Count>,
+    /// Of a shovel, unless it has its own queue and no limit. That one may have to drain after its deletion.
+    pub run: Option<ShovelRun>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -55,6 +55,8 @@ pub struct Setup {
     pub cleans_up: bool,
     /// The ID of the bridge exchange that the link fills.
     pub bridge: Option<i64>,
+    /// The ID of [`Wanted::run`], or 0.
+    pub run: u64,
 }
 
 impl Plan {
@@ -100,7 +102,7 @@ impl Plan {
                     self.record_changes.push(own_queue::delete(parameter.name));
                 }
             } else if !is_unbound && !self.unserved.contains(&id.vhost) {
-                let link = Wanted { setup, bindings, drains: false, record: Some(record), count: None };
+                let link = Wanted { setup, bindings, drains: false, record: Some(record), run: None };
                 self.leftovers.insert(parameter.name, (id, link));
             }
         }
@@ -111,7 +113,7 @@ impl Plan {
 impl Wanted {
     /// A link that only drains its own queue, and deletes it if [`Setup::cleans_up`].
     pub fn draining(setup: Setup, bindings: Vec<Binding>) -> Self {
-        Self { setup, bindings, drains: true, record: None, count: None }
+        Self { setup, bindings, drains: true, record: None, run: None }
     }
 }
 
@@ -123,10 +125,16 @@ impl Setup {
 }
 
 pub(crate) fn incoming(upstream: Upstream, spec: LinkSpec) -> Setup {
-    Setup { uris: [upstream.uris, vec![Uri::local()]], spec: Ok(spec), cleans_up: upstream.cleans_up, bridge: None }
+    Setup {
+        uris: [upstream.uris, vec![Uri::local()]],
+        spec: Ok(spec),
+        cleans_up: upstream.cleans_up,
+        bridge: None,
+        run: 0,
+    }
 }
 
 pub(crate) fn outgoing(upstream: Upstream, bridge: ShortStr, proxy: ShortStr) -> Setup {
     let spec = Ok(upstream.outgoing_link(bridge, proxy));
-    Setup { uris: [vec![Uri::local()], upstream.uris], spec, cleans_up: false, bridge: None }
+    Setup { uris: [vec![Uri::local()], upstream.uris], spec, cleans_up: false, bridge: None, run: 0 }
 }

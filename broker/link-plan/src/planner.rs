@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use regex::{Regex, RegexBuilder};
 use serde_json::{Map, Value, json};
 use understudy_core::{
-    AdminCommand, Core, ExchangeDescription, PatternKind, QueueDescription, bridged_name, decode_arguments,
+    AdminCommand, Core, ExchangeDescription, PatternKind, QueueDescription, SHOVEL_RUN, bridged_name, decode_arguments,
 };
 use understudy_definitions::links::{SHOVEL, Shovel, UPSTREAM, UPSTREAM_SET, Upstream, UpstreamSet, Uri};
 use understudy_link::{Binding, Kind, LinkId, LinkKind, LinkSpec, Tap};
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Destination, Index, LogId, ParameterSpec, ShortStr, VhostRole};
 
-use crate::count::{self, Count};
 use crate::own_queue::{self, OwnQueue};
 use crate::plan::{PAUSED, Plan, Setup, Wanted, incoming, outgoing};
+use crate::shovel_run::{self, ShovelRun};
 use crate::{Inspect, bridges, fingerprint, value_of};
 
 /// The number of queues or exchanges that one inspection describes.
@@ -65,8 +65,8 @@ struct Planner<'a, I> {
 pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<Plan> {
     // Read the records first. A bridge's record is written after its exchange, so the exchange is then seen too.
     let records = state.inspect(|core| core.internal_parameters(&ShortStr::from_static(own_queue::COMPONENT))).await?;
-    let read = |core: &Core| (core.internal_parameters(&ShortStr::from_static(count::COMPONENT)), core.last_index());
-    let (counts, last) = state.inspect(read).await?;
+    let read = |core: &Core| (core.internal_parameters(&ShortStr::from_static(SHOVEL_RUN)), core.last_index());
+    let (runs, last) = state.inspect(read).await?;
     let read = |core: &Core| (core.parameters(), core.vhosts_of_bridges(), unserved(core));
     let (parameters, of_bridges, unserved_before) = state.inspect(read).await?;
     let mut plan = Plan { unserved: unserved_before, ..Plan::default() };
@@ -94,7 +94,7 @@ pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<P
     // Read this again: a virtual host that moved away meanwhile looks as if its objects had been deleted.
     plan.unserved.extend(state.inspect(unserved).await?);
     plan.add_records(records, log);
-    count::add_stored(&mut plan, counts);
+    shovel_run::add_stored(&mut plan, runs);
     // A bridge's upstream queue has the bridge's bindings, which the link must know in order to remove them.
     for (id, link) in plan.leftovers.values_mut().filter(|(id, _)| id.kind == LinkKind::Bridge) {
         let (vhost, name) = (id.vhost.clone(), id.name.clone());
@@ -168,13 +168,13 @@ impl<'a, I: Inspect> Planner<'a, I> {
             };
             let uris = [shovel.source, shovel.destination];
             let spec = shovel.link.map_err(|_| warnings.join("; ")).and_then(|spec| with_stored_offset(spec, queue));
-            let has_limit: bool = matches!(spec, Ok(LinkSpec { kind: Kind::Shovel { limit: Some(_), .. }, .. }));
-            let setup = Setup { uris, spec, cleans_up: true, bridge: None };
+            let has_run =
+                |it: &LinkSpec| it.source.tap.is_none() || matches!(it.kind, Kind::Shovel { limit: Some(_), .. });
+            let run = spec.as_ref().is_ok_and(has_run).then(|| ShovelRun::new(self.vhost, parameter, last));
+            let setup = Setup { uris, spec, cleans_up: true, bridge: None, run: 0 };
             let id = self.id(LinkKind::Shovel, &parameter.name, None);
             self.add(id.clone(), parameter, setup, shovel.binding.into_iter().collect(), false);
-            if let Some(link) = self.plan.links.get_mut(&id).filter(|_| has_limit) {
-                link.count = Some(Count::new(self.vhost, parameter, last));
-            }
+            self.plan.links.entry(id).and_modify(|link| link.run = run);
         }
     }
 
@@ -285,9 +285,9 @@ impl<'a, I: Inspect> Planner<'a, I> {
             }
         };
         let uris = [vec![Uri::local()], Vec::new()];
-        let (id, setup) =
-            found.unwrap_or((own_id, Setup { uris, spec: Err(NO_TARGET.into()), cleans_up: false, bridge: None }));
-        self.plan.links.insert(id, Wanted { setup, bindings: Vec::new(), drains: false, record: None, count: None });
+        let (id, setup) = found
+            .unwrap_or((own_id, Setup { uris, spec: Err(NO_TARGET.into()), cleans_up: false, bridge: None, run: 0 }));
+        self.plan.links.insert(id, Wanted { setup, bindings: Vec::new(), drains: false, record: None, run: None });
     }
 
     fn add_queue(&mut self, queue: &QueueDescription) {
@@ -361,7 +361,7 @@ impl<'a, I: Inspect> Planner<'a, I> {
             setup.spec = Err(PAUSED.into());
         }
         let record = OwnQueue::of(&id, &setup, value_of(parameter));
-        self.plan.links.insert(id, Wanted { setup, bindings, drains, record, count: None });
+        self.plan.links.insert(id, Wanted { setup, bindings, drains, record, run: None });
     }
 }
 

@@ -7,19 +7,20 @@ use std::time::SystemTime;
 use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use understudy_link::{Binding, Removal, Status};
+use understudy_link::{Binding, Kind, Limit, Progress, Removal, Status};
 use understudy_management::{LinkId, LinkReport, LinkState};
 use understudy_record::ShortStr;
 
-use super::task::{Control, Counter};
+use super::task::Control;
 use super::unbinds::Unbind;
-use understudy_link_plan::{Setup, Wanted};
+use understudy_link_plan::{Setup, ShovelRun, Wanted};
 
 pub(super) struct Entry {
     setup: Setup,
     /// The key of the stored record of the link's own queue.
     record: Option<ShortStr>,
-    counter: Option<Counter>,
+    /// Of a shovel with a limit.
+    progress: Option<watch::Sender<Progress>>,
     control: watch::Sender<Control>,
     status: watch::Receiver<Status>,
     /// `None` if the link has not started, or has ended.
@@ -35,14 +36,17 @@ impl Entry {
     /// The link does not run until [`Self::spawn`].
     pub(super) fn new(wanted: &Wanted) -> Self {
         let (bindings, removal) = (Arc::new(wanted.bindings.clone()), wanted.drains.then(|| removal_of(&wanted.setup)));
+        let limit: Option<Limit> = match wanted.setup.spec.as_ref().map(|spec| &spec.kind) {
+            Ok(Kind::Shovel { limit, .. }) => *limit,
+            _ => None,
+        };
+        let progress: Option<Progress> = limit.and(wanted.run.as_ref()).map(ShovelRun::progress);
+        let awaits_limit: bool = limit == Some(Limit::QueueLength) && progress.is_some_and(|it| it.limit.is_none());
         Self {
             setup: wanted.setup.clone(),
             record: wanted.record.as_ref().map(|record| record.key().clone()),
-            counter: wanted
-                .count
-                .as_ref()
-                .map(|it| Counter { run: it.run(), progress: watch::Sender::new(it.progress()) }),
-            control: watch::Sender::new(Control { bindings, removal, ..Control::default() }),
+            progress: progress.map(watch::Sender::new),
+            control: watch::Sender::new(Control { bindings, removal, awaits_limit, ..Control::default() }),
             status: watch::channel(Status::default()).1,
             task: None,
             is_complete: false,
@@ -85,8 +89,12 @@ impl Entry {
         self.record.as_ref()
     }
 
-    pub(super) fn counter(&self) -> Option<&Counter> {
-        self.counter.as_ref()
+    pub(super) fn progress(&self) -> Option<&watch::Sender<Progress>> {
+        self.progress.as_ref()
+    }
+
+    pub(super) fn note_limit_stored(&self) {
+        self.control.send_if_modified(|control| std::mem::take(&mut control.awaits_limit));
     }
 
     pub(super) fn has_task(&self) -> bool {

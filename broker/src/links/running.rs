@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use understudy_core::AdminCommand;
 use understudy_definitions::links::Uri;
+use understudy_link::Progress;
 use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
 use understudy_record::ShortStr;
 
@@ -71,14 +72,23 @@ impl Running {
         all.map(|(id, entry)| entry.report(id)).collect()
     }
 
-    /// Notes the running shovels' counts in the plan, and returns the commands that store them.
-    pub(super) fn changed_counts(&self, plan: &mut Plan) -> Vec<AdminCommand> {
+    /// Notes the running shovels' limits in the plan, and their counts if those `are_due`. Returns the commands that store them.
+    pub(super) fn changed_progress(&self, plan: &mut Plan, are_due: bool) -> Vec<AdminCommand> {
         let change = |(id, entry): (&LinkId, &Entry)| {
-            let (counter, count) = (entry.counter()?, plan.links.get_mut(id)?.count.as_mut()?);
-            let progress = *counter.progress.borrow();
-            (entry.has_task() && counter.run == count.run()).then(|| count.advance(progress))?
+            let progress: Progress = *entry.progress().filter(|_| entry.has_task())?.borrow();
+            let run = plan.links.get_mut(id).filter(|it| it.setup.run == entry.setup().run)?.run.as_mut()?;
+            (are_due || progress.limit != run.progress().limit).then(|| run.advance(progress))?
         };
         self.entries.iter().filter_map(change).collect()
+    }
+
+    /// Lets the shovels consume whose limits are in the plan, which must be committed.
+    pub(super) fn note_stored_limits(&self, plan: &Plan) {
+        for (id, entry) in self.entries.iter().filter(|(_, entry)| entry.progress().is_some()) {
+            if plan.links.get(id).and_then(|it| it.run.as_ref()?.progress().limit).is_some() {
+                entry.note_limit_stored();
+            }
+        }
     }
 
     /// Drops all links. Their sessions and queues stay for the next primary.
@@ -182,7 +192,7 @@ impl Running {
         let Ok(spec) = old.setup().spec.clone() else { return };
         let (host, metrics, link, uris, new) =
             (self.host.clone(), self.metrics.clone(), id.clone(), old.setup().uris.clone(), successor.clone());
-        let mut entry = old.for_removal();
+        let (mut entry, setup) = (old.for_removal(), old.setup().clone());
         entry.spawn(|mut controlled, reporter| async move {
             let queue = spec.source.queue.name.clone();
             let is_same = tokio::select! {
@@ -194,7 +204,7 @@ impl Running {
                     tracing::info!("{link} has a new address for the same source");
                     true
                 }
-                Ok(false) => Task::between(host, link, spec, uris, None).run(controlled, reporter, metrics).await,
+                Ok(false) => Task::between(host, link, spec, setup, None).run(controlled, reporter, metrics).await,
                 Err(reason) => {
                     tracing::warn!(
                         "cannot compare the old source of {link} with the new one: {reason}; if {:?} is another broker, delete \
@@ -212,8 +222,8 @@ impl Running {
         let full = format!("{MAX_LINKS} links are running; remove one, and restart this one");
         match entry.setup().spec.clone().and_then(|spec| if has_room { Ok(spec) } else { Err(full) }) {
             Ok(spec) => {
-                let (uris, counter) = (entry.setup().uris.clone(), entry.counter().cloned());
-                let task = Task::between(self.host.clone(), id.clone(), spec, uris, counter);
+                let (setup, progress) = (entry.setup().clone(), entry.progress().cloned());
+                let task = Task::between(self.host.clone(), id.clone(), spec, setup, progress);
                 entry.spawn(|controlled, reporter| task.run(controlled, reporter, self.metrics.clone()));
             }
             Err(why) => {

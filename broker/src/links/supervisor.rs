@@ -146,13 +146,12 @@ impl Links {
                 self.await_commit().await?;
                 self.change_records(std::mem::take(&mut wanted.record_changes)).await?;
             }
-            if Instant::now() >= count_after {
-                let counts = self.running().changed_counts(&mut wanted);
-                if !counts.is_empty() {
-                    count_after = Instant::now() + COUNT_INTERVAL;
-                }
-                self.change_records(counts).await?;
+            let progress = self.running().changed_progress(&mut wanted, Instant::now() >= count_after);
+            if !progress.is_empty() {
+                count_after = Instant::now() + COUNT_INTERVAL;
+                self.store_progress(progress).await?;
             }
+            self.running().note_stored_limits(&wanted);
             let finished = self.running().reconcile(&wanted, is_new);
             let unbinds = self.running().entries().values().flat_map(Entry::unbinds).collect();
             self.host.unbinds.report(planned_for, unbinds);
@@ -197,6 +196,18 @@ impl Links {
             }
         }
         Some(())
+    }
+
+    /// Skips the runs that have ended since the plan, whose shovels may have been replaced.
+    async fn store_progress(&self, mut commands: Vec<AdminCommand>) -> Option<()> {
+        let read = move |core: &Core| {
+            commands.retain(|command| {
+                matches!(command, AdminCommand::SetParameter { vhost, parameter }
+                    if core.parameter(vhost, &parameter.component, &parameter.name).is_some())
+            });
+            commands
+        };
+        self.change_records(self.host.core.inspect(read).await?).await
     }
 
     /// Ends the removals whose destination or local source has been deleted.

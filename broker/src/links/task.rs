@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use understudy_definitions::links::Uri;
 use understudy_link::{Binding, End, Link, LinkSpec, Progress, Removal, Status};
+use understudy_link_plan::Setup;
 use understudy_management::LinkId;
 use understudy_net::timer::Timer;
 use understudy_protocol::ClientConfig;
@@ -26,6 +27,8 @@ pub(super) struct Control {
     pub(super) bindings: Arc<Vec<Binding>>,
     /// The total number of messages that the link of a fragment or a federated queue may move.
     pub(super) allowance: u64,
+    /// A shovel does not consume until the length that it has found is stored.
+    pub(super) awaits_limit: bool,
     /// Set to make the link remove its own queue and then end.
     pub(super) removal: Option<Removal>,
     /// Set to stop the link. The value says whether it deletes its own queue.
@@ -42,22 +45,15 @@ pub(super) struct Task {
     offset_name: Option<String>,
     was_stream: bool,
     is_within_vhost: bool,
-    counter: Option<Counter>,
+    /// Of a shovel with a limit.
+    progress: Option<watch::Sender<Progress>>,
     started: Instant,
     timer: Timer,
 }
 
-/// The count of a shovel with a limit, which its task continues.
-#[derive(Clone)]
-pub(super) struct Counter {
-    /// See [`understudy_link_plan::Count::run`].
-    pub(super) run: u64,
-    pub(super) progress: watch::Sender<Progress>,
-}
-
 /// The address of one end of a link.
 pub(super) enum Address {
-    /// The URIs are tried in rotation. The last is the current one.
+    /// The URIs are tried in rotation. The first is the current one.
     Uris(Vec<Uri>),
     /// The fragment in the named set, or in this set if `None`.
     Fragment(Option<String>),
@@ -91,7 +87,7 @@ impl Task {
             offset_name,
             was_stream: false,
             is_within_vhost,
-            counter: None,
+            progress: None,
             started: Instant::now(),
             timer: Timer::default(),
         }
@@ -102,18 +98,17 @@ impl Task {
         host: Arc<Host>,
         id: LinkId,
         spec: LinkSpec,
-        uris: [Vec<Uri>; 2],
-        counter: Option<Counter>,
+        Setup { uris, run, .. }: Setup,
+        progress: Option<watch::Sender<Progress>>,
     ) -> Self {
         let log: String = host.core.shared().log_id().map(|log| log.to_string()).unwrap_or_default();
         let upstream: String = id.upstream.as_ref().map(|(name, _)| name.to_string()).unwrap_or_default();
-        let run: u64 = counter.as_ref().map_or(0, |counter| counter.run);
         // The next primary finds the link's sessions by this name, so later releases must keep it.
         let name: String = format!("{log}\0{}\0{}\0{}\0{upstream}\0{run}", id.kind.name(), id.vhost, id.name);
         let mut task: Self = Self::new(host, id, spec, uris.map(Address::Uris));
         task.link.use_sessions(name);
-        counter.iter().for_each(|counter| task.link.resume(*counter.progress.borrow()));
-        Self { counter, ..task }
+        progress.iter().for_each(|progress| task.link.resume(*progress.borrow()));
+        Self { progress, ..task }
     }
 
     /// Runs the link. Returns whether a shovel has reached its limit, or the link has removed its own queue.
@@ -136,6 +131,9 @@ impl Task {
                         superseded.push(std::mem::replace(&mut bindings, wanted.bindings.clone()));
                         self.link.set_bindings(Vec::clone(&wanted.bindings));
                     }
+                    if self.progress.is_some() {
+                        self.link.set_demand(!wanted.awaits_limit || wanted.removal.is_some());
+                    }
                     self.link.set_allowance(wanted.allowance);
                     wanted.stop.into_iter().for_each(|cleans_up| self.link.stop(self.started.elapsed(), cleans_up));
                 }
@@ -146,7 +144,7 @@ impl Task {
             if !self.link.is_binding() {
                 superseded.clear();
             }
-            self.counter.iter().for_each(|counter| _ = counter.progress.send_replace(self.link.progress()));
+            self.progress.iter().for_each(|progress| _ = progress.send_replace(self.link.progress()));
             let mut now: Status = self.link.status();
             now.problem = now.problem.or_else(|| self.memory.problem());
             let before = status.send_replace(now.clone());
@@ -181,6 +179,9 @@ impl Task {
         }
         self.was_stream |= endpoint.amqp10.take().is_some_and(|mut it| it.adapter().has_found_stream());
         if self.link.wants_connection(now, end) {
+            if let (Address::Uris(uris), true) = (&mut endpoint.address, self.link.has_failed(end)) {
+                uris.rotate_left(1);
+            }
             endpoint.dialling = Some(endpoint.address.dial(self.host.clone(), &self.id));
         }
         let Some(Poll::Ready(outcome)) = endpoint.dialling.as_mut().map(|it| it.poll_unpin(context)) else {
@@ -208,11 +209,10 @@ impl Task {
 }
 
 impl Address {
-    fn dial(&mut self, host: Arc<Host>, id: &LinkId) -> Dialling {
+    fn dial(&self, host: Arc<Host>, id: &LinkId) -> Dialling {
         let vhost = id.vhost.to_text().into_owned();
         match self {
             Self::Uris(uris) => {
-                uris.rotate_left(1);
                 let (uri, name) = (current(uris), id.to_string());
                 async move { dial(&host, &uri, &vhost, &name).await }.boxed()
             }
@@ -238,5 +238,5 @@ impl Address {
 }
 
 fn current(uris: &[Uri]) -> Uri {
-    uris.last().cloned().unwrap_or_else(Uri::local)
+    uris.first().cloned().unwrap_or_else(Uri::local)
 }

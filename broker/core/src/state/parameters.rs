@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sha2::{Digest, Sha256};
 use understudy_record::{ParameterSpec, QueueId, Quota, ShortStr, VhostId};
 
 use crate::compat::queue_pause::QueuePause;
@@ -12,6 +13,17 @@ use crate::compat::queue_pause::QueuePause;
 /// Whether parameters of this component are internal.
 pub fn is_internal_component(component: &ShortStr) -> bool {
     component.as_bytes().starts_with(b"understudy.")
+}
+
+/// The component of the internal parameters that last until their shovel is changed or deleted.
+pub const SHOVEL_RUN: &str = "understudy.shovel-run";
+
+/// The name of a shovel's [`SHOVEL_RUN`] parameter. It is a stored format.
+pub fn shovel_run_name(vhost: &ShortStr, shovel: &ShortStr) -> ShortStr {
+    let hash = Sha256::new().chain_update([vhost.as_bytes().len() as u8]).chain_update(vhost.as_bytes());
+    let hash: [u8; 32] = hash.chain_update(shovel.as_bytes()).finalize().into();
+    let start: u128 = hash.first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes));
+    ShortStr::try_from(format!("{start:032x}").as_str()).unwrap_or_default()
 }
 
 /// In bytes.

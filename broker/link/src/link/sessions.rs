@@ -35,6 +35,12 @@ impl Link {
         self.sessions = Some(Sessions { name, ..Sessions::default() });
     }
 
+    /// Whether the end's last connection has failed, so that another address is worth trying. A working one may only have been
+    /// replaced.
+    pub fn has_failed(&self, end: End) -> bool {
+        self.sessions.as_ref().is_none_or(|sessions| sessions.has_failed[end as usize])
+    }
+
     pub(super) fn tend_sessions(&mut self, now: Duration) {
         for end in End::BOTH {
             if self.stop.is_none() && peer_of(&mut self.sides, end).is_some_and(|peer| peer.is_new()) {

@@ -165,3 +165,44 @@ fn a_proxys_client_does_not_notice_the_upstreams_failover() {
     consumer.close();
     assert_eq!(ready(&mut publisher, "far.jobs"), 0);
 }
+
+#[test]
+fn a_shovel_that_is_set_again_inherits_neither_receipts_nor_a_count() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    client.declare_with("log", stream()).unwrap();
+    declare_exchange(&mut client, "wrong", "direct");
+    client.declare("other").unwrap();
+    bind(&mut client, "other", "wrong", "log");
+    bind(&mut client, "log", "amq.direct", "unbound");
+    publish_numbers(&mut client, "amq.direct", "unbound", 0..1);
+    publish_numbers(&mut client, "", "log", 1..100);
+    // The first message has no route, so the offset stays, and the others keep their receipts.
+    set(
+        &cluster,
+        "shovel",
+        "out",
+        json!({"src-uri": "amqp://", "src-queue": "log", "dest-uri": "amqp://", "dest-exchange": "wrong"}),
+    );
+    await_ready(&mut client, "other", 99);
+    shovel(&cluster, [here("log"), here("out")], json!("never"));
+    assert_arrived_once(&cluster, "out", 100);
+
+    client.declare("part").unwrap();
+    for count in [10, 20, 30] {
+        shovel(&cluster, [here("other"), here("part")], json!(10));
+        await_ready(&mut client, "part", count);
+        await_true("it is deleted", || !lists(&cluster, "parameter", "part"));
+    }
+}
+
+#[test]
+fn a_link_starts_although_one_uri_of_each_end_is_down() {
+    let (cluster, source, destination) = (Cluster::start(), Single::start(), Single::start());
+    let mut client = confirming(source.client());
+    client.declare("in").unwrap();
+    publish_numbers(&mut client, "", "in", 0..10);
+    let down = "amqp://127.0.0.1:1";
+    shovel(&cluster, [(json!([down, uri(&source)]), "in"), (json!([uri(&destination), down]), "out")], json!("never"));
+    await_forwarded(&cluster, 10);
+}

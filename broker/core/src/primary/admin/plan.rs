@@ -17,7 +17,7 @@ use crate::policy::selection::PolicyChange;
 use crate::primary::connections::access::{check_pattern, check_topic_pattern};
 use crate::state::State;
 use crate::state::accounts::{GUEST, User};
-use crate::state::parameters::is_internal_component;
+use crate::state::parameters::{SHOVEL_RUN, is_internal_component, shovel_run_name};
 use crate::state::vhost::Vhost;
 
 type Changes = Result<Vec<Admin>, Refusal>;
@@ -290,7 +290,22 @@ impl Planner<'_> {
             }
             None => check_room(parameters.of_links().count(), MAX_PARAMETERS, "shovels, upstreams and upstream sets")?,
         }
-        self.setting("a shovel or an upstream", Admin::Parameter { vhost, parameter })
+        let ended: Option<Admin> = self.end_of_run(vhost_name, vhost, &parameter);
+        let changes = self.setting("a shovel or an upstream", Admin::Parameter { vhost, parameter })?;
+        Ok(changes.into_iter().chain(ended).collect())
+    }
+
+    /// The planner of links could miss a deletion that is followed by an equal shovel, so the change itself ends the run.
+    fn end_of_run(&self, vhost_name: &ShortStr, vhost: VhostId, next: &ParameterSpec) -> Option<Admin> {
+        let parameters = self.state.parameters();
+        let is_same: bool = parameters.get(vhost, &next.component, &next.name).is_some_and(|it| it.value == next.value);
+        let name =
+            (next.component.as_bytes() == b"shovel" && !is_same).then(|| shovel_run_name(vhost_name, &next.name))?;
+        let run: &ParameterSpec = parameters.get(VhostId::DEFAULT, &ShortStr::from_static(SHOVEL_RUN), &name)?;
+        Some(Admin::Parameter {
+            vhost: VhostId::DEFAULT,
+            parameter: ParameterSpec { value: String::new(), ..run.clone() },
+        })
     }
 
     fn set_quota(&self, vhost: &ShortStr, mut parameter: ParameterSpec) -> Changes {

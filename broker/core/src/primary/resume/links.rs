@@ -5,6 +5,7 @@
 //! - The destination routes each message, and logs a receipt for every one that it confirms.
 
 use understudy_protocol::pull::PullSession;
+use understudy_protocol::stream::offset_of_index;
 use understudy_record::{Index, QueueId, SessionKey, Stamp};
 
 use crate::bounds::MAX_SESSIONS;
@@ -66,8 +67,11 @@ impl Primary {
             }
             (_, SessionRequest::Received { number }) => {
                 attachment.received = attachment.received.saturating_add(*number).min(attachment.announced);
-                let is_first: bool = !attachment.has_receipts;
-                if attachment.received >= stored.received + if is_first { 1 } else { RECEIPTS_PER_RECORD } {
+                // A stream's obsolete receipt would make the next link skip that message, if its offset is reset.
+                let ends_stream: bool = attachment.received == attachment.announced
+                    && stored.outcomes.back().is_some_and(|last| offset_of_index(Index(last.sequence)).is_some());
+                let is_urgent: bool = ends_stream || !attachment.has_receipts;
+                if attachment.received >= stored.received + if is_urgent { 1 } else { RECEIPTS_PER_RECORD } {
                     let sequence: u64 = attachment.sequence.unwrap_or(stored.sequence);
                     self.state.arm_stamp(Stamp { sequence, ..attachment.pull_stamp(Vec::new()) });
                     self.state.write_armed_stamp(out);
