@@ -14,7 +14,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     ("understudy-core", &["understudy-protocol", "understudy-record", "understudy-selector"], true),
     ("understudy-group", &["understudy-core", "understudy-record"], true),
     ("understudy-net", &["understudy-protocol", "understudy-text"], false),
-    ("understudy-link", &["understudy-protocol", "understudy-record"], true),
+    ("understudy-link", &["understudy-protocol", "understudy-record", "understudy-session"], true),
     (
         "understudy-link-plan",
         &["understudy-core", "understudy-definitions", "understudy-link", "understudy-protocol", "understudy-record"],

@@ -52,7 +52,8 @@ fn a_source_that_was_sealed_while_stopped_takes_nothing_from_an_upstream() {
     let file = source.root.path().join("source.backup");
     let saved = source.understudy(&["backup", "create", file.to_str().unwrap()]).unwrap();
     assert!(saved.contains("messages: 0 "), "{saved}");
-    assert_eq!(consumers(), 0);
+    await_true("the killed link's session has ended, and no link has resumed it", || consumers() == 0);
+    assert_eq!(upstream.client().declare("work").unwrap().message_count, 50);
 
     understudy(&["link", "resume", "--dir", standby.dir()]).unwrap();
     await_true("the status no longer mentions the links", || standby.status()["pausedLinkParameters"].is_null());
