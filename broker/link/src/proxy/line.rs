@@ -28,7 +28,7 @@ const SESSION_BYTES: usize = 4 << 20;
 pub(super) struct Line {
     /// With a session, this is only the connection that is logging in, or else a closed one.
     connection: ClientConnection,
-    /// Until the broker is known to offer sessions.
+    /// Until it is known whether the broker offers sessions.
     secret: Option<[u8; 32]>,
     session: Option<Box<Resumable>>,
 }
@@ -60,8 +60,9 @@ impl Line {
         self.session.as_mut().and_then(|it| it.session.link()).unwrap_or(&mut self.connection)
     }
 
+    /// Not before its `Connected` event has been polled, because a session must attach before any channel opens.
     pub(super) fn is_open(&self) -> bool {
-        self.session.as_ref().map_or(self.connection.is_open(), |it| !it.has_ended)
+        self.session.as_ref().map_or(self.connection.is_open() && self.secret.is_none(), |it| !it.has_ended)
     }
 
     pub(super) fn is_closed(&self) -> bool {
