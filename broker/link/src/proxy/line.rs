@@ -264,7 +264,7 @@ impl std::fmt::Debug for Line {
     }
 }
 
-/// Stands in while there is no socket.
+/// A placeholder for the time without a socket.
 fn closed(now: Duration) -> ClientConnection {
     let mut connection = ClientConnection::new(now, ClientConfig::default());
     connection.handle_eof();

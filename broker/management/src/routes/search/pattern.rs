@@ -166,7 +166,7 @@ fn is_in_word(byte: u8) -> bool {
     is_letter_or_digit(byte) || CONNECTORS.contains(&byte)
 }
 
-/// Whether the word at one edge of a match goes on in the bytes beyond that edge.
+/// Whether the word at one edge of a match continues beyond that edge.
 fn continues_word<'a>(edge: Option<&u8>, mut beyond: impl Iterator<Item = &'a u8>) -> bool {
     let next: Option<&u8> =
         beyond.next().and_then(|byte| if CONNECTORS.contains(byte) { beyond.next() } else { Some(byte) });
