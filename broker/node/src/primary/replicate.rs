@@ -126,8 +126,8 @@ impl PrimaryRole {
                 return Some(FollowUp::PublishStatus);
             }
             PrimaryOutput::Committed { committed, confirmable } => {
-                if !self.has_committed {
-                    self.has_committed = true;
+                let is_first: bool = !std::mem::replace(&mut self.has_committed, true);
+                if is_first {
                     tracing::info!(%committed, "the epoch's start is committed");
                 }
                 cx.core.handle_committed(committed, confirmable, &mut self.out);
@@ -136,6 +136,8 @@ impl PrimaryRole {
                 self.moves.handle_committed(cx.core.confirmable());
                 self.clients.release_uploads(committed);
                 self.jobs.handle_committed(committed);
+                // Until the next tick, the status would say that the confirms just released are held.
+                return is_first.then_some(FollowUp::PublishStatus);
             }
             PrimaryOutput::Received(received) => cx.core.handle_received(received, &mut self.out),
             PrimaryOutput::Demote { epoch } => return Some(FollowUp::Demote(Demotion { epoch, holder: None })),

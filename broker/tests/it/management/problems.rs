@@ -9,6 +9,11 @@ use crate::harness::{await_some, await_true};
 
 const PROBLEMS: &str = "/api/understudy/problems";
 
+/// A slow disk can add `ConfirmsHeld` at any time.
+fn problem_of(api: &Api, kind: &str) -> Option<Value> {
+    api.get(PROBLEMS)["problems"].as_array()?.iter().find(|it| it["object"]["kind"] == kind).cloned()
+}
+
 /// Waits until the change to this epoch has its duration.
 fn change(api: &Api, epoch: u64) -> Value {
     let latest = || api.get("/api/understudy/failovers")["failovers"][0].clone();
@@ -26,11 +31,11 @@ fn a_failing_shovel_is_reported_only_to_users_who_see_its_virtual_host() {
     let uri = format!("amqp://nobody:outdated@{}", broker.amqp());
     let shovel = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": uri, "dest-queue": "b"});
     guest.expect(201, "PUT", "/api/parameters/shovel/%2F/out", json!({"value": shovel}));
-    let problem = await_some("it is a problem", || guest.get(PROBLEMS)["problems"].get(0).cloned());
+    let problem = await_some("it is a problem", || problem_of(&guest, "link"));
     assert_eq!(problem["object"], json!({"kind": "link", "vhost": "/", "name": "out"}));
     let text = problem.to_string();
     assert!(text.contains("ACCESS_REFUSED") && !text.contains("outdated@"), "{text}");
-    assert_eq!(member.get(PROBLEMS)["problems"][0]["message"], "Shovel 'out' in virtual host '/' is failing.");
+    assert_eq!(problem_of(&member, "link").unwrap()["message"], "Shovel 'out' in virtual host '/' is failing.");
     assert_eq!(other.get(PROBLEMS)["problems"], json!([]));
     let is_pending = |api: &Api| api.get(PROBLEMS)["incomplete"].to_string().contains("Links are still connecting");
     assert_eq!([&member, &other].map(is_pending), [true, false]);
@@ -64,13 +69,24 @@ fn a_nearly_full_queue_is_a_problem_only_if_it_rejects_publishes() {
 }
 
 #[test]
+fn a_new_primary_does_not_report_held_confirms_once_it_has_answered() {
+    let (mut broker, guest) = single();
+    for round in 0..5 {
+        broker.restart();
+        broker.client().declare(&format!("q{round}")).unwrap();
+        let problems = guest.get(PROBLEMS)["problems"].to_string();
+        assert!(!problems.contains("the new primary"), "{problems}");
+    }
+}
+
+#[test]
 fn an_empty_queue_that_rejects_every_publish_is_a_problem() {
     let (broker, guest) = single();
     let queue = json!({"durable": true, "arguments": {"x-max-length-bytes": 3, "x-overflow": "reject-publish"}});
     guest.expect(201, "PUT", "/api/queues/%2F/tiny", queue);
     let mut client = broker.client();
     (0..10).for_each(|_| client.publish("tiny", "four"));
-    let problem = await_some("it is a problem", || guest.get(PROBLEMS)["problems"].get(0).cloned());
+    let problem = await_some("it is a problem", || problem_of(&guest, "queue"));
     assert_eq!((&problem["reason"], &problem["object"]["name"]), (&json!("QueueFull"), &json!("tiny")));
     assert!(problem["message"].as_str().unwrap().contains("rejected its last 10 publishes"), "{problem}");
 
