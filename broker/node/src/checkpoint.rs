@@ -300,8 +300,10 @@ impl Checkpoints {
         if let Some(position) = read {
             cx.core.end_sync(position);
             let is_pressed: bool = cx.alarms.disk.is_some() || self.repairs.are_pending();
+            let is_overdue: bool = self.repairs.are_overdue() && cx.alarms.disk.is_none();
+            let short_absence: u64 = if is_overdue { 0 } else { self.interval.min(SHORT_ABSENCE_BYTES) };
             let retain_from = match role {
-                Role::Primary(role) => role.retain_from(is_pressed, self.interval.min(SHORT_ABSENCE_BYTES)),
+                Role::Primary(role) => role.retain_from(is_pressed, short_absence),
                 _ => Index(u64::MAX),
             };
             self.may_free_more = retain_from <= position || cx.alarms.disk.is_none();

@@ -7,6 +7,9 @@ use understudy_journal::DamageReport;
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(15);
 
+/// The pause reaches this after about 13 s of attempts, in which a restarted backup can return.
+const OVERDUE_PAUSE: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     damage: DamageReport,
@@ -25,6 +28,11 @@ impl Repairs {
 
     pub(crate) fn are_pending(&self) -> bool {
         self.damage.files > 0
+    }
+
+    /// Whether attempts have long changed nothing, so that the log is no longer kept for any absent replica.
+    pub(crate) fn are_overdue(&self) -> bool {
+        self.are_pending() && self.pause >= OVERDUE_PAUSE
     }
 
     pub(crate) fn is_due(&self, now: Duration) -> bool {
