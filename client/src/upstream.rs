@@ -1,5 +1,6 @@
 //! [`Upstream`] drives one [`Session`] over the network: it logs in, moves bytes, and resumes on the current primary when
-//! the link is lost or a higher epoch appears. It spawns no task and knows nothing about channels or messages.
+//! the link is lost or a higher epoch appears. It spawns no task. In a virtual host with proxies, `proxies` adds one
+//! such session for each upstream broker that the client uses.
 //!
 //! The caller repeats these steps until it sees `Closed` or `Failed`, and then awaits [`Upstream::finish`]:
 //!
@@ -9,6 +10,7 @@
 
 mod link;
 mod outage;
+mod proxies;
 mod routing;
 mod secret;
 mod socket;
@@ -34,6 +36,7 @@ use crate::locator::{Locator, Primary};
 use crate::router::{Router, Set};
 use crate::transport::Stream;
 use outage::Outage;
+use proxies::Proxies;
 use routing::Routing;
 use secret::Renewal;
 use socket::Socket;
@@ -57,6 +60,11 @@ pub struct Upstream {
     renewal: Renewal,
     virtual_host: Option<ShortStr>,
     session: Session,
+    /// `Some` if the virtual host has proxies.
+    proxies: Option<Box<Proxies>>,
+    /// The session is at an upstream broker, through a tunnel in the primary.
+    is_tunnelled: bool,
+    /// Replaces the password in a login. For a tunnel, it is the secret of the client's own session.
     session_secret: [u8; 32],
     /// The last link's limits. One attempt may assume them, and send its whole handshake at once.
     last_offer: Option<connection::Tune>,
@@ -112,6 +120,8 @@ impl Upstream {
         let now = Instant::now();
         Ok(Self {
             session: Session::new(SessionConfig { secret, timeout, max_buffered_bytes }),
+            proxies: None,
+            is_tunnelled: false,
             session_secret: secret,
             uses_token: sasl::is_token(config.password.as_bytes()),
             renewal: Renewal::default(),
@@ -153,8 +163,10 @@ impl Upstream {
 
     /// Queues a request, with or without a link. Stop while [`Self::is_full`].
     pub fn submit(&mut self, channel: ChannelId, request: Request) {
-        if self.stage != Stage::Ended {
-            self.session.submit(channel, request);
+        match &mut self.proxies {
+            _ if self.stage == Stage::Ended => {}
+            Some(proxies) => proxies.submit(channel, request),
+            None => self.session.submit(channel, request),
         }
     }
 
@@ -163,6 +175,7 @@ impl Upstream {
     pub fn close(&mut self) {
         match (self.stage, &self.state) {
             (Stage::Ended, _) => {}
+            _ if self.proxies.as_mut().map(|proxies| proxies.close(false)).is_some() => {}
             (Stage::Opened, _) | (_, State::Linked(_)) => self.session.close(),
             _ => self.end(UpstreamEvent::Closed),
         }
@@ -171,8 +184,10 @@ impl Upstream {
     /// Like [`Self::close`], when the application has not asked for it. The broker does not count the unacknowledged messages
     /// against a delivery limit.
     pub fn close_unasked(&mut self) {
-        if self.stage == Stage::Opened {
-            self.session.close_unasked();
+        match &mut self.proxies {
+            Some(proxies) => proxies.close(true),
+            None if self.stage == Stage::Opened => self.session.close_unasked(),
+            None => {}
         }
         self.close();
     }
@@ -180,20 +195,26 @@ impl Upstream {
     /// See [`Session::stop_deliveries`].
     pub fn stop_deliveries(&mut self) {
         self.session.stop_deliveries();
+        self.proxies.iter_mut().for_each(|proxies| proxies.stop_deliveries());
     }
 
     /// See [`Session::awaits_settlements`].
     pub fn awaits_settlements(&self) -> bool {
-        self.session.awaits_settlements()
+        self.session.awaits_settlements() || self.proxies.as_deref().is_some_and(Proxies::awaits_settlements)
     }
 
     /// See [`Session::awaits_confirms`].
     pub fn awaits_confirms(&self) -> bool {
-        self.session.awaits_confirms()
+        self.session.awaits_confirms() || self.proxies.as_deref().is_some_and(Proxies::awaits_confirms)
     }
 
     /// The next event. This also does the pending work, so call it until `None` before [`Self::progress`].
     pub fn poll_event(&mut self) -> Option<UpstreamEvent> {
+        if self.proxies.is_some() { self.poll_switched_event() } else { self.poll_own_event() }
+    }
+
+    #[inline]
+    fn poll_own_event(&mut self) -> Option<UpstreamEvent> {
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
@@ -226,6 +247,17 @@ impl Upstream {
         if self.stage == Stage::Ended {
             return Poll::Pending;
         }
+        let mut progress: Poll<()> = self.poll_own_progress(context, may_read);
+        for tunnel in self.tunnels() {
+            if tunnel.poll_progress(context, may_read).is_ready() {
+                progress = Poll::Ready(());
+            }
+        }
+        progress
+    }
+
+    #[inline]
+    fn poll_own_progress(&mut self, context: &mut Context<'_>, may_read: bool) -> Poll<()> {
         if let Poll::Ready(epoch) = self.newer_epoch.as_mut().poll(context) {
             self.handle_newer_epoch(epoch);
             return Poll::Ready(());
@@ -257,26 +289,32 @@ impl Upstream {
 
     /// After the last event: lets the broker learn of the end, for two seconds at most.
     pub async fn finish(&mut self) {
+        self.tunnels().for_each(|tunnel| tunnel.session.close_unasked());
+        let finished = poll_fn(|context| {
+            let unfinished: usize = self.tunnels().map(|it| it.poll_finish(context)).filter(Poll::is_pending).count();
+            if self.poll_finish(context).is_ready() && unfinished == 0 { Poll::Ready(()) } else { Poll::Pending }
+        });
+        _ = tokio::time::timeout(FINISH_TIMEOUT, finished).await;
+        (self.state, self.proxies) = (State::Waiting { until: self.origin }, None);
+    }
+
+    fn poll_finish(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let origin = self.origin;
         if let State::LoggingIn { link, .. } = &mut self.state
             && link.is_authenticated()
         {
             link.close(origin.elapsed(), "");
         }
-        let finished = poll_fn(|context| {
-            loop {
-                while self.session.poll_event(origin.elapsed()).is_some() {}
-                let logging_in = matches!(self.state, State::LoggingIn { .. });
-                let Some((socket, link)) = self.link() else { return Poll::Ready(()) };
-                let is_over = link.is_closed() || (logging_in && !link.is_authenticated());
-                if is_over && !socket.has_output(link) {
-                    return Poll::Ready(());
-                }
-                std::task::ready!(socket.poll_transfer(context, link, origin, true));
+        loop {
+            while self.session.poll_event(origin.elapsed()).is_some() {}
+            let logging_in = matches!(self.state, State::LoggingIn { .. });
+            let Some((socket, link)) = self.link() else { return Poll::Ready(()) };
+            let is_over = link.is_closed() || (logging_in && !link.is_authenticated());
+            if is_over && !socket.has_output(link) {
+                return Poll::Ready(());
             }
-        });
-        _ = tokio::time::timeout(FINISH_TIMEOUT, finished).await;
-        self.state = State::Waiting { until: origin };
+            std::task::ready!(socket.poll_transfer(context, link, origin, true));
+        }
     }
 
     /// Whether the session has a link on which it is attached.
@@ -296,12 +334,12 @@ impl Upstream {
 
     /// Whether the caller should stop submitting.
     pub fn is_full(&self) -> bool {
-        self.session.is_full()
+        self.session.is_full() || self.proxies.as_deref().is_some_and(Proxies::is_full)
     }
 
     /// Bytes of submitted requests that are kept for a replay.
     pub fn buffered_bytes(&self) -> usize {
-        self.session.buffered_bytes()
+        self.session.buffered_bytes() + self.proxies.as_deref().map_or(0, Proxies::buffered_bytes)
     }
 
     /// The part of [`Self::buffered_bytes`] that is in open transactions.
@@ -312,27 +350,32 @@ impl Upstream {
     /// Bytes of messages from the broker that have partly arrived.
     pub fn assembling_bytes(&mut self) -> usize {
         self.session.link().map_or(0, |link| link.assembling_bytes())
+            + self.tunnels().map(Self::assembling_bytes).sum::<usize>()
     }
 
     /// See [`ClientConnection::incomplete_bytes`].
     pub fn incomplete_bytes(&mut self) -> (usize, usize) {
-        self.session.link().map_or((0, 0), |link| link.incomplete_bytes())
+        let own: (usize, usize) = self.session.link().map_or((0, 0), |link| link.incomplete_bytes());
+        self.tunnels().map(Self::incomplete_bytes).fold(own, |sum, it| (sum.0 + it.0, sum.1.saturating_add(it.1)))
     }
 
     /// See [`ClientConnection::discard_incomplete_bodies`].
     pub fn discard_incomplete_bodies(&mut self) {
         self.session.link().into_iter().for_each(ClientConnection::discard_incomplete_bodies);
+        self.tunnels().for_each(Self::discard_incomplete_bodies);
     }
 
     /// Frees spare memory. For connections that have become idle.
     pub fn shrink_to_fit(&mut self) {
         self.session.shrink_to_fit();
         self.events.shrink_to_fit();
+        self.tunnels().for_each(Self::shrink_to_fit);
     }
 
     /// Sets whether the broker is read only a few KiB at a time, and returns the spare bytes of the read buffer.
     pub fn size_buffer(&mut self, stays_small: bool) -> usize {
-        self.link().map_or(0, |(socket, _)| socket.size_buffer(stays_small))
+        let own: usize = self.link().map_or(0, |(socket, _)| socket.size_buffer(stays_small));
+        own + self.tunnels().map(|tunnel| tunnel.size_buffer(stays_small)).sum::<usize>()
     }
 
     fn link(&mut self) -> Option<(&mut Socket, &mut ClientConnection)> {

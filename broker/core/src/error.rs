@@ -259,7 +259,6 @@ pub(crate) fn method_id(command: &Command) -> MethodId {
 /// For a connection that is not served by a proxy.
 pub(crate) fn proxied(object: &str, upstream: &str) -> Failure {
     precondition_failed(format!(
-        "{object} is a proxy for upstream '{upstream}'; define that upstream and open a new connection, without the gateway or a \
-         session"
+        "{object} is a proxy for upstream '{upstream}'; define that upstream, and open a new AMQP 0-9-1 connection"
     ))
 }

@@ -461,6 +461,7 @@ impl ClientConnection {
                 method @ (Method::ConnectionUpdateSecretOk(_)
                 | Method::SessionAttachOk(_)
                 | Method::SessionOutcome(_)
+                | Method::SessionRestoreConsumer(_)
                 | Method::SessionDone(_)),
             ) => {
                 self.events.push_back(ClientEvent::Method(ChannelId::CONNECTION, method));

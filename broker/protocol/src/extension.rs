@@ -1,14 +1,20 @@
-//! Session commands that AMQP 1.0 needs and AMQP 0-9-1 lacks. `docs/sessions.md` describes them.
+//! Session commands that AMQP 1.0, XA and proxies need, and AMQP 0-9-1 lacks. `docs/sessions.md` describes them.
 
 mod compat;
 
 use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::xa::{XaAnswer, XaRequest};
-use crate::{DeliveryId, DeliveryTag, FieldTable, FieldValue, ReplyCode};
+use crate::{DeliveryId, DeliveryTag, FieldTable, FieldValue, Method, ReplyCode};
 
 /// The server capability that announces this module's commands.
 pub const EXTENSIONS_CAPABILITY: &str = "understudy.session-extensions";
+
+/// The client capability of a session that can use proxies. It may get [`Extension::HasProxies`].
+pub const PROXIES_CAPABILITY: &str = "understudy.session-proxies";
+
+/// The client property of a connection that the primary passes on to the named upstream of its proxies.
+pub const UPSTREAM_PROPERTY: &str = "understudy.upstream";
 
 /// The prefix of the exchanges in which AMQP 1.0 messages wait for their delivery time.
 pub const DELAY_EXCHANGE_PREFIX: &[u8] = b"understudy.delayed.";
@@ -48,6 +54,14 @@ pub enum Extension {
     DescribeQueue { queue: ShortStr },
     /// Answered by [`Answer::Xa`], except for a start.
     Xa(XaRequest),
+    /// From the broker, before the first `attach-ok`: the virtual host has proxies, so requests need a [`Self::Route`].
+    HasProxies,
+    /// From the broker, in place of `attach-ok`: the upstream has no sessions, and the connection continues without one.
+    NoSession,
+    /// Asks which broker has the method's queue or exchange. Answered by [`Answer::Route`] or [`Answer::Refused`].
+    Route(Box<Method>),
+    /// Replaces a `Route` within the broker, so that the answer takes its place among the session's commands.
+    Routed(Box<Answer>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -62,7 +76,13 @@ pub enum Answer {
     Missing,
     Queue(QueueInfo),
     Xa(XaAnswer),
-    /// A `basic.consume` with a credit has failed. The channel stays open.
+    /// The methods to send in turn, each with its upstream, or `None` for this broker. `main` is the position of the one
+    /// whose reply the client gets.
+    Route {
+        steps: Vec<(Option<String>, Method)>,
+        main: usize,
+    },
+    /// A route, or a `basic.consume` with a credit, has failed. The channel stays open.
     Refused {
         code: ReplyCode,
         text: String,

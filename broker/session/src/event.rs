@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use understudy_protocol::{ChannelId, ClientEnd, Delivery, GotMessage, Method, MethodId, Publish, ReplyCode, Return};
+use understudy_protocol::{
+    ChannelId, ClientEnd, DeliverRef, Delivery, GetOkRef, GotMessage, HeaderTooLarge, Method, MethodId, Publish,
+    ReplyCode, Return, ReturnRef, ServerConnection,
+};
 use understudy_record::ShortStr;
 
 /// Approximate memory of a request beside its body and properties, in bytes.
@@ -68,6 +71,71 @@ pub enum SessionEvent {
     Closed,
     /// A connection error, or 320 if the session cannot be resumed. It is the last event.
     Failed(Fault),
+}
+
+impl SessionEvent {
+    /// Passes the conversation on the channels to an AMQP 0-9-1 client. Events of the session itself are ignored.
+    ///
+    /// # Errors
+    /// If a message's properties do not fit into the client's frames.
+    #[inline]
+    pub fn send_to(self, client: &mut ServerConnection) -> Result<(), HeaderTooLarge> {
+        match self {
+            Self::Delivery(channel, message) => {
+                let message = DeliverRef {
+                    consumer_tag: &message.consumer_tag,
+                    delivery_tag: message.delivery_tag,
+                    redelivered: message.redelivered,
+                    exchange: &message.exchange,
+                    routing_key: &message.routing_key,
+                    properties: message.properties.as_bytes(),
+                    body: &message.body,
+                };
+                return client.send_deliver(channel, &message);
+            }
+            Self::GotMessage(channel, message) => {
+                let message = GetOkRef {
+                    delivery_tag: message.delivery_tag,
+                    redelivered: message.redelivered,
+                    exchange: &message.exchange,
+                    routing_key: &message.routing_key,
+                    message_count: message.message_count,
+                    properties: message.properties.as_bytes(),
+                    body: &message.body,
+                };
+                return client.send_get_ok(channel, &message);
+            }
+            Self::Return(channel, message) => {
+                let message = ReturnRef {
+                    code: ReplyCode::from_number(message.code).unwrap_or(ReplyCode::NoRoute),
+                    text: &message.text.to_text(),
+                    exchange: &message.exchange,
+                    routing_key: &message.routing_key,
+                    properties: message.properties.as_bytes(),
+                    body: &message.body,
+                };
+                return client.send_return(channel, &message);
+            }
+            Self::Method(_, Method::BasicCancel(_)) if !client.client_capability("consumer_cancel_notify") => {}
+            Self::Method(channel, method) => client.send_method(channel, &method),
+            Self::ChannelOpened(channel) => client.open_channel(channel),
+            Self::ChannelClosed(channel) => client.channel_closed(channel),
+            Self::ChannelFailed(channel, fault) => client.fail_channel(channel, fault.code, &fault.text, fault.cause),
+            Self::Blocked { reason } => client.block(&reason.to_text()),
+            Self::Unblocked => client.unblock(),
+            Self::Attached { .. } | Self::LinkLost(_) | Self::Closed | Self::Failed(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The last event of a connection without a session. `cause` is that of the broker's close.
+    pub fn of_end(end: &ClientEnd, cause: MethodId) -> Self {
+        match end {
+            ClientEnd::ByUs => Self::Closed,
+            ClientEnd::ByServer { code, text } => Self::Failed(Fault::of_close(*code, text, cause)),
+            end => Self::Failed(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, end.to_string())),
+        }
+    }
 }
 
 impl Request {

@@ -7,11 +7,14 @@
 //!
 //! After anything has happened, the caller polls [`Session::poll_event`] until it returns `None`, and then writes the
 //! output of [`Session::link`].
+//!
+//! A [`switch::Switch`] combines the sessions at several brokers into one, for proxy queues and exchanges.
 
 mod channel;
 mod event;
 mod in_flight;
 mod session;
+pub mod switch;
 
 pub use event::{Fault, Request, SessionConfig, SessionEvent};
 pub use session::{MAX_BUFFERED_REQUESTS, Session};

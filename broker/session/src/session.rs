@@ -1,7 +1,8 @@
 //! A session's state and its public methods. `requests` sends commands, `replies` handles what the broker sends, `resume`
-//! restores the state on a new link, and `relocation` adapts it to another set.
+//! restores the state on a new link, `relocation` adapts it to another set, and `plain` serves a broker without sessions.
 
 mod extensions;
+mod plain;
 mod relocation;
 mod replies;
 mod requests;
@@ -68,6 +69,8 @@ pub struct Session {
     uses_extensions: bool,
     /// The descriptions of an AMQP 1.0 client and its links.
     identity: BTreeMap<Option<u32>, FieldTable>,
+    /// Once the broker has reported proxies: the requests that were submitted before that was known.
+    unrouted: Option<Vec<(ChannelId, Request)>>,
     events: VecDeque<SessionEvent>,
     /// Reason for closing the link at the next poll, which knows the time.
     parting: Option<String>,
@@ -85,6 +88,8 @@ enum Phase {
         resumed: bool,
     },
     Attached,
+    /// The broker has no sessions, so requests and events pass through.
+    Plain,
     Ended,
 }
 
@@ -136,6 +141,7 @@ impl Session {
             takes_deliveries: true,
             uses_extensions: false,
             identity: BTreeMap::new(),
+            unrouted: None,
             events: VecDeque::new(),
             parting: None,
         }
@@ -169,11 +175,27 @@ impl Session {
         self.link.as_deref_mut()
     }
 
+    /// When the link's `handle_timeout` is due.
+    pub fn poll_timeout(&self) -> Option<Duration> {
+        self.link.as_ref()?.poll_timeout()
+    }
+
+    /// Call it after the first [`SessionEvent::Attached`]. `Some` if the virtual host has proxies, with the requests that
+    /// have been submitted so far. These and all later ones must pass a [`Switch`](crate::switch::Switch).
+    pub fn take_unrouted(&mut self) -> Option<Vec<(ChannelId, Request)>> {
+        self.unrouted.take()
+    }
+
     /// Forgets the link, for example because another primary exists. No [`SessionEvent::LinkLost`] follows.
     pub fn disconnect(&mut self) {
         self.link = None;
-        if self.phase != Phase::Ended {
-            self.phase = Phase::Detached;
+        match self.phase {
+            Phase::Plain => {
+                let text: &str = "the connection was lost, and this broker has no sessions";
+                self.end(SessionEvent::Failed(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, text)));
+            }
+            Phase::Ended => {}
+            _ => self.phase = Phase::Detached,
         }
     }
 
@@ -183,6 +205,7 @@ impl Session {
             _ if self.closing != Closing::No => {}
             Phase::Ended => {}
             Phase::Attached => self.offer(channel, request),
+            Phase::Plain => self.pass_request(channel, request),
             Phase::Detached | Phase::Attaching | Phase::Restoring { .. } => {
                 self.waiting = (self.waiting.0 + 1, self.waiting.1 + request.bytes());
                 self.unsent.push_back((channel, request));
@@ -240,6 +263,8 @@ impl Session {
         if self.events.is_empty() && self.phase == Phase::Attached {
             self.report();
             self.close_if_idle();
+        } else if self.phase == Phase::Plain {
+            self.tend_plain();
         }
         if let (Some(reason), Some(link)) = (self.parting.take(), &mut self.link) {
             link.close_with(now, self.close_code, &reason);
@@ -248,7 +273,7 @@ impl Session {
     }
 
     pub fn is_attached(&self) -> bool {
-        self.phase == Phase::Attached
+        matches!(self.phase, Phase::Attached | Phase::Plain)
     }
 
     /// The caller should stop submitting. Open transactions do not count, so their commits can always be submitted.

@@ -366,6 +366,9 @@ impl Connection {
                 }
                 Event::Publish(channel, publish) => self.push(channel, wire::publish(publish)),
                 Event::Method(channel, method) => {
+                    if self.hold_route(channel, &method) {
+                        continue;
+                    }
                     self.note_identity(&method);
                     let (id, name) = (method.id(), method.name());
                     if let Err(refusal) = self.charge_method(channel, &method) {

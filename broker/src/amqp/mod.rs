@@ -87,6 +87,7 @@ pub(crate) struct Amqp {
     /// The uncommitted bytes of large messages, on all connections together.
     uploads: Arc<AtomicUsize>,
     unbinds: Arc<Unbinds>,
+    successions: Arc<links::Successions>,
     memory: Arc<MemoryAccount>,
     relay_windows: RelayWindows,
     runtimes: ClientRuntimes,
@@ -105,6 +106,7 @@ impl Amqp {
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
             unbinds: Arc::default(),
+            successions: Arc::default(),
             relay_windows: RelayWindows::new(memory.clone()),
             memory,
             runtimes,
@@ -128,6 +130,7 @@ impl Amqp {
             local: self.clone(),
             credentials_dir: self.config.links.credentials_dir.clone(),
             unbinds: self.unbinds.clone(),
+            successions: self.successions.clone(),
             memory: self.memory.clone(),
         }
     }

@@ -1,7 +1,8 @@
-//! Drives the [`Proxy`] of one client in a virtual host that has proxy queues or exchanges.
+//! Drives the [`Proxy`] of one client in a virtual host that has proxy queues or exchanges, or of one tunnel to an upstream.
 
 mod memory;
 mod routes;
+mod sessions;
 mod upstreams;
 
 use std::future::poll_fn;
@@ -15,10 +16,13 @@ use understudy_link::LINK_CAPABILITY;
 use understudy_link::proxy::{BrokerId, Proxy, Request};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::timer::Timer;
+use understudy_protocol::extension::UPSTREAM_PROPERTY;
 use understudy_protocol::{ChannelId, ClientConfig, FieldTable, FieldValue, MethodId, ReplyCode, ServerConnection};
 
 use self::memory::Memory;
 use self::routes::{Refusal, Routes};
+pub(super) use self::sessions::SessionRoutes;
+use self::sessions::Tunnel;
 use self::upstreams::Upstreams;
 use super::Amqp;
 use super::excuse::Excuse;
@@ -51,9 +55,12 @@ struct Driver {
     home: Socket,
     upstreams: Upstreams,
     routes: Routes,
+    tunnel: Option<Tunnel>,
     memory: Memory,
     excuse: Excuse,
     timer: Timer,
+    /// The client took none of its output in the last transfer.
+    is_unread: bool,
     /// When to drop a client that does not read, or whose connection has ended.
     deadline: Option<Instant>,
 }
@@ -75,15 +82,19 @@ pub(super) async fn serve(
         heartbeat_seconds: 0,
         ..defaults
     };
+    let tunnel: Option<Tunnel> = tunnel_upstream(&protocol).map(|name| Tunnel::new(name, &info));
+    let (now, routes) = (amqp.started.elapsed(), Routes::new(amqp.clone(), info.clone()));
     let mut driver = Driver {
-        proxy: Proxy::new(amqp.started.elapsed(), protocol, config),
+        proxy: if tunnel.is_some() { Proxy::tunnel(now, protocol, config) } else { Proxy::new(now, protocol, config) },
         client,
         home: Socket::new(home, ReadBuffer::default()),
         upstreams: Upstreams::new(amqp.clone(), info.clone()),
         memory: Memory::new(amqp.memory.tenant(&info.vhost.to_text())),
         excuse,
-        routes: Routes::new(amqp.clone(), info),
+        routes: if tunnel.is_some() { routes.for_tunnel() } else { routes },
+        tunnel,
         timer: Timer::default(),
+        is_unread: false,
         deadline: None,
         amqp,
     };
@@ -98,6 +109,12 @@ pub(super) async fn serve(
                 tokio::task::yield_now().await;
             }
         }
+        if driver.proxy.wants_upstream() {
+            if let Err(Refusal { code, text }) = driver.open_tunnel().await {
+                driver.proxy.refuse(driver.now(), ChannelId::CONNECTION, code, &text);
+            }
+            continue;
+        }
         if driver.has_ended() {
             break;
         }
@@ -108,12 +125,21 @@ pub(super) async fn serve(
         }
     }
     let is_closed_by_peer = driver.proxy.client().is_closed_by_peer();
+    let is_cut_off: bool = driver.tunnel.is_some() && driver.client.has_output(driver.proxy.client());
     drop((driver.home, driver.upstreams, driver.proxy, driver.memory));
+    if is_cut_off {
+        return;
+    }
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
     if is_closed_by_peer {
         understudy_net::socket::await_hang_up(&mut reading).await;
     }
     part(&mut reading, &mut writing).await;
+}
+
+/// The upstream's name, if the connection is a tunnel.
+pub(super) fn tunnel_upstream(client: &ServerConnection) -> Option<&str> {
+    client.client_properties().get(UPSTREAM_PROPERTY)?.as_str()
 }
 
 /// The capabilities of a connection made for `client`. They include the link capability only if the client has it.
@@ -129,20 +155,35 @@ impl Driver {
 
     fn has_ended(&mut self) -> bool {
         let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
-        is_late || self.proxy.has_ended() && !self.client.has_output(self.proxy.client())
+        // A client that does not read learns of the end only from a failed write, and its session must resume soon.
+        let is_unread: bool = self.tunnel.is_some() && self.is_unread;
+        is_late
+            || is_unread && !self.proxy.client().is_open()
+            || self.proxy.has_ended() && !self.client.has_output(self.proxy.client())
     }
 
     async fn forward(&mut self, channel: ChannelId, request: Request) -> Result<(), Refusal> {
+        if let Some(tunnel) = &self.tunnel {
+            let request: Request = tunnel.admit(&mut self.routes, request).await?;
+            self.proxy.forward(self.now(), channel, vec![(Tunnel::UPSTREAM, request)], 0);
+            return Ok(());
+        }
         let route = self.routes.route(request).await?;
         let mut steps = Vec::with_capacity(route.steps.len());
         for (place, request) in route.steps {
             steps.push(match place {
-                Some(place) => (self.upstreams.connect(&mut self.proxy, &place.name, place.upstream).await?, request),
+                Some(place) => (self.upstreams.connect(&mut self.proxy, &place, false).await?, request),
                 None => (BrokerId::HOME, request),
             });
         }
         self.proxy.forward(self.now(), channel, steps, route.main);
         Ok(())
+    }
+
+    async fn open_tunnel(&mut self) -> Result<(), Refusal> {
+        let Some(tunnel) = &self.tunnel else { return Ok(()) };
+        let place = self.routes.upstream(tunnel.name()).await?;
+        self.upstreams.connect(&mut self.proxy, &place, true).await.map(drop)
     }
 
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -159,14 +200,12 @@ impl Driver {
             self.memory.admits_requests(context, &mut self.proxy) && has_room && self.proxy.wants_requests();
 
         let mut progress = self.client.transfer(context, now, self.proxy.client(), reads_client);
-        progress |= self.upstreams.poll_redials(context, &mut self.proxy);
-        for (connection, socket) in
-            self.proxy.brokers().zip([Some(&mut self.home)].into_iter().chain(self.upstreams.sockets()))
-        {
-            progress |= socket.is_some_and(|socket| socket.transfer(context, now, connection, reads_brokers));
-            if !reads_brokers {
-                connection.handle_unread(now);
-            }
+        progress |= self.upstreams.transfer(context, &mut self.proxy, reads_brokers);
+        // A tunnel's home sends no messages, and its end must be noticed.
+        let (reads_home, (home, _)) = (reads_brokers || self.tunnel.is_some(), self.proxy.broker(BrokerId::HOME));
+        progress |= self.home.transfer(context, now, home, reads_home);
+        if !reads_home {
+            home.handle_unread(now);
         }
         let client = self.proxy.client();
         self.excuse.review(self.memory.replies_wait(), is_stalled, client.output().len() < unsent);
@@ -178,13 +217,13 @@ impl Driver {
             let text = "incomplete messages use more than twice the largest message size";
             client.close_connection(now, ReplyCode::ResourceError, text, MethodId::NONE);
         }
-        self.deadline = match (client.is_closed(), unsent > 0 && client.output().len() == unsent) {
+        self.is_unread = unsent > 0 && client.output().len() == unsent;
+        self.deadline = match (client.is_closed(), self.is_unread) {
             (true, _) => self.deadline.or(Some(Instant::now() + LINGER)),
             (false, true) => self.deadline.or(Some(Instant::now() + self.amqp.config.clients.send_timeout)),
             (false, false) => None,
         };
-        let of_links: Option<Duration> = self.proxy.brokers().filter_map(|it| it.poll_timeout()).min();
-        let timeout = self.proxy.poll_timeout().into_iter().chain(of_links).min().map(|at| self.amqp.started + at);
+        let timeout = self.proxy.poll_timeout().map(|at| self.amqp.started + at);
         let review = (!reads_brokers).then(|| Instant::now() + EXCUSE_INTERVAL);
         let wake = [timeout, self.deadline, review, self.memory.recheck_at()].into_iter().flatten().min();
         if self.timer.poll_until(context, wake).is_ready() {

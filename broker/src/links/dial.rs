@@ -48,7 +48,11 @@ pub(crate) async fn dial(host: &Host, uri: &Uri, vhost: &str, name: &str) -> Res
     }
 }
 
-async fn connect(remote: &Remote, directory: Option<&Path>, config: &mut ClientConfig) -> anyhow::Result<Socket> {
+pub(super) async fn connect(
+    remote: &Remote,
+    directory: Option<&Path>,
+    config: &mut ClientConfig,
+) -> anyhow::Result<Socket> {
     let credentials = match (&remote.credentials, directory) {
         (Some(name), Some(directory)) => Credentials::read(&directory.join(name)).await?,
         (Some(name), None) => bail!("it needs the credentials '{name}'; start the broker with --link-credentials-dir"),

@@ -17,6 +17,7 @@ mod pull_gate;
 mod requests;
 mod running;
 mod same_source;
+mod successions;
 mod supervisor;
 mod task;
 mod unbinds;
@@ -33,6 +34,8 @@ pub(crate) use self::backlogs::BacklogService;
 pub(crate) use self::dial::dial;
 pub(crate) use self::group_port::FragmentService;
 pub(crate) use self::metrics::LinkMetrics;
+pub(crate) use self::requests::send;
+pub(crate) use self::successions::{Succession, Successions};
 pub(crate) use self::supervisor::Links;
 pub(crate) use self::unbinds::Unbinds;
 use crate::group::Group;
@@ -57,6 +60,7 @@ pub(crate) struct Host {
     pub(crate) local: Arc<dyn LocalBroker>,
     pub(crate) credentials_dir: Option<PathBuf>,
     pub(crate) unbinds: Arc<Unbinds>,
+    pub(crate) successions: Arc<Successions>,
     pub(crate) memory: Arc<MemoryAccount>,
 }
 

@@ -16,9 +16,9 @@ use super::dial;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `vhost` is the link's virtual host, which is the default for a local URI.
-pub(super) async fn send(host: &Host, uri: &Uri, vhost: &ShortStr, methods: Vec<Method>) -> Result<(), RequestFailure> {
+pub(crate) async fn send(host: &Host, uri: &Uri, vhost: &ShortStr, methods: Vec<Method>) -> Result<(), RequestFailure> {
     let (mut socket, config) =
-        dial(host, uri, &vhost.to_text(), "removal of a link").await.map_err(RequestFailure::Failed)?;
+        dial(host, uri, &vhost.to_text(), "maintenance of a link").await.map_err(RequestFailure::Failed)?;
     let mut batch = Batch::new(Duration::ZERO, config, methods);
     let run = poll_fn(|context| {
         while socket.transfer(context, Duration::ZERO, batch.connection(), true) {

@@ -18,7 +18,7 @@ use understudy_protocol::ClientConfig;
 use super::Host;
 use super::amqp10::Amqp10;
 use super::memory::Memory;
-use super::{FORWARDER_PROPERTY, LinkMetrics, Socket, dial, group_port};
+use super::{FORWARDER_PROPERTY, LinkMetrics, Socket, Succession, dial, group_port};
 
 /// The supervisor's instructions for a running link. The task ends at once if the sender is dropped.
 #[derive(Clone, Default, PartialEq)]
@@ -66,6 +66,7 @@ struct Endpoint {
     dialling: Option<Dialling>,
     socket: Option<Socket>,
     amqp10: Option<Amqp10>,
+    succession: Succession,
 }
 
 impl Task {
@@ -76,7 +77,13 @@ impl Task {
             link.allow_requeues();
         }
         let is_within_vhost: bool = addresses.iter().all(|address| address.is_in(&id.vhost.to_text()));
-        let ends = addresses.map(|address| Endpoint { address, dialling: None, socket: None, amqp10: None });
+        let ends = addresses.map(|address| Endpoint {
+            address,
+            dialling: None,
+            socket: None,
+            amqp10: None,
+            succession: Succession::default(),
+        });
         let memory = Memory::new(host.memory.tenant(&id.vhost.to_text()));
         Self {
             host,
@@ -174,13 +181,23 @@ impl Task {
         let (now, may_read, endpoint) = (self.started.elapsed(), self.link.may_read(end), &mut self.ends[end as usize]);
         match (self.link.connection(end), &mut endpoint.socket, &mut endpoint.amqp10) {
             (Some(_), Some(socket), Some(amqp10)) => return amqp10.transfer(context, now, socket, &mut self.link, end),
-            (Some(connection), Some(socket), None) => return socket.transfer(context, now, connection, may_read),
-            _ => endpoint.socket = None,
+            (Some(connection), Some(socket), None) => {
+                if let Address::Uris(uris) = &endpoint.address
+                    && endpoint.succession.has_happened(context, &self.host, uris, connection)
+                {
+                    self.link.handle_failure(now, end, "the broker's cluster has a new primary", false);
+                    return true;
+                }
+                return socket.transfer(context, now, connection, may_read);
+            }
+            _ => (endpoint.socket, endpoint.succession) = (None, Succession::default()),
         }
         self.was_stream |= endpoint.amqp10.take().is_some_and(|mut it| it.adapter().has_found_stream());
         if self.link.wants_connection(now, end) {
             if let (Address::Uris(uris), true) = (&mut endpoint.address, self.link.has_failed(end)) {
-                uris.rotate_left(1);
+                // The current URI may have failed for a reason that its watch does not see, such as its password.
+                let next: usize = self.host.successions.best(uris).filter(|best| *best > 0).unwrap_or(1);
+                uris.rotate_left(next);
             }
             endpoint.dialling = Some(endpoint.address.dial(self.host.clone(), &self.id));
         }

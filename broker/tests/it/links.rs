@@ -7,6 +7,7 @@ mod pages;
 mod proxies;
 mod shovels;
 mod streams;
+mod tunnels;
 
 use std::ops::Range;
 use std::time::Instant;

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use understudy_protocol::discovery::{
     LINK_CAPABILITY, SESSION_MOVES_CAPABILITY, SESSIONS_CAPABILITY, is_moving, redirected_set,
 };
+use understudy_protocol::envelope::is_translator;
+use understudy_protocol::extension::PROXIES_CAPABILITY;
 use understudy_protocol::sasl::{SESSION_LOGIN_CAPABILITY, SessionLogin};
 use understudy_protocol::{
     ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldTable, Method, MethodId, ReplyCode,
@@ -14,6 +16,7 @@ use understudy_record::ShortStr;
 use understudy_session::{Fault, SessionEvent};
 
 use super::outage::{Outage, backoff, close_of, forced};
+use super::proxies::Proxies;
 use super::secret::Renewal;
 use super::socket::Socket;
 use super::{Failure, FailureKind, Offer, Stage, State, Upstream, UpstreamEvent, newer_epoch};
@@ -33,6 +36,7 @@ impl Upstream {
     pub fn abort(&mut self) {
         self.close();
         self.session.abort();
+        self.tunnels().for_each(Self::abort);
         if self.is_attached() {
             self.drop_link();
             if self.interrupt("the session is ended on a new link".to_owned(), None) {
@@ -59,6 +63,9 @@ impl Upstream {
             if self.can_follow_moves() {
                 capabilities = capabilities.with(SESSION_MOVES_CAPABILITY, true);
             }
+            if self.stage < Stage::Opened && !is_translator(&client_properties) {
+                capabilities = capabilities.with(PROXIES_CAPABILITY, true);
+            }
             client_properties.insert(ShortStr::from_static("capabilities"), capabilities);
         }
         let config = ClientConfig {
@@ -70,7 +77,9 @@ impl Upstream {
         };
         let mut link = Box::new(ClientConnection::new(self.origin.elapsed(), config));
         link.defer_open();
-        if let (Stage::Opened, Some(virtual_host)) = (self.stage, &self.virtual_host) {
+        if let Some(virtual_host) =
+            self.virtual_host.as_ref().filter(|_| self.stage == Stage::Opened || self.is_tunnelled)
+        {
             let login = SessionLogin::new(self.session_secret, virtual_host.clone());
             // Routing decides between the login and `connection.open`. An older broker would count a failed login.
             let may_pipeline = self.routing.is_none() && self.locator.primary_supports(epoch, SESSION_LOGIN_CAPABILITY);
@@ -177,6 +186,9 @@ impl Upstream {
 
     fn handle_attached(&mut self, session: u64) {
         self.end_routing();
+        if let Some(requests) = self.session.take_unrouted() {
+            self.proxies = Some(Box::new(Proxies::new(requests)));
+        }
         let pause = self.outage.take().map_or(Duration::ZERO, |outage| outage.elapsed());
         self.events.push_back(match std::mem::replace(&mut self.stage, Stage::Opened) {
             Stage::Opened => UpstreamEvent::Resumed { pause },

@@ -65,6 +65,11 @@ impl Upstream {
         self.routing.is_some() || self.home.is_some()
     }
 
+    /// The `home` of another connection that starts at this one's set.
+    pub(super) fn current_set(&self) -> Option<(Router, Set)> {
+        self.home.clone().or_else(|| self.routing.as_ref().map(|it| (it.router.clone(), it.set.clone())))
+    }
+
     /// The session's set has said that the virtual host is leaving, or has left.
     pub(super) fn follow_move(&mut self) {
         if let Some((router, set)) = self.home.take() {

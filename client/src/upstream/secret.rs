@@ -34,6 +34,7 @@ impl Upstream {
         if !self.uses_token {
             return false;
         }
+        self.tunnels().for_each(|tunnel| _ = tunnel.update_secret(secret.clone()));
         (self.config.password, self.renewal.is_unsent) = (secret, true);
         self.send_secret();
         true

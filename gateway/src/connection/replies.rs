@@ -1,9 +1,7 @@
 //! Passes the session's events on to the client.
 
 use understudy_client::upstream::{Failure, FailureKind, Offer, UpstreamEvent};
-use understudy_protocol::{
-    ChannelId, DeliverRef, GetOkRef, HeaderTooLarge, Method, ReplyCode, ReturnRef, connection, extension,
-};
+use understudy_protocol::{ChannelId, HeaderTooLarge, ReplyCode, connection, extension};
 use understudy_session::SessionEvent;
 
 use super::{Connection, SHUTTING_DOWN, Step, fault};
@@ -137,61 +135,12 @@ impl Connection {
             translator.handle_session_event(event);
             return Ok(());
         }
-        let client = self.protocol.amqp091();
-        match event {
-            SessionEvent::Delivery(channel, message) => {
-                let message = DeliverRef {
-                    consumer_tag: &message.consumer_tag,
-                    delivery_tag: message.delivery_tag,
-                    redelivered: message.redelivered,
-                    exchange: &message.exchange,
-                    routing_key: &message.routing_key,
-                    properties: message.properties.as_bytes(),
-                    body: &message.body,
-                };
-                return client.send_deliver(channel, &message);
-            }
-            SessionEvent::GotMessage(channel, message) => {
-                let message = GetOkRef {
-                    delivery_tag: message.delivery_tag,
-                    redelivered: message.redelivered,
-                    exchange: &message.exchange,
-                    routing_key: &message.routing_key,
-                    message_count: message.message_count,
-                    properties: message.properties.as_bytes(),
-                    body: &message.body,
-                };
-                return client.send_get_ok(channel, &message);
-            }
-            SessionEvent::Return(channel, message) => {
-                let message = ReturnRef {
-                    code: ReplyCode::from_number(message.code).unwrap_or(ReplyCode::NoRoute),
-                    text: &message.text.to_text(),
-                    exchange: &message.exchange,
-                    routing_key: &message.routing_key,
-                    properties: message.properties.as_bytes(),
-                    body: &message.body,
-                };
-                return client.send_return(channel, &message);
-            }
-            SessionEvent::Method(_, Method::BasicCancel(_)) if !client.client_capability("consumer_cancel_notify") => {}
-            SessionEvent::Method(channel, method) => client.send_method(channel, &method),
-            SessionEvent::ChannelOpened(channel) => client.open_channel(channel),
-            SessionEvent::ChannelClosed(channel) => match self.failed_channels.iter().position(|it| *it == channel) {
-                Some(place) => _ = self.failed_channels.swap_remove(place),
-                None => client.channel_closed(channel),
-            },
-            SessionEvent::ChannelFailed(channel, fault) => {
-                client.fail_channel(channel, fault.code, &fault.text, fault.cause);
-            }
-            SessionEvent::Blocked { reason } => client.block(&reason.to_text()),
-            SessionEvent::Unblocked => client.unblock(),
-            // The upstream reports these as its own events.
-            SessionEvent::Attached { .. }
-            | SessionEvent::LinkLost(_)
-            | SessionEvent::Closed
-            | SessionEvent::Failed(_) => {}
+        if let SessionEvent::ChannelClosed(channel) = &event
+            && let Some(place) = self.failed_channels.iter().position(|it| it == channel)
+        {
+            self.failed_channels.swap_remove(place);
+            return Ok(());
         }
-        Ok(())
+        event.send_to(self.protocol.amqp091())
     }
 }

@@ -36,6 +36,10 @@ impl Extension {
                 key: name(table, "key")?,
             },
             "describe-queue" => Self::DescribeQueue { queue: name(table, "queue")? },
+            "has-proxies" => Self::HasProxies,
+            "no-session" => Self::NoSession,
+            "route" => Self::Route(Box::new(method(table)?)),
+            "routed" => Self::Routed(Box::new(Answer::from_bytes(table.get("answer")?.as_bytes()?)?)),
             _ => return None,
         })
     }
@@ -65,6 +69,10 @@ impl From<Extension> for Method {
                 .with("to-queue", to_queue)
                 .with("key", key),
             Extension::DescribeQueue { queue } => kind("describe-queue").with("queue", queue),
+            Extension::HasProxies => kind("has-proxies"),
+            Extension::NoSession => kind("no-session"),
+            Extension::Route(method) => with_method(kind("route"), &method),
+            Extension::Routed(answer) => kind("routed").with("answer", answer.encode()),
         };
         session::RestoreConsumer { arguments, ..Default::default() }.into()
     }
@@ -91,6 +99,13 @@ impl Answer {
                 .with("arguments", queue.arguments.to_bytes())
                 .with("messages", queue.messages.cast_signed())
                 .with("consumers", queue.consumers.cast_signed()),
+            Self::Route { steps, main } => {
+                let step = |(upstream, method): &(Option<String>, Method)| {
+                    let upstream: FieldValue = upstream.as_deref().map_or(FieldValue::Void, Into::into);
+                    FieldValue::Table(with_method(FieldTable::new().with("upstream", upstream), method))
+                };
+                kind("route").with("steps", Vec::from_iter(steps.iter().map(step))).with("main", main as i64)
+            }
             Self::Refused { code, text } => kind("refused").with("code", code.number()).with("text", text.as_str()),
             Self::Drained { consumer_tag, drain } => {
                 kind("drained").with("consumer", consumer_tag).with("drain", drain.cast_signed())
@@ -101,10 +116,11 @@ impl Answer {
 
     /// `None` for a returned message or a malformed answer.
     pub fn decode(carrier: &Return) -> Option<Self> {
-        if carrier.code != Self::CODE.number() {
-            return None;
-        }
-        let table = &FieldTable::from_bytes(&carrier.body.to_contiguous()).ok()?;
+        (carrier.code == Self::CODE.number()).then(|| Self::from_bytes(&carrier.body.to_contiguous()))?
+    }
+
+    fn from_bytes(bytes: &Bytes) -> Option<Self> {
+        let table = &FieldTable::from_bytes(bytes).ok()?;
         let flag = |name| table.get(name)?.as_bool();
         Some(match table.get("kind")?.as_str()? {
             "found" => Self::Found { wall_ms: number(table, "time")? },
@@ -122,6 +138,14 @@ impl Answer {
                 messages: number(table, "messages")?,
                 consumers: number(table, "consumers")?,
             }),
+            "route" => {
+                let step = |step: &FieldValue| {
+                    let step: &FieldTable = step.as_table()?;
+                    Some((step.get("upstream")?.as_str().map(str::to_owned), method(step)?))
+                };
+                let steps = table.get("steps")?.as_array()?.iter().map(step).collect::<Option<_>>()?;
+                Self::Route { steps, main: number(table, "main")?.try_into().ok()? }
+            }
             "refused" => Self::Refused {
                 code: ReplyCode::from_number(number(table, "code")?.try_into().ok()?)?,
                 text: table.get("text")?.as_str()?.to_owned(),
@@ -138,4 +162,14 @@ fn kind(kind: &str) -> FieldTable {
 
 fn name(table: &FieldTable, key: &str) -> Option<ShortStr> {
     ShortStr::new(table.get(key)?.as_bytes()?.clone())
+}
+
+fn with_method(table: FieldTable, method: &Method) -> FieldTable {
+    let mut payload: Vec<u8> = Vec::new();
+    method.encode(&mut payload);
+    table.with("method", Bytes::from(payload))
+}
+
+fn method(table: &FieldTable) -> Option<Method> {
+    Method::decode(table.get("method")?.as_bytes()?).ok()
 }

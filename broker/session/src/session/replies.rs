@@ -1,6 +1,6 @@
 //! Handles what the broker sends: answers, deliveries, outcomes and the progress of the commit.
 
-use understudy_protocol::extension::NO_CONSUMERS_FLAG;
+use understudy_protocol::extension::{Extension, NO_CONSUMERS_FLAG};
 use understudy_protocol::{
     ChannelId, ClientEnd, ClientEvent, Delivery, DeliveryId, DeliveryTag, GotMessage, Method, MethodId, Publish,
     ReplyCode, Return, basic, session,
@@ -16,6 +16,7 @@ impl Session {
     pub(super) fn handle_link_event(&mut self, event: ClientEvent) {
         match event {
             _ if self.phase == Phase::Ended => {}
+            event if self.phase == Phase::Plain => self.pass_event(event),
             ClientEvent::Connected { .. } => {}
             ClientEvent::ChannelOpened(id) if self.phase == Phase::Attached => self.finish_open(id),
             ClientEvent::ChannelOpened(id) => self.restore_channel(id),
@@ -82,6 +83,16 @@ impl Session {
     fn handle_method(&mut self, id: ChannelId, method: Method) {
         match method {
             Method::SessionAttachOk(ok) if self.phase == Phase::Attaching => self.begin_restoring(&ok),
+            Method::SessionRestoreConsumer(carrier) if self.phase == Phase::Attaching => {
+                match (Extension::decode(&carrier.arguments), self.id) {
+                    (Some(Extension::HasProxies), None) => self.unrouted = Some(Vec::new()),
+                    (Some(Extension::NoSession), None) => self.begin_plain(),
+                    (Some(Extension::NoSession), Some(_)) => {
+                        self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, "the session has ended"));
+                    }
+                    _ => {}
+                }
+            }
             Method::SessionOutcome(outcome) => self.handle_outcome(outcome),
             Method::SessionDone(done) if self.phase == Phase::Attached => self.handle_done(&done),
             Method::SessionDelivery(session::Delivery { queue, index, requeues, get }) => {

@@ -1,32 +1,51 @@
-//! Holds a command that [concerns the group](Command::concerns_group) in a spread virtual host, until its [`Request`] has ended.
-//! The connection's later commands wait meanwhile, while deliveries and heartbeats continue.
+//! Holds a command until a task has prepared it: one that [concerns the group](Command::concerns_group) in a spread virtual host,
+//! or a session's question for a proxy's route. The connection's later commands wait meanwhile, while deliveries and heartbeats
+//! continue.
 
 use std::sync::Arc;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
+use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
-use understudy_core::{ChannelId, Command, SessionCommand};
+use understudy_core::{ChannelId, Command, ConnectionInfo, SessionCommand};
+use understudy_node::wire;
 use understudy_protocol::discovery::declaration_number;
-use understudy_protocol::{MethodId, ReplyCode};
+use understudy_protocol::extension::Extension;
+use understudy_protocol::{Method, MethodId, ReplyCode};
 use understudy_record::ShortStr;
 
 use super::Connection;
 use super::spread_request::{Outcome, Request};
+use crate::amqp::proxy::SessionRoutes;
 
 #[derive(Default)]
 pub(super) struct Declaring {
     vhost: ShortStr,
     /// The virtual host is known not to be spread. That stays true, because spreading it closes its connections.
     is_ordinary: bool,
+    /// Created for the first route.
+    routes: Option<Arc<Mutex<SessionRoutes>>>,
     waiting: Option<Waiting>,
 }
 
-struct Waiting {
-    channel: ChannelId,
-    command: Command,
-    request: Arc<Request>,
-    /// `None` until the connection's earlier commands have been sent to the core.
-    task: Option<AbortOnDropHandle<Outcome>>,
+enum Waiting {
+    /// The connection's earlier commands have not all been sent to the core.
+    Planned(BoxFuture<'static, Prepared>),
+    Running(AbortOnDropHandle<Prepared>),
+}
+
+pub(super) enum Prepared {
+    Ready {
+        channel: ChannelId,
+        command: Box<Command>,
+        is_ordinary: bool,
+    },
+    /// The command must not go to the core, because another set may lack its object or may delete it.
+    Undecided,
+    /// The session repeats the command on the next primary.
+    PrimaryChanged,
 }
 
 impl Declaring {
@@ -38,33 +57,39 @@ impl Declaring {
         self.waiting.is_some()
     }
 
-    /// Starts the waiting command's request. Call it when no earlier command is left to send.
+    /// Starts the waiting command's task. Call it when no earlier command is left to send.
     pub(super) fn start(&mut self, runtime: &Handle) {
-        if let Some(Waiting { request, task, .. }) = &mut self.waiting {
-            task.get_or_insert_with(|| AbortOnDropHandle::new(runtime.spawn(request.clone().run())));
+        if let Some(Waiting::Planned(work)) = self.waiting.take_if(|it| matches!(it, Waiting::Planned(_))) {
+            self.waiting = Some(Waiting::Running(AbortOnDropHandle::new(runtime.spawn(work))));
         }
     }
 
-    /// Returns the waiting command once it may go to the core, or `None` if it must not. Cancel-safe.
-    pub(super) async fn finish(&mut self) -> Option<(ChannelId, Command)> {
-        let Some(task) = &mut self.waiting.as_mut()?.task else { return std::future::pending().await };
-        let outcome = task.await.unwrap_or(Outcome::Undecided);
-        self.is_ordinary = outcome == Outcome::Ordinary;
-        self.waiting.take().filter(|_| outcome != Outcome::Undecided).map(|waiting| (waiting.channel, waiting.command))
+    /// Cancel-safe.
+    pub(super) async fn finish(&mut self) -> Prepared {
+        let Some(Waiting::Running(task)) = &mut self.waiting else { return std::future::pending().await };
+        let prepared: Prepared = task.await.unwrap_or(Prepared::Undecided);
+        self.waiting = None;
+        prepared
     }
 }
 
 impl Connection {
     /// Takes the result of [`Declaring::finish`].
-    pub(super) fn finish_declaration(&mut self, finished: Option<(ChannelId, Command)>) {
-        if let Some((channel, command)) = finished {
-            return self.push(channel, command);
-        }
-        if self.traffic.is_session() {
-            self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
-        }
-        let text = "a set of the group has not confirmed a declaration in this spread vhost; check that all sets are \
-                    available, and connect again";
+    pub(super) fn finish_declaration(&mut self, prepared: Prepared) {
+        let text: &str = match prepared {
+            Prepared::Ready { channel, command, is_ordinary } => {
+                self.declaring.is_ordinary |= is_ordinary;
+                return self.push(channel, *command);
+            }
+            Prepared::PrimaryChanged => "the primary has changed",
+            Prepared::Undecided => {
+                if self.traffic.is_session() {
+                    self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
+                }
+                "a set of the group has not confirmed a declaration in this spread vhost; check that all sets are \
+                 available, and connect again"
+            }
+        };
         self.protocol.close_connection(self.now(), ReplyCode::ConnectionForced, text, MethodId::NONE);
     }
 
@@ -79,7 +104,38 @@ impl Connection {
         let random = number.map_or_else(rand::random, u128::from);
         let request =
             Arc::new(Request::new(self.amqp.clone(), vhost, (self.id, channel), command.clone(), upload, random));
-        self.declaring.waiting = Some(Waiting { channel, command, request, task: None });
+        let work = request.run().map(move |outcome| match outcome {
+            Outcome::Undecided => Prepared::Undecided,
+            _ => Prepared::Ready { channel, command: Box::new(command), is_ordinary: outcome == Outcome::Ordinary },
+        });
+        self.declaring.waiting = Some(Waiting::Planned(work.boxed()));
+    }
+
+    /// Returns whether the method asks for a route, and is held until that is known.
+    #[inline]
+    pub(super) fn hold_route(&mut self, channel: ChannelId, method: &Method) -> bool {
+        let Method::SessionRestoreConsumer(carrier) = method else { return false };
+        let may_ask: bool = self.translated.is_none() && self.traffic.is_session();
+        let Some(Extension::Route(method)) = may_ask.then(|| Extension::decode(&carrier.arguments)).flatten() else {
+            return false;
+        };
+        let new = || {
+            let (user, vhost) = (self.user.clone(), self.vhost.clone());
+            let client = ConnectionInfo { user, account: self.account, vhost, consumer_cancel_notify: true };
+            Arc::new(Mutex::new(SessionRoutes::new(self.amqp.clone(), client)))
+        };
+        let routes: Arc<Mutex<SessionRoutes>> = self.declaring.routes.get_or_insert_with(new).clone();
+        let work = async move {
+            let answer = routes.lock().await.answer(*method).await;
+            let command: Option<Command> = answer.and_then(|it| wire::command(Extension::Routed(Box::new(it)).into()));
+            command.map_or(Prepared::PrimaryChanged, |it| Prepared::Ready {
+                channel,
+                command: Box::new(it),
+                is_ordinary: false,
+            })
+        };
+        self.declaring.waiting = Some(Waiting::Planned(work.boxed()));
+        true
     }
 }
 

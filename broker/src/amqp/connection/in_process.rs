@@ -7,8 +7,10 @@ use understudy_core::{Account, ConnectionId, ConnectionInfo, Core, LINK_USER};
 use understudy_net::pump::Stream;
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
+use understudy_protocol::extension::PROXIES_CAPABILITY;
 use understudy_protocol::pull::offer_receipts;
 use understudy_record::ShortStr;
+use understudy_record::version::ClusterVersion;
 
 use super::Connection;
 use crate::amqp::excuse::Excuse;
@@ -21,6 +23,9 @@ use crate::links::{LocalBroker, Socket};
 
 /// The pipe's capacity in each direction, similar to a socket buffer.
 pub(in crate::amqp) const PIPE_BYTES: usize = 256 << 10;
+
+/// From this version on, every primary that a session may resume on answers its routes.
+const ROUTES_SINCE: ClusterVersion = ClusterVersion(6);
 
 impl LocalBroker for Amqp {
     fn connect_link(self: Arc<Self>) -> DuplexStream {
@@ -55,7 +60,18 @@ impl Connection {
     pub(super) async fn needs_proxy(&mut self, vhost: &ShortStr) -> bool {
         let is_exempt =
             [SESSIONS_CAPABILITY, PROXY_CAPABILITY].iter().any(|name| self.protocol.client_capability(name));
-        if is_exempt || self.is_in_process || self.amqp.core.shared().links.borrow().is_none() {
+        let is_tunnel: bool = proxy::tunnel_upstream(&self.protocol).is_some();
+        !self.is_in_process && (is_tunnel || !is_exempt && !self.is_resuming() && self.has_proxies(vhost).await)
+    }
+
+    /// Whether this is a new session that has to ask for the routes of its requests.
+    pub(super) async fn needs_routes(&mut self, vhost: &ShortStr) -> bool {
+        let version: ClusterVersion = self.amqp.core.shared().status.borrow().cluster_version;
+        self.protocol.client_capability(PROXIES_CAPABILITY) && version >= ROUTES_SINCE && self.has_proxies(vhost).await
+    }
+
+    async fn has_proxies(&mut self, vhost: &ShortStr) -> bool {
+        if self.amqp.core.shared().links.borrow().is_none() {
             return false;
         }
         let vhost = vhost.clone();

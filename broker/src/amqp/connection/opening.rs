@@ -9,7 +9,7 @@ use understudy_core::{ConnectionId, ConnectionInfo};
 use understudy_link::LINK_CAPABILITY;
 use understudy_node::ClientEvent;
 use understudy_protocol::extension::Extension;
-use understudy_protocol::{Method, ReplyCode, connection, discovery, envelope, sasl};
+use understudy_protocol::{ChannelId, Method, ReplyCode, connection, discovery, envelope, sasl};
 use understudy_record::ShortStr;
 use understudy_sockets::SocketAccount;
 
@@ -70,7 +70,7 @@ impl Connection {
 
     pub(super) async fn open(&mut self, virtual_host: &ShortStr) {
         self.peer.assign_socket(&virtual_host.to_text());
-        if !self.is_resuming() && self.needs_proxy(virtual_host).await {
+        if self.needs_proxy(virtual_host).await {
             self.proxied = Some(virtual_host.detached());
             self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.links));
             return;
@@ -107,6 +107,7 @@ impl Connection {
             vhost: virtual_host.detached(),
             consumer_cancel_notify: self.protocol.client_capability("consumer_cancel_notify"),
         };
+        let needs_routes: bool = self.needs_routes(virtual_host).await;
         let (answer, answered) = oneshot::channel();
         let opened = ClientEvent::Opened { id: self.id, info, outbox: self.outbox.clone(), answer };
         if self.amqp.clients.send(opened).await.is_err() {
@@ -120,6 +121,9 @@ impl Connection {
                 self.translated = is_translator.then(|| self.amqp.metrics.amqp10.count_connection());
                 let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);
+                if needs_routes {
+                    self.protocol.send_method(ChannelId::CONNECTION, &Extension::HasProxies.into());
+                }
             }
             Ok(Err(error)) => {
                 // Redirects are routine, because a group's gateways find a virtual host's set by trial.

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use understudy_core::{AdminCommand, BRIDGE_ID, ConnectionInfo, Core, bridge_name, bridged_name};
@@ -25,9 +26,20 @@ const MAX_REMEMBERED: usize = 1024;
 /// The `x-expires`, in milliseconds, of the upstream queue behind a temporary queue's binding.
 const TEMPORARY_EXPIRES: i64 = 60_000;
 
+/// How long a tunnel keeps its cached routes after a change. Its client keeps routes for a second, and may have sent more.
+const TUNNEL_DELAY: Duration = Duration::from_secs(3);
+
+const PRIMARY_CHANGED: &str = "the primary has changed";
+
 pub(super) struct Refusal {
     pub(super) code: ReplyCode,
     pub(super) text: String,
+}
+
+impl Refusal {
+    pub(super) fn is_primary_changed(&self) -> bool {
+        self.text == PRIMARY_CHANGED
+    }
 }
 
 #[derive(Clone)]
@@ -50,6 +62,9 @@ pub(super) struct Routes {
     changes: watch::Receiver<Option<Index>>,
     /// Cached routes by exchange and routing key. The cache is cleared when any setting changes.
     publishes: HashMap<(ShortStr, ShortStr), Option<Place>>,
+    /// When to clear that cache, and how long after a change.
+    outdated_at: Option<Instant>,
+    delay: Duration,
     /// The exclusive and auto-delete proxy queues that the client has declared. A bridge would outlive them.
     temporary: HashSet<ShortStr>,
 }
@@ -67,8 +82,29 @@ impl Routes {
             amqp,
             client,
             publishes: HashMap::new(),
+            outdated_at: None,
+            delay: Duration::ZERO,
             temporary: HashSet::new(),
         }
+    }
+
+    pub(super) fn for_tunnel(self) -> Self {
+        Self { delay: TUNNEL_DELAY, ..self }
+    }
+
+    /// The upstream of each queue and exchange that the method names, apart from the default exchange. It checks the
+    /// client's permission if any is a proxy, and changes nothing.
+    pub(super) async fn places(&self, method: &Method) -> Result<Vec<Option<Place>>, Refusal> {
+        let is_named = |object: &Object| !matches!(object, Object::Exchange(name) if name.is_empty());
+        let objects: [Option<Object>; 2] = objects(method).map(|object| object.filter(is_named));
+        let places = self.locate(objects.clone(), Request::Method(method.clone())).await?;
+        Ok(objects.into_iter().zip(places).filter_map(|(object, place)| object.map(|_| place)).collect())
+    }
+
+    pub(super) async fn upstream(&self, name: &str) -> Result<Place, Refusal> {
+        let (vhost, asked) = (self.client.vhost.clone(), name.to_owned());
+        let read = move |core: &Core| stored_upstream(core, &vhost, &asked).filter(|_| core.has_proxies(&vhost));
+        self.place(name.to_owned(), self.inspect(read).await?)
     }
 
     pub(super) async fn route(&mut self, request: Request) -> Result<Route, Refusal> {
@@ -113,8 +149,11 @@ impl Routes {
     }
 
     async fn route_publish(&mut self, mut publish: Publish) -> Result<Route, Refusal> {
-        if self.changes.has_changed().unwrap_or(true) || self.publishes.len() >= MAX_REMEMBERED {
+        if self.changes.has_changed().unwrap_or(true) {
             self.changes.mark_unchanged();
+            self.outdated_at.get_or_insert_with(|| Instant::now() + self.delay);
+        }
+        if self.outdated_at.take_if(|at| *at <= Instant::now()).is_some() || self.publishes.len() >= MAX_REMEMBERED {
             self.publishes.clear();
         }
         // Topic permissions also apply to the keys in these headers, so such a publish cannot use a cached upstream.
@@ -163,27 +202,26 @@ impl Routes {
             if let Some(command) = command.filter(|_| names.iter().any(Option::is_some)) {
                 core.check_command(&client, &command)?;
             }
-            let stored =
-                |name: &str| core.parameter(&client.vhost, &ShortStr::from_static(UPSTREAM), &name.try_into().ok()?);
+            let stored = |name: &str| stored_upstream(core, &client.vhost, name);
             Ok::<_, understudy_core::AmqpError>(names.map(|name| name.map(|name| (name.to_owned(), stored(name)))))
         };
         let found = self.inspect(read).await?;
         let found = found
             .map_err(|error| Refusal { code: error.code, text: error.code.without_name(&error.text).to_owned() })?;
-        let [target, source] = found.map(|found| {
-            found.map(|(name, parameter)| {
-                let parsed = parameter.and_then(|it| Some((Upstream::parse(&value_of(&it)).ok()?.0, it)));
-                let undefined = || precondition(&format!("a policy names the upstream '{name}', which is not defined"));
-                let (upstream, parameter) = parsed.ok_or_else(undefined)?;
-                if Some(parameter.owner) != self.amqp.core.shared().log_id() {
-                    return Err(precondition(&format!(
-                        "the upstream '{name}' of this restored or promoted cluster is stopped; run `understudy link resume`"
-                    )));
-                }
-                Ok(Place { name, upstream: upstream.into(), parameter: parameter.into() })
-            })
-        });
+        let [target, source] = found.map(|found| found.map(|(name, parameter)| self.place(name, parameter)));
         Ok([target.transpose()?, source.transpose()?])
+    }
+
+    fn place(&self, name: String, parameter: Option<ParameterSpec>) -> Result<Place, Refusal> {
+        let parsed = parameter.and_then(|it| Some((Upstream::parse(&value_of(&it)).ok()?.0, it)));
+        let undefined = || precondition(&format!("a policy names the upstream '{name}', which is not defined"));
+        let (upstream, parameter) = parsed.ok_or_else(undefined)?;
+        if Some(parameter.owner) != self.amqp.core.shared().log_id() {
+            return Err(precondition(&format!(
+                "the upstream '{name}' of this restored or promoted cluster is stopped; run `understudy link resume`"
+            )));
+        }
+        Ok(Place { name, upstream: upstream.into(), parameter: parameter.into() })
     }
 
     /// Binds or unbinds a queue at `target` and an exchange at `source`. The upstream's steps come first, so that the
@@ -356,10 +394,14 @@ fn objects(method: &Method) -> [Option<Object>; 2] {
     }
 }
 
-fn precondition(text: &str) -> Refusal {
+fn stored_upstream(core: &Core, vhost: &ShortStr, name: &str) -> Option<ParameterSpec> {
+    core.parameter(vhost, &ShortStr::from_static(UPSTREAM), &name.try_into().ok()?)
+}
+
+pub(super) fn precondition(text: &str) -> Refusal {
     Refusal { code: ReplyCode::PreconditionFailed, text: text.to_owned() }
 }
 
 fn primary_changed() -> Refusal {
-    Refusal { code: ReplyCode::ConnectionForced, text: "the primary has changed".to_owned() }
+    Refusal { code: ReplyCode::ConnectionForced, text: PRIMARY_CHANGED.to_owned() }
 }

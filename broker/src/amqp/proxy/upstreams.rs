@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -11,17 +12,17 @@ use understudy_link::proxy::{BrokerId, Proxy};
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_protocol::{ClientConfig, ReplyCode};
 
-use super::routes::Refusal;
+use super::routes::{Place, Refusal};
 use super::{PROXY_CAPABILITY, capabilities_for};
 use crate::amqp::Amqp;
-use crate::links::{Socket, dial};
+use crate::links::{Host, Socket, Succession, dial};
 
 type Dialling = BoxFuture<'static, Result<(Socket, ClientConfig), String>>;
 
 pub(super) struct Upstreams {
     amqp: Arc<Amqp>,
+    host: Host,
     client: ConnectionInfo,
-    /// In the order of [`Proxy::brokers`], without the home.
     all: Vec<Connected>,
 }
 
@@ -32,55 +33,84 @@ struct Connected {
     uri: usize,
     socket: Option<Socket>,
     dialling: Option<Dialling>,
+    succession: Succession,
 }
 
 impl Upstreams {
     pub(super) fn new(amqp: Arc<Amqp>, client: ConnectionInfo) -> Self {
-        Self { amqp, client, all: Vec::new() }
-    }
-
-    pub(super) fn sockets(&mut self) -> impl Iterator<Item = Option<&mut Socket>> {
-        self.all.iter_mut().map(|it| it.socket.as_mut())
+        Self { host: amqp.link_host(), amqp, client, all: Vec::new() }
     }
 
     /// Returns this client's own connection to the upstream, dialling it if necessary. The proxy stalls while it dials.
+    /// `is_tunnel`: the client brings its own session.
     pub(super) async fn connect(
         &mut self,
         proxy: &mut Proxy,
-        name: &str,
-        upstream: Arc<Upstream>,
+        place: &Place,
+        is_tunnel: bool,
     ) -> Result<BrokerId, Refusal> {
+        let Place { name, upstream, .. } = place;
         if let Some(known) = self.all.iter().find(|known| known.upstream.uris == upstream.uris) {
             return Ok(known.broker);
         }
-        let mut problem = String::new();
-        for (at, uri) in upstream.uris.iter().enumerate() {
-            match dial_for(&self.amqp, &self.client, uri).await {
+        // A tunnel does not know which URI its predecessor has tried.
+        let fallback = || if is_tunnel { rand::random_range(0..upstream.uris.len().max(1)) } else { 0 };
+        let first: usize = self.host.successions.best(&upstream.uris).unwrap_or_else(fallback);
+        let mut problem: String = String::new();
+        for uri in (first..upstream.uris.len()).chain(0..first) {
+            match dial_for(&self.amqp, &self.client, &upstream.uris[uri]).await {
                 Ok((socket, config)) => {
-                    let config: ClientConfig = for_client(proxy, config);
-                    let broker = proxy.add_resumable(self.amqp.started.elapsed(), name, config, rand::random());
-                    self.all.push(Connected { upstream, broker, uri: at, socket: Some(socket), dialling: None });
+                    let (now, config) = (self.amqp.started.elapsed(), for_client(proxy, config));
+                    let broker: BrokerId = match is_tunnel {
+                        true => proxy.add_upstream(now, name, config),
+                        false => proxy.add_resumable(now, name, config, rand::random()),
+                    };
+                    let (upstream, socket, succession) = (upstream.clone(), Some(socket), Succession::default());
+                    self.all.push(Connected { upstream, broker, uri, socket, dialling: None, succession });
                     return Ok(broker);
                 }
-                Err(reason) => problem = format!("upstream '{name}': {reason}"),
+                Err(reason) => problem = reason,
             }
         }
-        tracing::warn!(user = ?self.client.user, "closing a client's connection: {problem}");
+        // A tunnel's client tries again, and names the upstream when it gives up.
+        if !is_tunnel {
+            problem = format!("upstream '{name}': {problem}");
+            tracing::warn!(user = ?self.client.user, "closing a client's connection: {problem}");
+        }
         Err(Refusal { code: ReplyCode::ConnectionForced, text: problem })
     }
 
+    /// Moves the bytes of each connection, and replaces those that are lost. Returns whether anything has happened.
+    pub(super) fn transfer(&mut self, context: &mut Context<'_>, proxy: &mut Proxy, may_read: bool) -> bool {
+        let now: Duration = self.amqp.started.elapsed();
+        let mut progress: bool = self.poll_redials(context, now, proxy);
+        for it in &mut self.all {
+            let (Some(socket), (connection, is_resuming)) = (&mut it.socket, proxy.broker(it.broker)) else { continue };
+            if it.succession.has_happened(context, &self.host, &it.upstream.uris, connection) {
+                connection.handle_eof();
+                (it.socket, progress) = (None, true);
+                continue;
+            }
+            progress |= socket.transfer(context, now, connection, may_read || is_resuming);
+            if !may_read {
+                connection.handle_unread(now);
+            }
+        }
+        progress
+    }
+
     /// Returns whether an attempt has ended.
-    pub(super) fn poll_redials(&mut self, context: &mut Context<'_>, proxy: &mut Proxy) -> bool {
-        let now = self.amqp.started.elapsed();
+    fn poll_redials(&mut self, context: &mut Context<'_>, now: Duration, proxy: &mut Proxy) -> bool {
         while let Some(broker) = proxy.wants_connection(now) {
             let Some(it) = self.all.iter_mut().find(|it| it.broker == broker) else { continue };
-            (it.socket, it.uri) = (None, (it.uri + 1) % it.upstream.uris.len());
+            let best: Option<usize> = self.host.successions.best(&it.upstream.uris).filter(|best| *best != it.uri);
+            (it.socket, it.uri) = (None, best.unwrap_or((it.uri + 1) % it.upstream.uris.len()));
             it.dialling = Some(dial_for(&self.amqp, &self.client, &it.upstream.uris[it.uri]));
         }
         let mut has_ended: bool = false;
         for it in &mut self.all {
             let Some(Poll::Ready(outcome)) = it.dialling.as_mut().map(|it| it.poll_unpin(context)) else { continue };
-            (it.dialling, has_ended) = (None, true);
+            (it.dialling, it.succession, has_ended) = (None, Succession::default(), true);
             let outcome = outcome.map(|(socket, config)| {
                 it.socket = Some(socket);
                 for_client(proxy, config)

@@ -5,7 +5,7 @@ use super::*;
 /// Many windows, so that a link is still busy at each event.
 const MESSAGES: u32 = 6000;
 
-fn uris(cluster: &Cluster) -> Vec<String> {
+pub(super) fn uris(cluster: &Cluster) -> Vec<String> {
     cluster.addresses().iter().map(|address| format!("amqp://guest:guest@{address}")).collect()
 }
 
@@ -205,4 +205,38 @@ fn a_link_starts_although_one_uri_of_each_end_is_down() {
     let down = "amqp://127.0.0.1:1";
     shovel(&cluster, [(json!([down, uri(&source)]), "in"), (json!([uri(&destination), down]), "out")], json!("never"));
     await_forwarded(&cluster, 10);
+}
+
+#[test]
+fn a_proxys_client_does_not_notice_a_frozen_upstream_even_if_it_does_not_read() {
+    let (near, mut far) = (Cluster::start(), Cluster::start());
+    set(&near, "federation-upstream", "far", json!({"uri": uris(&far)}));
+    set_policy(&near, r"^far\.", json!({"proxy-upstream": "far"}));
+    let mut publisher = far.client().publishing_to("far.jobs");
+    (0..400).for_each(|number| publisher.publish("far.jobs", format!("{number:<60000}")));
+    publisher.await_confirms().unwrap();
+    let mut consumer = near.client();
+    consumer.consume("far.jobs", 0).unwrap();
+    let mut received = vec![receive(&mut consumer)];
+
+    let old = far.primary();
+    far.brokers[old].freeze();
+    let new = far.await_other_primary(old);
+    // This waits until the queue's session has resumed or ended.
+    assert_eq!(Client::guest(far.addresses()[new]).declare_as(passive("far.jobs")).unwrap().consumer_count, 1);
+    received.extend((1..400).map(|_| receive(&mut consumer)));
+    assert!(received.iter().map(|it| it.trim().parse::<u32>().unwrap()).eq(0..400));
+}
+
+#[test]
+fn a_shovel_repeats_nothing_when_its_source_freezes_while_another_client_waits() {
+    let (near, mut far) = (Cluster::start(), Cluster::start());
+    filled(&far, "in", FieldTable::new());
+    shovel(&near, [(json!(uris(&far)), "in"), here("out")], json!("never"));
+    await_busy(&near, "out", 1);
+    let old = far.primary();
+    far.brokers[old].freeze();
+    let new = far.await_other_primary(old);
+    assert_eq!(Client::guest(far.addresses()[new]).declare_as(passive("in")).map(drop).ok(), Some(()));
+    assert_arrived_once(&near, "out", MESSAGES);
 }

@@ -1,4 +1,4 @@
-//! The session commands behind AMQP 1.0 links. Only those of distributed transactions write records.
+//! The session commands behind AMQP 1.0 links and proxies. Only those of distributed transactions write records.
 
 use std::collections::BTreeSet;
 
@@ -65,6 +65,7 @@ impl Primary {
             Some(Extension::FindBindings { source, destination, to_queue, key }) => {
                 (self.state.topology_index(), self.find_bindings(caller, &source, destination, to_queue, &key)?)
             }
+            Some(Extension::Routed(answer)) => (self.state.topology_index(), *answer),
             _ => return Err(not_allowed("the session has started already")),
         };
         self.reply_after(gate, origin, EffectKind::answer(answer), out);

@@ -1,16 +1,19 @@
-//! One channel of a proxy. Every broker numbers deliveries and publishes by itself, and the client sees one sequence of each.
+//! One channel of a switch. Every broker numbers deliveries and publishes by itself, and the client sees one sequence of each.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use understudy_protocol::{DeliveryTag, Method, MethodId, basic, confirm};
 use understudy_record::ShortStr;
 
-use super::{BrokerId, Request};
+use super::BrokerId;
+use crate::event::Request;
 
 /// The channel at one broker.
 #[derive(Debug, Default)]
 struct Leg {
     is_open: bool,
+    /// Its close has been submitted.
+    is_closing: bool,
     publishes: u64,
     /// The client's number of each unconfirmed publish, by the broker's.
     unconfirmed: BTreeMap<u64, u64>,
@@ -32,7 +35,11 @@ pub(super) struct Channel {
     /// Each with whether it stands for the client's request.
     steps: VecDeque<(BrokerId, Request, bool)>,
     call: Option<Call>,
+    /// The request whose route the caller is finding.
+    routing: Option<MethodId>,
     is_closing: bool,
+    is_close_awaited: bool,
+    has_failed: bool,
     /// Then only the home is used, so its numbers are the client's.
     is_transactional: bool,
     /// The number of publishes since `confirm.select`.
@@ -49,7 +56,41 @@ pub(super) struct Channel {
 impl Channel {
     /// Whether it can take the client's next request.
     pub(super) fn is_ready(&self) -> bool {
-        self.steps.is_empty() && self.call.is_none() && !self.is_closing && self.legs.values().all(|leg| leg.is_open)
+        !self.is_closing && !self.is_busy()
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        let has_work: bool = !self.steps.is_empty() || self.call.is_some() || self.routing.is_some();
+        has_work || !self.is_closing && !self.legs.values().all(|leg| leg.is_open)
+    }
+
+    pub(super) fn is_close_awaited(&self) -> bool {
+        self.is_close_awaited
+    }
+
+    pub(super) fn awaits_settlements(&self) -> bool {
+        !self.is_closing && !self.unacknowledged.is_empty()
+    }
+
+    pub(super) fn awaits_confirms(&self) -> bool {
+        self.legs.values().any(|leg| !leg.unconfirmed.is_empty())
+    }
+
+    pub(super) fn await_route(&mut self, request: MethodId) {
+        self.routing = Some(request);
+    }
+
+    pub(super) fn await_close(&mut self) {
+        self.is_close_awaited = true;
+    }
+
+    /// Returns whether it is the first.
+    pub(super) fn note_failure(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_failed, true)
+    }
+
+    pub(super) fn forget_get(&mut self) {
+        self.call.take_if(|call| matches!(call.method, Method::BasicGet(_)));
     }
 
     pub(super) fn is_closing(&self) -> bool {
@@ -73,7 +114,7 @@ impl Channel {
     }
 
     pub(super) fn cause(&self) -> MethodId {
-        self.call.as_ref().map_or(MethodId::NONE, |call| call.method.id())
+        self.call.as_ref().map(|call| call.method.id()).or(self.routing).unwrap_or(MethodId::NONE)
     }
 
     pub(super) fn consumer(&self, tag: &ShortStr) -> Option<BrokerId> {
@@ -110,14 +151,21 @@ impl Channel {
         self.legs.remove(&broker);
     }
 
-    /// Returns the brokers at which it is open.
-    pub(super) fn begin_close(&mut self) -> impl Iterator<Item = BrokerId> {
-        (self.is_closing, self.call) = (true, None);
+    /// A close that has been submitted is still answered.
+    pub(super) fn note_failed(&mut self, broker: BrokerId) {
+        self.legs.retain(|at, leg| *at != broker || leg.is_closing);
+    }
+
+    /// Returns the brokers at which it is to be closed now. One at which it is still opening follows later.
+    pub(super) fn close_legs(&mut self) -> impl Iterator<Item = BrokerId> {
+        (self.is_closing, self.call, self.routing) = (true, None, None);
         self.steps.clear();
-        self.brokers()
+        let is_due = |leg: &mut Leg| leg.is_open && !std::mem::replace(&mut leg.is_closing, true);
+        self.legs.iter_mut().filter_map(move |(broker, leg)| is_due(leg).then_some(*broker))
     }
 
     pub(super) fn plan(&mut self, steps: Vec<(BrokerId, Request)>, main: usize) {
+        self.routing = None;
         self.steps.extend(steps.into_iter().enumerate().map(|(at, (broker, request))| (broker, request, at == main)));
     }
 
@@ -136,6 +184,7 @@ impl Channel {
                 let is_silent = take_no_wait(method) | !is_main;
                 self.call = Some(Call { broker, method: method.clone(), is_main, is_silent });
             }
+            Request::OpenChannel | Request::CloseChannel => {}
             Request::Publish(_) => {
                 if let Some(publishes) = &mut self.publishes {
                     *publishes += 1;

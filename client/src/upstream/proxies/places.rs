@@ -1,0 +1,62 @@
+//! Remembers for a short time which broker has a queue or an exchange, so that publishes and gets seldom wait for a route.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use understudy_protocol::Method;
+use understudy_record::ShortStr;
+use understudy_session::Request;
+
+/// A tunnel accepts an outdated route for longer than this.
+const LIFETIME: Duration = Duration::from_secs(1);
+
+const MAX_PLACES: usize = 1024;
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Object {
+    Queue(ShortStr),
+    Exchange(ShortStr),
+}
+
+#[derive(Default)]
+pub(super) struct Places {
+    /// Each object's upstream, or `None` for the home, and when that was learnt.
+    known: HashMap<Object, (Option<String>, Instant)>,
+}
+
+impl Places {
+    /// `None` if the primary has to be asked.
+    pub(super) fn find(&self, now: Instant, request: &Request) -> Option<Option<String>> {
+        let object: Object = object(request)?;
+        let (Object::Queue(name) | Object::Exchange(name)) = &object;
+        if name.as_bytes().starts_with(b"amq.") {
+            return Some(None);
+        }
+        let (upstream, _) = self.known.get(&object).filter(|(_, at)| now < *at + LIFETIME)?;
+        // The route also checks a permission, and that for a get differs from that for a publish.
+        (upstream.is_none() || matches!(request, Request::Publish(_))).then(|| upstream.clone())
+    }
+
+    pub(super) fn note(&mut self, now: Instant, request: &Request, upstream: Option<String>) {
+        let is_deletion: bool = matches!(request, Request::Method(Method::QueueDelete(_) | Method::ExchangeDelete(_)));
+        if is_deletion || self.known.len() >= MAX_PLACES {
+            self.known.clear();
+        }
+        let object: Object = match object(request) {
+            Some(_) if upstream.is_some() && !matches!(request, Request::Publish(_)) => return,
+            Some(Object::Queue(name)) => Object::Queue(name.detached()),
+            Some(Object::Exchange(name)) => Object::Exchange(name.detached()),
+            None => return,
+        };
+        self.known.insert(object, (upstream, now));
+    }
+}
+
+fn object(request: &Request) -> Option<Object> {
+    match request {
+        Request::Publish(it) if it.exchange.is_empty() => Some(Object::Queue(it.routing_key.clone())),
+        Request::Publish(it) => Some(Object::Exchange(it.exchange.clone())),
+        Request::Method(Method::BasicGet(get)) => Some(Object::Queue(get.queue.clone())),
+        _ => None,
+    }
+}
