@@ -16,7 +16,7 @@ use understudy_record::{Identity, Index, Member};
 
 use self::gauge::Gauge;
 use self::limits::{Exclusion, Removals};
-use self::trial::Trial;
+use self::trial::{Removal, Trial};
 use super::{Primary, PrimaryOutput};
 
 /// Ticks are 20 ms apart. In a longer gap than this the primary itself did not run, so it counts against no replica.
@@ -36,6 +36,8 @@ pub(super) struct Outliers {
     clock: Duration,
     observed: Duration,
     checked: Duration,
+    /// Times the members together.
+    commits: Gauge,
     removals: Removals,
     trial: Trial,
     own_slow_since: Option<Duration>,
@@ -47,11 +49,13 @@ struct Replica {
     identity: Identity,
     member: Member,
     held: Index,
+    /// Its last record at the last tick, and since when.
+    progress: (Index, Duration),
     /// It is connected and in the set, as of the last tick.
     is_member: bool,
     /// It was removed as an outlier, and has not rejoined.
     is_removed: bool,
-    /// It is removed, but that gained nothing. Commits wait for it to catch up.
+    /// It is removed, but that gained nothing. Commits wait for it to catch up, unless it stops.
     is_recalled: bool,
     /// Its next stream begins with a snapshot.
     skips_log: bool,
@@ -61,9 +65,9 @@ struct Replica {
 
 impl Replica {
     fn new(identity: &Identity, member: &Member) -> Self {
-        let (held, is_member, is_removed, is_recalled, skips_log, gauge, exclusion) = Default::default();
+        let (held, progress, is_member, is_removed, is_recalled, skips_log, gauge, exclusion) = Default::default();
         let (identity, member) = (identity.clone(), member.clone());
-        Self { identity, member, held, is_member, is_removed, is_recalled, skips_log, gauge, exclusion }
+        Self { identity, member, held, progress, is_member, is_removed, is_recalled, skips_log, gauge, exclusion }
     }
 
     fn is_outlier(&self, clock: Duration) -> bool {
@@ -87,6 +91,8 @@ impl Outliers {
         if step <= LONGEST_STEP {
             self.clock += step;
         }
+        let held_by_members: Option<Index> = self.replicas.iter().filter(|it| it.is_member).map(|it| it.held).min();
+        self.commits.handle_progress(self.clock, held_by_members.unwrap_or(last), last);
         for at in 0..self.replicas.len() {
             let Replica { gauge, held, .. } = &mut self.replicas[at];
             gauge.handle_progress(self.clock, *held, last);
@@ -116,11 +122,15 @@ impl Outliers {
                 (self.of_others(at, Gauge::latency), self.of_others(at, Gauge::recent_waits));
             let replica: &mut Replica = &mut self.replicas[at];
             replica.gauge.handle_tick(self.clock, elapsed, latency, waits);
-            replica.gauge.tolerate(self.trial.tolerated_lag(now));
-            if replica.is_removed && !replica.is_recalled && replica.gauge.is_slow() {
+            replica.gauge.tolerate(self.trial.tolerance(now));
+            // Beside members that wait for a throttle themselves, its own waits do not stand out.
+            let still_lags: bool = replica.exclusion.lasts(now) && replica.gauge.lags_behind(&self.commits);
+            let is_sick: bool = replica.gauge.is_slow() || still_lags || self.trial.keeps_out(&replica.identity);
+            if replica.is_removed && !replica.is_recalled && is_sick {
                 replica.exclusion.renew(now);
             }
         }
+        self.commits.handle_tick(self.clock, elapsed, Duration::ZERO, Duration::ZERO);
         self.review_removal(now);
         self.own_slow_since = self.replicas[0].gauge.is_slow().then(|| self.own_slow_since.unwrap_or(now));
     }
@@ -130,11 +140,17 @@ impl Outliers {
         if self.replicas[0].gauge.is_tolerated() {
             self.trial.extend(now);
         }
-        let members = self.replicas.iter().filter(|it| it.is_member).map(|it| it.gauge.lag());
-        if self.trial.handle_tick(now, members.max().unwrap_or_default()) {
-            for replica in self.replicas.iter_mut().filter(|it| it.is_removed) {
+        self.trial.retain(|backup| self.replicas.iter().any(|it| it.is_removed && it.identity == *backup));
+        let useless: Option<Identity> = self.trial.handle_tick(now, self.commits.slowness(self.clock));
+        let longest_pause: Duration = LONG_STALL + self.trial.tolerance(now).wait;
+        for replica in &mut self.replicas {
+            if useless.as_ref() == Some(&replica.identity) {
                 (replica.is_recalled, replica.exclusion) = (true, Exclusion::default());
             }
+            if replica.held != replica.progress.0 || replica.gauge.stall(self.clock).is_none() {
+                replica.progress = (replica.held, self.clock);
+            }
+            replica.is_recalled &= self.clock < replica.progress.1 + longest_pause;
         }
     }
 
@@ -178,12 +194,12 @@ impl Primary {
     /// Whether this is a removed outlier without which too few members work: the others are lost, have stalled, or are slow
     /// while it keeps pace.
     pub(super) fn needs_outlier(&self, backup: &Identity) -> bool {
-        let Outliers { replicas, clock, .. } = &self.outliers;
+        let Outliers { replicas, clock, trial, .. } = &self.outliers;
         let Some(removed) = replicas.iter().find(|it| it.is_removed && it.identity == *backup) else { return false };
         let works = |it: &&Replica| {
             it.is_member
                 && it.gauge.stall(*clock) < Some(LONG_STALL)
-                && (!it.gauge.is_slow() || removed.is_outlier(*clock))
+                && (!it.gauge.is_slow() || removed.is_outlier(*clock) || trial.keeps_out(backup))
         };
         replicas.iter().filter(works).count() < self.members_needed()
     }
@@ -209,8 +225,11 @@ impl Primary {
             } else if self.outliers.removals.allows_one(now) && self.remove_slow(now, replica.member.clone(), out) {
                 let replica: &mut Replica = &mut self.outliers.replicas[at];
                 (replica.is_member, replica.is_removed) = (false, true);
-                if replica.gauge.is_slow() && !ExtraVariant::KeepUselessRemoval.is_enabled() {
-                    self.outliers.trial.begin(now, replica.gauge.lag());
+                if !ExtraVariant::KeepUselessRemoval.is_enabled() {
+                    let stall: Option<Duration> = replica.gauge.stall(self.outliers.clock);
+                    let latency: Duration = stall.unwrap_or(replica.gauge.recent_latency());
+                    let (backup, is_stall) = (replica.identity.clone(), stall.is_some());
+                    self.outliers.trial.begin(Removal { backup, at: now, latency, is_stall });
                 }
                 if self.outliers.removals.count_one(now) {
                     replica.exclusion.renew(now);

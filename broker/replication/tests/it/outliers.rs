@@ -197,11 +197,21 @@ fn with_equal_limits(cost: (u64, u64), window: u64) -> Run {
 
 #[test]
 fn a_removal_that_gains_nothing_is_undone_and_seldom_repeated() {
-    for (case, cost, window) in [("IOPS", (10, 0), 1), ("bytes", (0, 4), 1), ("bytes", (0, 4), 5)] {
+    for (case, cost, window) in [
+        ("IOPS", (10, 0), 1),
+        ("bytes", (0, 4), 1),
+        ("bytes", (0, 4), 5),
+        ("stalls", (0, 8), 20),
+        ("stalls", (0, 8), 50),
+    ] {
         let mut run = with_equal_limits(cost, window);
         run.until(3_600_000, [HEALTHY; 3]);
         let (updates, incomplete_for) = (run.sets.len(), run.incomplete_for);
-        assert!((2..=14).contains(&updates), "{case}, window {window}: {updates} updates");
+        // After each of its first five stalls, a backup returns at once.
+        assert!(
+            (2..=if case == "stalls" { 24 } else { 14 }).contains(&updates),
+            "{case}, window {window}: {updates} updates"
+        );
         assert!(incomplete_for < 20_000, "{case}, window {window}: incomplete for {incomplete_for} ms of an hour");
         assert!(run.primary.slow_backups().next().is_none() && run.primary.own_disk_slow_since().is_none());
     }
@@ -214,6 +224,50 @@ fn a_backup_still_leaves_if_it_is_much_slower_than_a_shared_limit() {
     assert_eq!(run.sets, [set(&[1, 2], false), set(&[1, 2, 3], false)]);
     run.until(13_000, [HEALTHY, HEALTHY, |now| now + 400]);
     assert!(run.until(20_000, [HEALTHY, HEALTHY, |now| now + 400]) >= 95 && run.has_members(&[1, 2]));
+}
+
+#[test]
+fn a_gain_counts_although_both_sides_wait_for_a_throttle() {
+    let quota = |cost, phase| Quota { cost: (cost, 0), burst: 100, phase, paid_at: 0 };
+    let mut run = Run { quotas: [quota(14, 0), quota(14, 0), quota(90, 70)], ..Run::new(2) };
+    run.until(5000, [HEALTHY; 3]);
+    let updates = run.sets.len();
+    assert!(run.until(60_000, [HEALTHY; 3]) >= 70 && run.sets.len() == updates, "{:?}", run.sets);
+}
+
+/// Runs until the third replica has been removed.
+fn until_removed(run: &mut Run, disks: [Disk; 3]) {
+    while run.has_members(&[1, 2, 3]) {
+        run.until(run.now + 20, disks);
+    }
+}
+
+#[test]
+fn a_heavier_load_during_the_trial_does_not_excuse_a_slow_backup() {
+    let (mut run, heavy): (Run, Disk) = (Run::new(2), |now| now + 100);
+    until_removed(&mut run, [HEALTHY, HEALTHY, SLOW]);
+    run.until(run.now + 2500, [heavy, heavy, |now| now + 130]);
+    run.until(run.now + 3000, [HEALTHY, HEALTHY, SLOW]);
+    assert_eq!(run.until(run.now + 20_000, [HEALTHY, HEALTHY, SLOW]), 1000);
+}
+
+#[test]
+fn a_slow_primary_is_noticed_once_the_result_of_a_trial_has_expired() {
+    let mut run = with_equal_limits((10, 0), 1);
+    run.until(10_000, [HEALTHY; 3]);
+    assert_eq!(run.sets.len(), 2);
+    run.quotas[1..].fill(Quota::default());
+    run.until(3_700_000, [HEALTHY; 3]);
+    assert!(run.primary.own_disk_slow_since().is_some());
+}
+
+#[test]
+fn commits_do_not_wait_long_for_a_recalled_backup_that_has_stopped() {
+    let mut run = with_equal_limits((10, 0), 1);
+    until_removed(&mut run, [HEALTHY; 3]);
+    run.until(run.now + 1500, [HEALTHY; 3]);
+    run.until(run.now + 5000, [HEALTHY, HEALTHY, |now| now + 1900]);
+    assert!(run.longest_wait < 800, "{} ms", run.longest_wait);
 }
 
 #[test]

@@ -23,8 +23,10 @@ const RECENT: Duration = Duration::from_secs(4);
 const DOMINANCE: u32 = 4;
 /// The average latency covers about this many records.
 const AVERAGED: u32 = 8;
-/// The average lag covers about this period.
-const LAG_PERIOD: Duration = Duration::from_millis(500);
+/// The recent latency covers about this period.
+const LATENCY_PERIOD: Duration = Duration::from_millis(500);
+/// One record in [`Recent::records`].
+const RECORD: u64 = 1 << 20;
 
 /// All times are on the clock of [`Outliers`](super::Outliers).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -35,9 +37,23 @@ pub(super) struct Gauge {
     delay: Duration,
     recent_waits: Duration,
     others_waits: Duration,
-    lag: Duration,
-    tolerated_lag: Duration,
+    recent: Recent,
+    tolerated: Slowness,
     is_slow: bool,
+}
+
+/// An average time for a record, and a single one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Slowness {
+    pub(super) latency: Duration,
+    pub(super) wait: Duration,
+}
+
+/// Sums that fade with time. They start again with the first wait after a time without delay.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Recent {
+    took: Duration,
+    records: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -54,22 +70,32 @@ impl Gauge {
         self.latency
     }
 
-    /// The age of the record being timed, averaged over time. Unlike the latency, it weighs each wait by its length.
-    pub(super) fn lag(&self) -> Duration {
-        self.lag
+    /// The average time for a record, over several periods of a throttle. Under a closed loop, it is inverse to the rate.
+    pub(super) fn recent_latency(&self) -> Duration {
+        self.recent.took.mul_f64(RECORD as f64 / self.recent.records.max(RECORD / 64) as f64)
     }
 
-    pub(super) fn tolerate(&mut self, lag: Duration) {
-        self.tolerated_lag = lag;
+    /// The recent latency, and the age of the record being timed.
+    pub(super) fn slowness(&self, now: Duration) -> Slowness {
+        Slowness { latency: self.recent_latency(), wait: self.probe.map_or(Duration::ZERO, |probe| now - probe.began) }
+    }
+
+    /// The replica is not slow below this recent latency, and a stall has to be longer by this wait.
+    pub(super) fn tolerate(&mut self, slowness: Slowness) {
+        self.tolerated = slowness;
     }
 
     pub(super) fn is_slow(&self) -> bool {
-        self.is_slow && self.lag >= self.tolerated_lag
+        self.is_slow && self.recent_latency() >= self.tolerated.latency
     }
 
     /// Whether only [`Self::tolerate`] keeps it from being slow.
     pub(super) fn is_tolerated(&self) -> bool {
         self.is_slow && !self.is_slow()
+    }
+
+    pub(super) fn lags_behind(&self, other: &Self) -> bool {
+        self.recent_latency() > TOLERATED + other.recent_latency() * DOMINANCE
     }
 
     pub(super) fn recent_waits(&self) -> Duration {
@@ -78,7 +104,7 @@ impl Gauge {
 
     /// The length of the current wait, if that is a stall.
     pub(super) fn stall(&self, now: Duration) -> Option<Duration> {
-        self.wait_above(STALL, now)
+        self.wait_above(STALL + self.tolerated.wait, now)
     }
 
     /// The record for which [`Self::handle_due`] is expected.
@@ -94,10 +120,15 @@ impl Gauge {
     pub(super) fn handle_progress(&mut self, now: Duration, held: Index, last: Index) {
         if let Some(probe) = self.probe.filter(|probe| probe.index <= held) {
             if let Some(wait) = self.wait_above(TOLERATED, now) {
+                if self.delay.is_zero() {
+                    self.recent = Recent::default();
+                }
                 self.delay = DELAY_LIMIT.min(self.delay + wait.min(LONGEST_WAIT));
                 self.recent_waits += wait.min(DELAY_LIMIT);
                 self.is_slow |= self.delay == DELAY_LIMIT && self.recent_waits > self.others_waits * DOMINANCE;
             }
+            self.recent =
+                Recent { took: self.recent.took + (now - probe.began), records: self.recent.records + RECORD };
             // One stall must not raise the others' limits much.
             let took: Duration = (now - probe.began).min((self.latency + TOLERATED) * AVERAGED);
             (self.latency, self.probe) = ((self.latency * (AVERAGED - 1) + took) / AVERAGED, None);
@@ -116,9 +147,9 @@ impl Gauge {
     ) {
         (self.others_latency, self.others_waits) = (others_latency, others_waits);
         self.recent_waits = self.recent_waits.mul_f64(1.0 - elapsed.div_duration_f64(RECENT).min(1.0));
-        let age: Duration = self.probe.map_or(Duration::ZERO, |probe| now - probe.began);
-        let weight: f64 = elapsed.div_duration_f64(LAG_PERIOD).min(1.0);
-        self.lag = self.lag.mul_f64(1.0 - weight) + age.mul_f64(weight);
+        let left: f64 = 1.0 - elapsed.div_duration_f64(LATENCY_PERIOD).min(1.0);
+        self.recent =
+            Recent { took: self.recent.took.mul_f64(left), records: (self.recent.records as f64 * left) as u64 };
         if self.wait_above(TOLERATED, now).is_none() {
             self.delay = self.delay.saturating_sub(elapsed / DECAY_DIVISOR);
             self.is_slow &= self.delay >= DELAY_LIMIT / 2 && self.recent_waits > others_waits * DOMINANCE / 2;
