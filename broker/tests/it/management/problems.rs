@@ -73,6 +73,7 @@ fn a_new_primary_does_not_report_held_confirms_once_it_has_answered() {
     let (mut broker, guest) = single();
     for round in 0..5 {
         broker.restart();
+        broker.await_ready();
         broker.client().declare(&format!("q{round}")).unwrap();
         let problems = guest.get(PROBLEMS)["problems"].to_string();
         assert!(!problems.contains("the new primary"), "{problems}");
