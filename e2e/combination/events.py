@@ -104,7 +104,7 @@ ENDING_DIRECT_CONNECTIONS = ("kill", "switchover", "restart", "cancelled-promoti
 # After these, a link must repeat no message.
 KEEPING_LINK_SESSIONS = (
     *("kill", "kill-before-commit", "kill-twice", "kill-all", "freeze", "switchover", "restart", "resync"),
-    *("lose-backups", "freeze-backups", "upstream-kill"),
+    *("lose-backups", "freeze-backups", "upstream-kill", "move", "cancelled-move"),
 )
 
 

@@ -165,6 +165,8 @@ pub struct Contents {
     /// Those that prepared branches will add when they commit.
     pub prepared: u64,
     pub consumers: u64,
+    /// This cluster's shovels, federation links and bridges that have it as an end, even while they are not connected.
+    pub links: u64,
     /// The prepared branches that publish to it or settle in it.
     pub branches: u64,
     pub is_paused: bool,

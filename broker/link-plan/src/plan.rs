@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_core::AdminCommand;
 use understudy_definitions::links::{Upstream, Uri};
-use understudy_link::{Binding, LinkId, LinkSpec};
+use understudy_link::{Binding, Destination, LinkId, LinkSpec};
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
 use crate::own_queue::{self, OwnQueue};
@@ -65,6 +65,24 @@ impl Plan {
             && self.unused_bridges.is_empty()
             && self.unbound_bridges.is_empty()
             && self.leftovers.is_empty())
+    }
+
+    /// The links' queues in this cluster, for [`Core::set_link_ends`](understudy_core::Core::set_link_ends).
+    pub fn local_ends(&self) -> Vec<(ShortStr, ShortStr, bool)> {
+        let mut ends: Vec<(ShortStr, ShortStr, bool)> = Vec::new();
+        for (id, Wanted { setup, .. }) in &self.links {
+            let Ok(spec) = &setup.spec else { continue };
+            let destination = if let Destination::Queue(queue) = &spec.destination { Some(queue) } else { None };
+            for (uris, queue, is_source) in
+                [(&setup.uris[0], Some(&spec.source.queue), true), (&setup.uris[1], destination, false)]
+            {
+                let Some((uri, queue)) = uris.iter().find(|uri| uri.remote.is_none()).zip(queue) else { continue };
+                let vhost: Option<ShortStr> =
+                    uri.vhost.as_deref().map_or(Some(id.vhost.clone()), |it| it.try_into().ok());
+                ends.extend(vhost.map(|vhost| (vhost, queue.name.clone(), is_source)));
+            }
+        }
+        ends
     }
 
     /// Compares the `stored` queue records with the planned links, to find the record changes and the leftovers.

@@ -65,10 +65,11 @@ struct Planner<'a, I> {
 pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<Plan> {
     // Read the records first. A bridge's record is written after its exchange, so the exchange is then seen too.
     let records = state.inspect(|core| core.internal_parameters(&ShortStr::from_static(own_queue::COMPONENT))).await?;
-    let read = |core: &Core| (core.internal_parameters(&ShortStr::from_static(SHOVEL_RUN)), core.last_index());
-    let (runs, last) = state.inspect(read).await?;
-    let read = |core: &Core| (core.parameters(), core.vhosts_of_bridges(), unserved(core));
-    let (parameters, of_bridges, unserved_before) = state.inspect(read).await?;
+    // A virtual host that is arriving may not have brought its shovels' runs yet.
+    let read =
+        |core: &Core| (core.internal_parameters(&ShortStr::from_static(SHOVEL_RUN)), core.last_index(), unserved(core));
+    let (runs, last, unserved_before) = state.inspect(read).await?;
+    let (parameters, of_bridges) = state.inspect(|core| (core.parameters(), core.vhosts_of_bridges())).await?;
     let mut plan = Plan { unserved: unserved_before, ..Plan::default() };
     let of_bridges = BTreeSet::from_iter(of_bridges);
     let mut by_vhost: BTreeMap<_, _> = of_bridges.iter().map(|vhost| (vhost, Vec::new())).collect();
@@ -80,7 +81,8 @@ pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<P
             runs_links(core, &name)
                 .then(|| (core.is_spread(&name), core.has_federation(&name) || core.has_proxies(&name)))
         };
-        let Some((is_spread, has_federation)) = state.inspect(read).await? else {
+        let Some((is_spread, has_federation)) = state.inspect(read).await?.filter(|_| !plan.unserved.contains(vhost))
+        else {
             continue;
         };
         let upstreams_by_pattern = RefCell::default();

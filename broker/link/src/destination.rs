@@ -27,11 +27,32 @@ pub(crate) struct Publisher {
     problem: Option<String>,
     /// Lasts until `connection.unblocked`, because earlier messages are still confirmed during a block.
     blocked: Option<String>,
+    /// As the destination has announced it, or named it in a refusal.
+    max_body_bytes: Option<usize>,
+    /// The limit for which the source's current connection has messages that are held.
+    exceeded: Option<usize>,
 }
 
 impl Publisher {
     pub(crate) fn problem(&self) -> Option<&str> {
         self.blocked.as_deref().or(self.problem.as_deref())
+    }
+
+    /// Why messages are held, while the others move.
+    pub(crate) fn oversized(&self) -> Option<String> {
+        self.exceeded.map(|limit| {
+            format!(
+                "messages above its limit of {limit} bytes are held; raise that and restart the link, or move them away"
+            )
+        })
+    }
+
+    pub(crate) fn forget_source(&mut self) {
+        self.exceeded = None;
+    }
+
+    pub(crate) fn note_connected(&mut self, peer: &Peer) {
+        self.max_body_bytes = peer.max_message_bytes().or(self.max_body_bytes);
     }
 
     /// Whether it waits to publish a refused message again.
@@ -54,7 +75,8 @@ impl Publisher {
 
     pub(crate) fn note_failure(&mut self, failure: &Failure, window: &mut Window) {
         let suspects = if failure.is_refusal { window.unconfirmed() } else { 0 };
-        *self = Self { suspects: self.suspects.max(suspects), ..Self::default() };
+        let (max_body_bytes, exceeded) = (size_limit(failure).or(self.max_body_bytes), self.exceeded);
+        *self = Self { suspects: self.suspects.max(suspects), max_body_bytes, exceeded, ..Self::default() };
         window.forget_destination();
     }
 
@@ -96,6 +118,11 @@ impl Publisher {
         }
         let may_publish = self.paused_until.is_none() && peer.is_idle();
         while may_publish && window.waiting() > 0 && (self.suspects == 0 || window.unconfirmed() == 0) {
+            // A pull's message must stay available to the other sets.
+            if spec.kind != Kind::Fragment && self.max_body_bytes.is_some_and(|limit| window.hold_if_above(limit)) {
+                (self.exceeded, self.suspects) = (self.max_body_bytes, self.suspects.saturating_sub(1));
+                continue;
+            }
             let published = window.publish_next(|message| {
                 message.delivery.into_iter().for_each(|delivery| receipts::announce(peer, delivery));
                 let (exchange, routing_key) = (message.exchange.as_bytes(), message.routing_key.as_bytes());
@@ -106,6 +133,12 @@ impl Publisher {
         }
         Ok(())
     }
+}
+
+/// Understudy, RabbitMQ and LavinMQ end this refusal with their limit.
+fn size_limit(failure: &Failure) -> Option<usize> {
+    let is_for_size: bool = failure.is_refusal && failure.reason.contains("PRECONDITION_FAILED - message size ");
+    failure.reason.rsplit_once(" max size ").filter(|_| is_for_size)?.1.parse().ok()
 }
 
 fn declare(peer: &mut Peer, spec: &LinkSpec) {
@@ -130,6 +163,16 @@ mod tests {
     use understudy_protocol::{DeliveryTag, basic};
 
     use super::*;
+
+    #[test]
+    fn only_a_refusal_for_its_size_reveals_the_limit() {
+        for (reason, expected) in [
+            ("406 PRECONDITION_FAILED - message size 2000 is larger than configured max size 1000", Some(1000)),
+            ("403 ACCESS_REFUSED - access to exchange ' max size 1", None),
+        ] {
+            assert_eq!(size_limit(&Failure { is_refusal: true, ..Failure::new(reason) }), expected);
+        }
+    }
 
     #[test]
     fn a_confirm_of_an_earlier_message_does_not_end_a_block() {

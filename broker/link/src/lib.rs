@@ -33,5 +33,5 @@ pub use id::{LinkId, LinkKind};
 pub use link::{End, Link, Status};
 pub use progress::Progress;
 pub use removal::Removal;
-pub use spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, Source, Tap};
+pub use spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, OBJECTS_PROPERTY, Source, Tap};
 pub use understudy_protocol::discovery::LINK_CAPABILITY;

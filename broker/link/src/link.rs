@@ -6,24 +6,25 @@
 //! The caller dials an end when [`Link::wants_connection`] says so, moves the bytes of [`Link::connection`], and calls
 //! [`Link::advance`] after anything has happened. It closes an end's socket when that has no connection.
 
+mod consuming;
+mod ending;
 mod sessions;
 
 use std::time::Duration;
 
-use understudy_protocol::{
-    ChannelId, ClientConfig, ClientConnection, ClientEvent, Delivery, FieldTable, Method, queue,
-};
+use understudy_protocol::{ChannelId, ClientConfig, ClientConnection, ClientEvent, Delivery, Method, queue};
 
+use self::consuming::REBIND_INTERVAL;
 use self::sessions::Sessions;
 use crate::destination::Publisher;
 use crate::peer::{Event, Failure, Peer};
 use crate::position::Position;
 use crate::progress::{Count, Progress};
-use crate::receipts::{MAX_PREFETCH, Need, Receipts};
+use crate::receipts::{Need, Receipts};
 use crate::removal::{Removal, Remover};
 use crate::rewrite::{MAX_VISITS, Place, VISITED, Verdict, rewrite};
 use crate::source::{Subscription, upstream_bindings};
-use crate::spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, declares_stream};
+use crate::spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, OBJECTS_PROPERTY, declares_stream};
 use crate::window::{Message, Window};
 
 /// The source is not read while the link holds this many bytes of messages. One more message may be arriving.
@@ -34,10 +35,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Between the attempts to remove a link that otherwise ends at its first failure.
 const REMOVAL_RETRY: Duration = Duration::from_secs(1);
-
-/// The bindings at the source are made again after this time, plus [`REBIND_TIME`] for each of them.
-const REBIND_INTERVAL: Duration = Duration::from_secs(10);
-const REBIND_TIME: Duration = Duration::from_millis(100);
 
 const DELETED_STREAM: &str = "; it was a stream, so declare it again, or restart the link to use an ordinary queue";
 
@@ -177,6 +174,7 @@ impl Link {
                 .or_else(refused)
                 .or_else(|| End::BOTH.into_iter().find_map(stalled))
                 .or_else(|| self.withheld.clone())
+                .or_else(|| self.publisher.oversized().map(|problem| format!("destination: {problem}")))
                 .or_else(|| self.holds_cycle.then(cycle)),
             forwarded: self.window.confirmed(),
             unacknowledged: self.window.unacknowledged(),
@@ -224,8 +222,13 @@ impl Link {
     }
 
     /// `uri` names the broker in headers and messages, and must have no credentials.
-    pub fn handle_connected(&mut self, now: Duration, end: End, config: ClientConfig, uri: String) {
+    pub fn handle_connected(&mut self, now: Duration, end: End, mut config: ClientConfig, uri: String) {
         if let side @ Side::Dialling = &mut self.sides[end as usize] {
+            let objects =
+                if end == End::Source { Some(self.spec.source.objects()) } else { self.spec.destination.objects() };
+            if let Some(objects) = objects {
+                config.client_properties = config.client_properties.with(OBJECTS_PROPERTY, objects);
+            }
             let mut peer = Peer::new(now, config, uri);
             self.sessions.iter().for_each(|_| peer.defer_channels());
             *side = Side::Up(Box::new(peer));
@@ -382,8 +385,11 @@ impl Link {
             (_, Event::Closed) => self.sides[end as usize] = Side::Ended,
             (_, Event::Connected) => {
                 self.places[end as usize] = Place::of(peer);
-                if end == End::Destination && self.sessions.is_none() {
-                    Publisher::start(peer, &self.spec);
+                if end == End::Destination {
+                    self.publisher.note_connected(peer);
+                    if self.sessions.is_none() {
+                        Publisher::start(peer, &self.spec);
+                    }
                 }
             }
             (_, Event::Reply(reply)) => {
@@ -481,106 +487,6 @@ impl Link {
         self.count.left(self.window.confirmed()).is_some_and(|left| self.window.in_flight() as u64 >= left)
     }
 
-    /// Subscribes once the destination is ready, and sends the acknowledgements that are due.
-    fn tend_source(&mut self) {
-        let is_destination_ready = peer_of(&mut self.sides, End::Destination).is_some_and(|peer| peer.is_idle());
-        let is_wanted = self.has_demand && self.remover.as_ref().is_none_or(Remover::wants_messages);
-        // A consumer stays while the destination is away, because its queue might be deleted without one.
-        let may_consume = self.subscription.as_ref().is_some_and(Subscription::is_consuming)
-            || is_destination_ready && !self.window.has_copies();
-        let consumes = is_wanted && may_consume && self.stop.is_none() && !self.has_taken_all();
-        let has_started: bool = self.receipts.as_ref().is_none_or(Receipts::is_running);
-        let peer = peer_of(&mut self.sides, End::Source).filter(|peer| has_started && peer.has_channels());
-        let Some(peer) = peer else { return };
-        let most: u16 = if peer.has_session() { self.prefetch.min(MAX_PREFETCH) } else { self.prefetch };
-        let source = &self.spec.source;
-        if self.subscription.is_none() && self.stop.is_none() {
-            let left: Option<u64> = self.count.left(self.window.confirmed());
-            let prefetch = left.map_or(u64::MAX, |left| left.max(1)).min(most.into()) as u16;
-            if self.remover.is_some() {
-                self.subscription = Some(Subscription::start_without_bindings(peer, source, prefetch));
-            } else if is_destination_ready {
-                let bindings = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
-                let arguments: FieldTable = self.position.subscribe(&self.spec, peer.product());
-                self.subscription =
-                    Some(Subscription::start(peer, source, &bindings, prefetch).with_arguments(arguments));
-            }
-        }
-        let left = if consumes { self.allowance.saturating_sub(self.window.confirmed()) } else { 0 };
-        match (self.subscription.as_mut().filter(|_| peer.is_idle()), &self.spec.kind) {
-            (Some(subscription), Kind::Fragment) => {
-                subscription.set_window(peer, source, left.min(most.into()) as u16);
-            }
-            (Some(subscription), Kind::Queue) => {
-                subscription.set_allowance(peer, source, left, most, self.window.unacknowledged() > 0);
-            }
-            (Some(subscription), _) => subscription.set_consuming(peer, source, consumes),
-            // The acknowledgements wait until the window can be changed first.
-            (None, Kind::Fragment) => return,
-            (None, _) => {}
-        }
-        let acks = self.window.take_acks(self.receipts.as_ref().is_some_and(Receipts::needs_ordered_acks));
-        for ack in &acks {
-            self.position.note_ack(ack);
-            peer.acknowledge(ack.tag, ack.multiple);
-        }
-        if let Some((receipts, tag)) = self.receipts.as_mut().zip(acks.iter().map(|ack| ack.tag).max()) {
-            receipts.note_acknowledged(peer, tag);
-        }
-    }
-
-    fn rebind(&mut self, now: Duration) {
-        if self.rebind_at.is_none_or(|at| now < at) {
-            return;
-        }
-        let is_wanted = self.remover.is_none() && self.stop.is_none() && self.may_read(End::Source);
-        let peer = peer_of(&mut self.sides, End::Source).filter(|peer| is_wanted && peer.is_idle());
-        let count = peer.zip(self.subscription.as_ref()).map_or(0, |(peer, it)| it.rebind(peer, &self.spec.source));
-        self.rebind_at = Some(now + REBIND_INTERVAL + REBIND_TIME * u32::try_from(count).unwrap_or(u32::MAX));
-    }
-
-    fn tend_removal(&mut self, now: Duration) {
-        let Some(remover) = &mut self.remover else { return };
-        remover.handle_timeout(now);
-        let peer = peer_of(&mut self.sides, End::Source).filter(|peer| peer.is_idle());
-        if let (Some(peer), Some(subscription), None) = (peer, &mut self.subscription, self.stop) {
-            let known = || upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
-            remover.advance(peer, subscription, &self.spec.source, known, self.window.unacknowledged() > 0);
-        }
-        if remover.is_done() {
-            self.stop(now, false);
-        }
-    }
-
-    fn wind_down(&mut self, now: Duration) {
-        let Some(stop) = &mut self.stop else { return };
-        let is_late = now >= stop.deadline;
-        let is_source_busy = peer_of(&mut self.sides, End::Source).is_some_and(|peer| peer.is_open() && peer.is_busy());
-        let is_in_doubt = self.receipts.as_ref().is_some_and(|it| !it.is_settled());
-        if (self.window.unconfirmed() > 0 || is_source_busy || is_in_doubt) && !is_late {
-            return;
-        }
-        if let (Some(subscription), Some(peer)) = (&self.subscription, peer_of(&mut self.sides, End::Source))
-            && std::mem::take(&mut stop.cleans_up)
-        {
-            subscription.remove(peer, &self.spec.source);
-            if !peer.is_idle() && !is_late {
-                return;
-            }
-        }
-        let keeps_receipts: bool = self.keeps_receipts();
-        for (end, side) in End::BOTH.into_iter().zip(&mut self.sides) {
-            match side {
-                // Dropping a connection, unlike closing it, leaves its session to the next link.
-                Side::Up(peer) if end == End::Destination && peer.has_session() && keeps_receipts => {
-                    *side = Side::Ended
-                }
-                Side::Up(peer) if !is_late => peer.connection().close(now, "the link has stopped"),
-                _ => *side = Side::Ended,
-            }
-        }
-    }
-
     fn fail(&mut self, now: Duration, end: End, failure: &Failure) {
         if self.withdraw_sessions(now, failure) {
             return;
@@ -609,6 +515,7 @@ impl Link {
                 let has_session: bool = peer_of(&mut self.sides, end).is_some_and(|peer| peer.has_session());
                 (self.subscription, self.holds_cycle, self.withheld) = (None, false, None);
                 self.window.forget_source();
+                self.publisher.forget_source();
                 self.position.forget_connection(failure.is_not_found);
                 if has_session || !self.source_counts_requeues {
                     self.window.drop_copies();

@@ -205,6 +205,10 @@ impl Peer {
         }
     }
 
+    pub(crate) fn max_message_bytes(&self) -> Option<usize> {
+        self.connection.server_properties().get("max_message_size")?.as_int()?.try_into().ok()
+    }
+
     pub(crate) fn has_capability(&self, name: &str) -> bool {
         let capabilities = self.connection.server_properties().get("capabilities").and_then(FieldValue::as_table);
         capabilities.and_then(|table| table.get(name)?.as_bool()).unwrap_or(false)

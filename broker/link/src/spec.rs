@@ -5,6 +5,10 @@ use std::time::Duration;
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Method, queue};
 use understudy_record::ShortStr;
 
+/// The client property with the `queue` and the `exchange` that a link uses at this end. If neither is a proxy, the link can have
+/// its session although the virtual host has proxies.
+pub const OBJECTS_PROPERTY: &str = "understudy.link-objects";
+
 /// Bounds the messages in transit between two fragments.
 const FRAGMENT_PREFETCH: u16 = 1000;
 
@@ -108,6 +112,26 @@ impl LinkSpec {
             retry: Some(FRAGMENT_RETRY),
             keeps_user_id: true,
         }
+    }
+}
+
+impl Source {
+    /// The value of [`OBJECTS_PROPERTY`].
+    pub(crate) fn objects(&self) -> FieldTable {
+        let queue: FieldTable = FieldTable::new().with("queue", self.queue.name.clone());
+        self.tap.iter().fold(queue, |table, tap| table.with("exchange", tap.exchange.clone()))
+    }
+}
+
+impl Destination {
+    /// The value of [`OBJECTS_PROPERTY`]. `None` if that depends on the messages.
+    pub(crate) fn objects(&self) -> Option<FieldTable> {
+        let (kind, name): (&str, &ShortStr) = match self {
+            Self::Queue(queue) => ("queue", &queue.name),
+            Self::Exchange { exchange: Some(exchange), .. } if !exchange.is_empty() => ("exchange", exchange),
+            Self::Exchange { exchange, routing_key } => ("queue", exchange.as_ref().and(routing_key.as_ref())?),
+        };
+        Some(FieldTable::new().with(kind, name.clone()))
     }
 }
 

@@ -132,6 +132,17 @@ impl Window {
         self.held += usize::from(self.unfinished.insert(tag));
     }
 
+    /// Holds the first waiting message if its body is larger, and returns whether it was. A copy is dropped.
+    pub(crate) fn hold_if_above(&mut self, max_body_bytes: usize) -> bool {
+        let Some(first) = self.waiting.first_entry().filter(|it| it.get().body.len() > max_body_bytes) else {
+            return false;
+        };
+        self.bytes -= first.remove().bytes();
+        self.held += usize::from(!self.has_copies);
+        self.has_copies &= !self.waiting.is_empty() || !self.published.is_empty();
+        true
+    }
+
     /// The delivery is acknowledged without being published.
     pub(crate) fn skip(&mut self, tag: DeliveryTag) {
         self.finished.push(tag);

@@ -1,6 +1,7 @@
 //! The successor of [`ControlEvent`](crate::ControlEvent). A new request to the node becomes a variant here.
 
 use understudy_core::AdminRequest;
+use understudy_record::ShortStr;
 
 use crate::{AdminOutcomes, AdminReply};
 
@@ -13,4 +14,6 @@ pub enum ControlRequest {
     /// Asks whether this replica is still the only primary. The answer waits for the commit of a record without effect
     /// (rule 5). Any other replica drops it unanswered.
     Barrier(AdminReply<AdminOutcomes>),
+    /// See [`Core::set_link_ends`](understudy_core::Core::set_link_ends).
+    SetLinkEnds(Vec<(ShortStr, ShortStr, bool)>),
 }

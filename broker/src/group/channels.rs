@@ -64,6 +64,20 @@ impl Group {
         self.primary_of(set).await.map(|primary| primary.channel)
     }
 
+    /// Like [`Self::connect`], with a future that completes when the set has another primary.
+    pub(crate) async fn connect_until_replaced(
+        self: Arc<Self>,
+        set: String,
+    ) -> Result<(Channel, impl Future<Output = ()> + Send + 'static), String> {
+        let Primary { channel, epoch } = self.primary_of(&set).await?;
+        let replaced = async move {
+            while !self.primary_of(&set).await.is_ok_and(|primary| primary.epoch != epoch) {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        };
+        Ok((channel, replaced))
+    }
+
     /// Makes the next [`Self::connect`] dial again.
     pub(crate) fn forget(&self, set: &str) {
         self.channels.slots().remove(set);

@@ -15,6 +15,7 @@ mod coordinator;
 mod declarations;
 mod definitions;
 mod exchange;
+mod link_hold;
 mod member;
 mod metrics;
 mod policies;
@@ -38,6 +39,7 @@ use understudy_journal::LogReader;
 
 use self::board::Board;
 use self::channels::Channels;
+use self::link_hold::LinkHold;
 pub(crate) use self::metrics::GroupMetrics;
 pub(crate) use self::room::OfferService;
 pub(crate) use self::service::CatalogService;
@@ -63,6 +65,7 @@ pub(crate) struct Group {
     policy_changes: Mutex<()>,
     applied: watch::Sender<Arc<Applied>>,
     board: Board,
+    link_hold: LinkHold,
     older_backups: OlderBackups,
     /// Set once the log is open.
     log: OnceLock<LogReader>,
@@ -88,9 +91,14 @@ impl Group {
             policy_changes: Mutex::default(),
             applied: watch::Sender::default(),
             board: Board::default(),
+            link_hold: LinkHold::default(),
             older_backups: OlderBackups::default(),
             log: OnceLock::new(),
         })
+    }
+
+    pub(crate) fn link_hold(&self) -> &LinkHold {
+        &self.link_hold
     }
 
     /// Starts the tasks that work while this replica is the primary.

@@ -6,16 +6,18 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tonic::{Request, Response, Status};
 use understudy_core::{
-    Core, MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferRecord, TransferRequest, TransferStep,
+    Core, MovePhase, MoveStatus, OutgoingTransfer, SHOVEL_RUN, TransferAnswer, TransferRecord, TransferRequest,
+    TransferStep,
 };
 use understudy_journal::LogReader;
 use understudy_node::{ControlEvent, TransferReader};
 use understudy_proto::transfers_client::TransfersClient;
 use understudy_proto::transfers_server::{Transfers, TransfersServer};
 use understudy_proto::{self as wire, TransferKind};
-use understudy_record::{Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Record, ShortStr};
+use understudy_record::{Admin, Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Record, ShortStr};
 
 use super::Group;
+use super::link_hold::Held;
 use crate::peers::MAX_MESSAGE_BYTES;
 
 /// The delay after the first failed attempt. It doubles after each failure, up to the maximum.
@@ -116,8 +118,13 @@ struct Failure {
 /// Sends steps until the move is complete or cancelled, or one fails.
 async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
     let (mut answer, mut phase): (Option<TransferAnswer>, _) = (None, MovePhase::Copying);
-    let mut shares_bodies: bool = false;
+    let (mut shares_bodies, mut held_links): (bool, Option<Held<'_>>) = (false, None);
     loop {
+        if held_links.is_none()
+            && let Some(vhost) = group.node.core().inspect(Core::vhost_about_to_pause).await.flatten()
+        {
+            held_links = Some(group.link_hold().request(vhost).await);
+        }
         let outgoing = match group.node.core().ask(|reply| ControlEvent::AdvanceTransfer(answer.take(), reply)).await {
             Ok(Some(outgoing)) => outgoing,
             Ok(None) => {
@@ -162,7 +169,8 @@ async fn send_step(
     loop {
         let (mut reader, target) = (log.clone(), to.to_owned());
         let read = move || {
-            let request = step.next_request(&mut reader).map(|request| request.map(|it| to_wire(it, target)));
+            let request =
+                step.next_request(&mut reader).map(|request| request.map(|it| to_wire(it, target, shares_bodies)));
             (step, request)
         };
         let (rest, request) = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
@@ -210,7 +218,12 @@ impl Transfers for TransferService {
     }
 }
 
-fn to_wire(TransferRequest { vhost, from, generation, step }: TransferRequest, to: String) -> wire::TransferRequest {
+/// `takes_runs`: the target has cluster version 6. An earlier one would refuse a shovel's run.
+fn to_wire(
+    TransferRequest { vhost, from, generation, step }: TransferRequest,
+    to: String,
+    takes_runs: bool,
+) -> wire::TransferRequest {
     let (vhost, from) = (vhost.as_bytes().to_vec().into(), from.to_text().into_owned());
     let mut request = wire::TransferRequest { vhost, from, to, generation, ..Default::default() };
     let mut arena = BytesMut::new();
@@ -226,7 +239,8 @@ fn to_wire(TransferRequest { vhost, from, generation, step }: TransferRequest, t
     let kind = match step {
         TransferStep::Begin => TransferKind::Begin,
         TransferStep::Records(records) => {
-            request.records = records.into_iter().map(encode).collect();
+            request.records =
+                records.into_iter().filter(|it| takes_runs || !is_shovel_run(&it.record)).map(encode).collect();
             TransferKind::Records
         }
         TransferStep::Finish(counts) => {
@@ -240,6 +254,10 @@ fn to_wire(TransferRequest { vhost, from, generation, step }: TransferRequest, t
     };
     request.set_kind(kind);
     request
+}
+
+fn is_shovel_run(record: &Record) -> bool {
+    matches!(record, Record::Admin(Admin::Parameter { parameter, .. }) if parameter.component.as_bytes() == SHOVEL_RUN.as_bytes())
 }
 
 fn from_wire(request: wire::TransferRequest) -> Result<TransferRequest, Status> {

@@ -69,5 +69,8 @@ fn read(core: &Core, (vhost, name): &Queue) -> Option<(Reading, u64)> {
     let consumers = core.consumers_of_queue(queue.id).into_iter().filter(|consumer| consumer.priority >= 0);
     let credit = consumers.map(credit_of).reduce(u64::saturating_add)?.min(core.consumer_credit(queue.id));
     let reading = Reading { ready: queue.ready, credit, taken: queue.traffic.delivered, is_receiving: false };
-    Some((reading, core.fragment_room(queue.id)))
+    // A message that is pulled ahead could expire here, although it was safe at the upstream.
+    let ahead: u64 =
+        if core.contents(queue.id)?.expires_messages { credit.saturating_sub(queue.ready) } else { u64::MAX };
+    Some((reading, core.fragment_room(queue.id).min(ahead)))
 }

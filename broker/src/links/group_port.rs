@@ -61,12 +61,20 @@ pub(super) async fn dial(host: &Host, set: Option<&str>, vhost: String) -> Resul
     };
     let (writing, outgoing) = tokio::io::duplex(PIECE_BYTES);
     let call = async {
-        let mut client = FragmentsClient::new(host.group.connect(set).await?);
-        client.pull(pieces(outgoing)).await.map_err(|status| status.message().to_owned())
+        // A frozen primary closes nothing, and its successor holds the fragment for the link only briefly.
+        let (channel, replaced) = host.group.clone().connect_until_replaced(set.to_owned()).await?;
+        let (mut client, mut replaced) = (FragmentsClient::new(channel), Box::pin(replaced));
+        tokio::select! {
+            answer = client.pull(pieces(outgoing)) => match answer {
+                Ok(answer) => Ok(answer.into_inner().take_until(replaced)),
+                Err(status) => Err(status.message().to_owned()),
+            },
+            () = &mut replaced => Err("it has a new primary".to_owned()),
+        }
     };
     let answer =
         tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}")));
-    let incoming = answer.map_err(|reason| format!("cannot connect to set '{set}': {reason}"))?.into_inner();
+    let incoming = answer.map_err(|reason| format!("cannot connect to set '{set}': {reason}"))?;
     let socket = Socket::new(tokio::io::join(reader(incoming), writing), ReadBuffer::default());
     Ok((socket, ClientConfig { heartbeat_seconds: HEARTBEAT_SECONDS, ..config }))
 }
@@ -77,6 +85,8 @@ fn pieces(stream: impl AsyncRead) -> impl Stream<Item = FragmentBytes> {
     })
 }
 
-fn reader(pieces: Streaming<FragmentBytes>) -> impl tokio::io::AsyncBufRead + Send + Unpin {
+fn reader(
+    pieces: impl Stream<Item = Result<FragmentBytes, Status>> + Send + Unpin,
+) -> impl tokio::io::AsyncBufRead + Send + Unpin {
     StreamReader::new(pieces.map_ok(|piece| piece.data).map_err(io::Error::other))
 }

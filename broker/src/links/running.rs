@@ -15,7 +15,7 @@ use super::LinkMetrics;
 use super::entry::Entry;
 use super::same_source::is_same_source;
 use super::task::Task;
-use understudy_link_plan::{Plan, Wanted};
+use understudy_link_plan::{Plan, Setup, Wanted};
 
 /// The limit on running links. Each has two connections.
 const MAX_LINKS: usize = 2000;
@@ -26,6 +26,8 @@ pub(super) struct Running {
     entries: BTreeMap<LinkId, Entry>,
     /// Links that remove their own queue from a former source, after the link's source was changed.
     predecessors: BTreeMap<LinkId, Predecessor>,
+    /// The virtual host that is about to move. No link that uses it starts.
+    held: Option<ShortStr>,
 }
 
 struct Predecessor {
@@ -45,7 +47,7 @@ pub(super) struct Finished {
 
 impl Running {
     pub(super) fn new(host: Arc<Host>, metrics: LinkMetrics) -> Self {
-        Self { host, metrics, entries: BTreeMap::new(), predecessors: BTreeMap::new() }
+        Self { host, metrics, entries: BTreeMap::new(), predecessors: BTreeMap::new(), held: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -91,10 +93,30 @@ impl Running {
         }
     }
 
+    /// Stops the links that use this virtual host, until it is replaced. Returns whether that is a change.
+    pub(super) fn hold(&mut self, vhost: Option<&ShortStr>) -> bool {
+        let has_changed: bool = std::mem::replace(&mut self.held, vhost.cloned()).as_ref() != vhost;
+        self.held_entries().filter(|_| has_changed).for_each(|entry| entry.stop(false));
+        has_changed
+    }
+
+    pub(super) fn held_entries(&self) -> impl Iterator<Item = &Entry> {
+        let is_held = |(id, entry): &(&LinkId, &Entry)| entry.is_running() && self.is_held(id, entry.setup());
+        self.entries.iter().filter(is_held).map(|(_, entry)| entry)
+    }
+
+    fn is_held(&self, id: &LinkId, setup: &Setup) -> bool {
+        let Some(held) = &self.held else { return false };
+        let names =
+            |uri: &Uri| uri.remote.is_none() && uri.vhost.as_ref().is_some_and(|it| it.as_bytes() == held.as_bytes());
+        id.vhost == *held || setup.uris.iter().flatten().any(names)
+    }
+
     /// Drops all links. Their sessions and queues stay for the next primary.
     pub(super) fn clear(&mut self) {
         self.entries.clear();
         self.predecessors.clear();
+        self.held = None;
         self.metrics.set_states(&[]);
     }
 
@@ -121,7 +143,7 @@ impl Running {
         self.adopt(plan, &mut finished);
         let mut running = self.entries.values().filter(|entry| entry.has_task()).count();
         for (id, wanted) in &plan.links {
-            if !self.entries.contains_key(id) {
+            if !self.entries.contains_key(id) && !self.is_held(id, &wanted.setup) {
                 let entry = self.start(id, Entry::new(wanted), running < MAX_LINKS);
                 running += usize::from(entry.has_task());
                 self.entries.insert(id.clone(), entry);
@@ -142,7 +164,7 @@ impl Running {
         for (key, (id, link)) in plan.leftovers.iter().filter(|(key, _)| !held.contains(*key)) {
             let is_replaced = plan.links.get(id).is_some_and(|next| next.setup.own_queue() == link.setup.own_queue());
             let is_busy = if is_replaced { self.predecessors.contains_key(id) } else { self.entries.contains_key(id) };
-            if is_busy {
+            if is_busy || self.is_held(id, &link.setup) {
                 continue;
             }
             let mut entry = Entry::new(link);

@@ -11,7 +11,7 @@ use understudy_core::{AdminCommand, Core};
 use understudy_definitions::links::{SHOVEL, Uri};
 use understudy_link::RequestFailure;
 use understudy_management::{LinkId, LinkKind, LinkReport};
-use understudy_node::{ClientRoute, ControlEvent, Event};
+use understudy_node::{ClientRoute, ControlEvent, ControlRequest, Event};
 use understudy_proto as wire;
 use understudy_protocol::exchange;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
@@ -99,8 +99,12 @@ impl Links {
 
     async fn stop_all(&self) {
         self.running().all().for_each(|(_, entry)| entry.stop(false));
+        self.await_stop(|running| running.all().any(|(_, entry)| entry.is_running())).await;
+    }
+
+    async fn await_stop(&self, is_running: impl Fn(&Running) -> bool) {
         let deadline = Instant::now() + PAUSE_TIMEOUT;
-        while self.running().all().any(|(_, entry)| entry.is_running()) {
+        while is_running(&self.running()) {
             if Instant::now() >= deadline {
                 return tracing::warn!("some links have not finished their messages, which may be moved twice");
             }
@@ -131,10 +135,14 @@ impl Links {
         let (mut wanted, mut planned_for, mut plan_after) = (Plan::default(), None, Instant::now());
         let (mut federated, mut tidy_after) = (FederatedQueues::default(), Instant::now());
         let (mut unbound_since, mut next_interval) = (BTreeMap::new(), Instant::now());
-        let mut count_after = Instant::now();
+        let (mut count_after, mut holds) = (Instant::now(), self.host.group.link_hold().requests());
+        holds.mark_changed();
         loop {
             if !wanted.has_work() && self.running().is_empty() {
-                index.wait_for(|index| *index != planned_for).await.ok()?;
+                tokio::select! {
+                    changed = index.wait_for(|index| *index != planned_for).map(|it| it.is_ok()) => changed.then_some(())?,
+                    _ = holds.changed() => {}
+                }
             }
             let current = *index.borrow_and_update();
             let is_new = current != planned_for && Instant::now() >= plan_after;
@@ -143,14 +151,22 @@ impl Links {
                 wanted = plan(&self.host.core, self.host.core.shared().log_id()?, &wanted).await?;
                 wanted.warnings.drain(..).for_each(|warning| tracing::warn!("{warning}"));
                 (planned_for, plan_after) = (current, Instant::now() + began.elapsed() * PLANNING_PAUSE);
+                let ends: ControlRequest = ControlRequest::SetLinkEnds(wanted.local_ends());
+                self.host.core.send(Event::Control(ends.into())).await.ok()?;
                 self.await_commit().await?;
                 self.change_records(std::mem::take(&mut wanted.record_changes)).await?;
+            }
+            let held: Option<ShortStr> = holds.borrow_and_update().clone();
+            if self.running().hold(held.as_ref()) {
+                self.await_stop(|running| running.held_entries().next().is_some()).await;
+                count_after = Instant::now();
             }
             let progress = self.running().changed_progress(&mut wanted, Instant::now() >= count_after);
             if !progress.is_empty() {
                 count_after = Instant::now() + COUNT_INTERVAL;
                 self.store_progress(progress).await?;
             }
+            self.host.group.link_hold().grant(held);
             self.running().note_stored_limits(&wanted);
             let finished = self.running().reconcile(&wanted, is_new);
             let unbinds = self.running().entries().values().flat_map(Entry::unbinds).collect();
@@ -176,7 +192,10 @@ impl Links {
                 self.pass_demand(&mut federated).await?;
                 next_interval = Instant::now() + INTERVAL;
             }
-            _ = tokio::time::timeout_at(next_interval.into(), self.host.unbinds.awaited()).await;
+            tokio::select! {
+                _ = tokio::time::timeout_at(next_interval.into(), self.host.unbinds.awaited()) => {}
+                _ = holds.changed() => {}
+            }
         }
     }
 

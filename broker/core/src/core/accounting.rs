@@ -1,9 +1,9 @@
 //! The methods that account for messages: what a queue holds, what has left it, and what would be lost.
 
-use understudy_record::{Index, QueueId};
+use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::balance::{Balance, Departures};
-use crate::core::Core;
+use crate::core::{Core, Role};
 use crate::inspection::{Contents, RemovalEntry};
 use crate::primary::Primary;
 use crate::queue::rules::DeadLetterTo;
@@ -18,6 +18,13 @@ impl Core {
     /// Of a queue, or of [delayed messages](Self::find_delay_queue).
     pub fn contents(&self, id: QueueId) -> Option<Contents> {
         Some(self.primary()?.contents(self.state().queue(id)?))
+    }
+
+    /// Replaces the local ends of this primary's links: each with its virtual host, its queue, and whether it is the source.
+    pub fn set_link_ends(&mut self, ends: Vec<(ShortStr, ShortStr, bool)>) {
+        if let Role::Primary(primary) = &mut self.role {
+            primary.set_link_ends(ends);
+        }
     }
 
     pub fn departures(&self) -> Departures {

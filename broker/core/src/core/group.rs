@@ -61,6 +61,11 @@ impl Core {
         self.primary().and_then(Primary::move_status)
     }
 
+    /// The virtual host whose move has caught up, so that the next step may pause it.
+    pub fn vhost_about_to_pause(&self) -> Option<ShortStr> {
+        self.primary()?.vhost_about_to_pause()
+    }
+
     /// Whether this replica is the primary, and takes a [`Record::Publish`](understudy_record::Record::Publish) of a move for
     /// several queues.
     pub fn shares_moved_bodies(&self) -> bool {

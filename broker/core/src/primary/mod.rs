@@ -34,6 +34,7 @@ use crate::primary::features::dead_letters::DeadLetters;
 use crate::primary::features::expiry::Expiries;
 use crate::primary::features::fragments::Fragments;
 use crate::primary::features::length_limits::LengthLimits;
+use crate::primary::features::link_ends::LinkEnds;
 use crate::primary::features::loads::Loads;
 use crate::primary::features::long_waits::LongWaits;
 use crate::primary::features::moves::Moves;
@@ -84,6 +85,7 @@ pub(crate) struct Primary {
     length_limits: LengthLimits,
     shares: Shares,
     unused: Unused,
+    link_ends: LinkEnds,
     fragments: Fragments,
     batch: PublishBatch,
     packing: Packing,
@@ -132,6 +134,7 @@ impl Primary {
             length_limits: LengthLimits::default(),
             shares: Shares::default(),
             unused: Unused::default(),
+            link_ends: LinkEnds::default(),
             fragments: Fragments::default(),
             batch: PublishBatch::default(),
             packing: Packing::new(state.last_index()),

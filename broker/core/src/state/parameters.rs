@@ -66,6 +66,12 @@ impl Parameters {
         self.iter().filter(|(_, parameter)| !is_internal_component(&parameter.component))
     }
 
+    /// The names that the [`SHOVEL_RUN`] parameters of a virtual host's shovels have.
+    pub(crate) fn run_names<'a>(&'a self, id: VhostId, vhost: &'a ShortStr) -> impl Iterator<Item = ShortStr> + 'a {
+        let shovels = self.configured().filter(move |(of, it)| *of == id && it.component.as_bytes() == b"shovel");
+        shovels.map(move |(_, shovel)| shovel_run_name(vhost, &shovel.name))
+    }
+
     pub(crate) fn internal(&self, component: ShortStr) -> impl Iterator<Item = &ParameterSpec> {
         let rest = self.all.range((VhostId::DEFAULT, component.clone(), ShortStr::EMPTY)..);
         rest.take_while(move |((vhost, of, _), _)| *vhost == VhostId::DEFAULT && *of == component).map(|(_, it)| it)

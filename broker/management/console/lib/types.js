@@ -96,7 +96,7 @@
  * @property {Stream} [stream]
  */
 
-/** @typedef {{messages: number, dead_letters: number, delayed: number, prepared: number}} Contents */
+/** @typedef {{messages: number, dead_letters: number, delayed: number, prepared: number, links?: number}} Contents */
 
 /** @typedef {{inherited: number, entered: number, held: number, left: Record<string, Record<string, number>>}} Balance */
 

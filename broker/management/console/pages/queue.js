@@ -118,11 +118,14 @@ function Actions({ queue }) {
     queue.xa_branches &&
     `It is used by ${plural(queue.xa_branches, "XA branch", "XA branches")} in doubt, whose messages for it are lost
     even on commit.`;
+  const links = queue.contents?.links
+    ? `It is an end of ${plural(queue.contents.links, "link")}, which may declare it again.`
+    : "";
   const remove = () =>
     confirmAction({
       title: "Delete queue",
       text: html`Permanently delete ${nameText(name)} and
-        its ${contentsText(queue.contents, messages_ready + messages_unacknowledged)}? ${branches}`,
+        its ${contentsText(queue.contents, messages_ready + messages_unacknowledged)}? ${branches} ${links}`,
       action: "Delete",
       run: () => request("DELETE", target).then(() => navigate("queues")),
       done: `Deleted the queue ${name}.`,

@@ -10,7 +10,7 @@ pub(crate) fn contents(all: &[Contents]) -> Value {
         "messages": sum(|it| it.ready + it.unacknowledged + it.dead_letters + it.delayed + it.prepared),
         "ready": sum(|it| it.ready), "unacknowledged": sum(|it| it.unacknowledged),
         "dead_letters": sum(|it| it.dead_letters), "delayed": sum(|it| it.delayed), "prepared": sum(|it| it.prepared),
-        "consumers": sum(|it| it.consumers),
+        "consumers": sum(|it| it.consumers), "links": sum(|it| it.links),
     })
 }
 

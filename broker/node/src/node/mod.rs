@@ -289,6 +289,7 @@ impl Node {
             (ControlRequest::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
             (ControlRequest::Barrier(reply), Role::Primary(role)) => role.commit_barrier(reply, cx),
             (ControlRequest::Barrier(_), _) => {}
+            (ControlRequest::SetLinkEnds(ends), _) => cx.core.set_link_ends(ends),
         }
     }
 

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use tokio::io::DuplexStream;
 use understudy_core::{Account, ConnectionId, ConnectionInfo, Core, LINK_USER};
+use understudy_link::OBJECTS_PROPERTY;
 use understudy_net::pump::Stream;
 use understudy_net::read_buffer::ReadBuffer;
+use understudy_protocol::FieldValue;
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_protocol::extension::PROXIES_CAPABILITY;
 use understudy_protocol::pull::offer_receipts;
@@ -61,7 +63,25 @@ impl Connection {
         let is_exempt =
             [SESSIONS_CAPABILITY, PROXY_CAPABILITY].iter().any(|name| self.protocol.client_capability(name));
         let is_tunnel: bool = proxy::tunnel_upstream(&self.protocol).is_some();
-        !self.is_in_process && (is_tunnel || !is_exempt && !self.is_resuming() && self.has_proxies(vhost).await)
+        if self.is_in_process || is_tunnel {
+            return !self.is_in_process;
+        }
+        !is_exempt && !self.is_resuming() && self.has_proxies(vhost).await && !self.avoids_proxies(vhost).await
+    }
+
+    /// Whether this is a link that has named its objects, and none is a proxy.
+    async fn avoids_proxies(&mut self, vhost: &ShortStr) -> bool {
+        let Some(objects) = self.protocol.client_properties().get(OBJECTS_PROPERTY).and_then(FieldValue::as_table)
+        else {
+            return false;
+        };
+        let [queue, exchange] = ["queue", "exchange"].map(|kind| ShortStr::new(objects.get(kind)?.as_bytes()?.clone()));
+        let vhost: ShortStr = vhost.clone();
+        let read = move |core: &Core| {
+            queue.is_none_or(|name| core.queue_proxy(&vhost, &name).is_none())
+                && exchange.is_none_or(|name| core.exchange_proxy(&vhost, &name).is_none())
+        };
+        self.amqp.core.inspect(read).await.unwrap_or(false)
     }
 
     /// Whether this is a new session that has to ask for the routes of its requests.

@@ -241,6 +241,33 @@ fn a_shovel_follows_its_vhost_and_keeps_its_queue_at_the_source() {
     assert_eq!(group.client("a").declare(QUEUE).unwrap().message_count, 2);
 }
 
+#[test]
+fn a_shovel_repeats_nothing_and_keeps_its_count_through_moves() {
+    let group = Group::start_with(&[1, 1], json!([{"pattern": "^a$", "set": "shop-1"}]), |_| {});
+    group.add_vhost("a");
+    let mut publisher = group.client("a").publishing_to("in");
+    publisher.declare(QUEUE).unwrap();
+    (0..8000).for_each(|number| publisher.publish("in", number.to_string()));
+    publisher.await_confirms().unwrap();
+    let shovel = json!({
+        "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": QUEUE,
+        "src-prefetch-count": 8, "src-delete-after": 7000,
+    });
+    add_shovel(&group, "a", &shovel);
+    let ready = |queue: &str| group.client("a").declare(queue).unwrap().message_count;
+    for set in [0, 1] {
+        let before = ready(QUEUE);
+        await_true("the shovel is busy", || ready(QUEUE) > before + 20);
+        group.move_vhost("a", set);
+        assert!(ready(QUEUE) < 7000, "the shovel has finished already");
+    }
+    for thousands in 1..=7 {
+        await_true("the shovel continues", || ready(QUEUE) >= thousands * 1000);
+    }
+    await_true("the shovel is deleted", || group.sets[0].definitions(false).unwrap().parameters.is_empty());
+    assert_eq!((ready(QUEUE), ready("in")), (7000, 1000));
+}
+
 fn add_shovel(group: &Group, vhost: &str, value: &Value) {
     let [vhost, component, name, value] = [vhost, "shovel", "s", &value.to_string()].map(str::to_owned);
     group.sets[0].administer([Change::SetParameter(wire::Parameter { vhost, component, name, value, resume: false })]);

@@ -180,6 +180,24 @@ fn a_federated_queue_with_a_limit_drops_nothing() {
 }
 
 #[test]
+fn a_federated_queue_with_a_ttl_pulls_no_more_than_its_consumers_have_room_for() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let (mut here, mut there) = (cluster.client(), confirming(remote.client()));
+    there.declare("jobs").unwrap();
+    publish_numbers(&mut there, "", "jobs", 0..400);
+    here.declare_with("jobs", FieldTable::new().with("x-message-ttl", 300_i32)).unwrap();
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri(&remote)}));
+    set_policy(&cluster, "^jobs$", json!({"federation-upstream": "far"}));
+    here.consume("jobs", 50).unwrap();
+    let mut numbers: Vec<u32> = (0..150).map(|_| receive(&mut here).parse().unwrap()).collect();
+    // The consumer is busy for longer than the TTL.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    numbers.extend((150..400).map(|_| receive(&mut here).parse::<u32>().unwrap()));
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..400));
+}
+
+#[test]
 fn a_message_above_a_federated_queues_byte_limit_reaches_its_idle_consumer() {
     let (cluster, remote) = (Cluster::start(), Single::start());
     let (mut here, mut there, large) = (cluster.client(), confirming(remote.client()), "x".repeat(2000));

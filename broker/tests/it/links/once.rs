@@ -137,13 +137,20 @@ fn a_shovel_keeps_its_count_and_its_limit_at_a_failover() {
 }
 
 #[test]
-fn a_shovel_uses_a_virtual_host_with_proxies_without_sessions() {
-    let (near, far) = (Cluster::start(), Cluster::start());
-    far.add_unused_proxy();
+fn a_shovel_has_sessions_in_a_virtual_host_with_proxies_unless_it_uses_one() {
+    let (near, mut far, farthest) = (Cluster::start(), Cluster::start(), Single::start());
+    set(&far, "federation-upstream", "farthest", json!({"uri": uri(&farthest)}));
+    set_policy(&far, "^proxy$", json!({"proxy-upstream": "farthest"}));
     filled(&near, "in", FieldTable::new());
     shovel(&near, [here("in"), (json!(uris(&far)), "out")], json!("never"));
+    await_busy(&far, "out", 1);
+    far.fail_over();
     assert_arrived_once(&far, "out", MESSAGES);
-    assert_eq!(await_link(&near, "out", "running")["forwarded"], MESSAGES);
+
+    shovel(&near, [here("few"), (json!(uris(&far)), "proxy")], json!("never"));
+    await_link(&near, "proxy", "running");
+    publish_numbers(&mut confirming(near.client()), "", "few", 0..3);
+    await_ready(&mut farthest.client(), "proxy", 3);
 }
 
 #[test]
@@ -209,7 +216,7 @@ fn a_link_starts_although_one_uri_of_each_end_is_down() {
 
 #[test]
 fn a_proxys_client_does_not_notice_a_frozen_upstream_even_if_it_does_not_read() {
-    let (near, mut far) = (Cluster::start(), Cluster::start());
+    let (near, far) = (Cluster::start(), Cluster::start());
     set(&near, "federation-upstream", "far", json!({"uri": uris(&far)}));
     set_policy(&near, r"^far\.", json!({"proxy-upstream": "far"}));
     let mut publisher = far.client().publishing_to("far.jobs");
@@ -230,7 +237,7 @@ fn a_proxys_client_does_not_notice_a_frozen_upstream_even_if_it_does_not_read() 
 
 #[test]
 fn a_shovel_repeats_nothing_when_its_source_freezes_while_another_client_waits() {
-    let (near, mut far) = (Cluster::start(), Cluster::start());
+    let (near, far) = (Cluster::start(), Cluster::start());
     filled(&far, "in", FieldTable::new());
     shovel(&near, [(json!(uris(&far)), "in"), here("out")], json!("never"));
     await_busy(&near, "out", 1);

@@ -98,23 +98,68 @@ fn refused_and_unroutable_messages_wait_and_arrive_once() {
 }
 
 #[test]
-fn a_message_that_closes_the_channel_does_not_multiply_its_predecessors() {
+fn a_temporary_source_stays_while_its_shovel_cannot_consume() {
+    let mut cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    let expiring = || FieldTable::new().with("x-expires", 1500_i32);
+    let shovel =
+        json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://127.0.0.1:1", "dest-queue": "out"});
+    set(&cluster, "shovel", "s", shovel);
+    await_link(&cluster, "s", "failing");
+    client.declare_with("in", expiring()).unwrap();
+    publish_numbers(&mut client, "", "in", 0..3);
+    for fails_over in [false, true] {
+        if fails_over {
+            cluster.fail_over();
+        }
+        cluster.client().declare_with("control", expiring()).unwrap();
+        await_true("a younger queue has expired", || !lists(&cluster, "queue", "control"));
+        let shown = cluster.understudy(&["queue", "show", "in", "--json"]).unwrap();
+        let contents = &serde_json::from_str::<Value>(&shown).unwrap()["contents"];
+        assert_eq!([&contents["messages"], &contents["links"]], [3, 1]);
+    }
+    cluster.understudy(&["parameter", "clear", "shovel", "s"]).unwrap();
+    await_true("it expires", || cluster.understudy(&["queue", "show", "in"]).is_err());
+}
+
+#[test]
+fn an_oversized_message_is_held_and_the_others_pass_it() {
     let (cluster, remote) =
         (Cluster::start(), Single::start_with(|it| it.extra.push("--max-message-size=1000".into())));
     let (mut here, mut there) = (confirming(cluster.client()), remote.client());
     here.declare("in").unwrap();
-    ["first".to_owned(), "x".repeat(2000)].into_iter().for_each(|body| here.publish_confirmed("in", body).unwrap());
+    ["first".to_owned(), "x".repeat(2000), "last".to_owned()]
+        .into_iter()
+        .for_each(|body| here.publish_confirmed("in", body).unwrap());
     set(
         &cluster,
         "shovel",
         "s",
         json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": uri(&remote), "dest-queue": "out"}),
     );
-    await_true("four attempts have failed", || remote.log().matches("larger than").count() >= 4);
-    assert!((1..=2).contains(&ready(&mut there, "out")));
+    await_forwarded(&cluster, 2);
+    await_problem(&cluster, "messages above its limit of 1000 bytes are held");
+    assert_eq!(ready(&mut there, "out"), 2);
     cluster.understudy(&["parameter", "clear", "shovel", "s"]).unwrap();
     await_ready(&mut here, "in", 1);
     assert_eq!(here.get("in", true).unwrap().body.len(), 2000);
+}
+
+#[test]
+fn a_message_that_closes_the_channel_does_not_multiply_its_predecessors() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let (mut here, mut there) = (confirming(cluster.client()), remote.client());
+    here.declare("in").unwrap();
+    there.declare("in").unwrap();
+    declare_exchange(&mut here, "only-here", "fanout");
+    bind(&mut here, "in", "only-here", "");
+    here.publish_confirmed("in", "first").unwrap();
+    publish_numbers(&mut here, "only-here", "", 0..1);
+    set(&cluster, "shovel", "s", json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": uri(&remote)}));
+    await_true("four attempts have failed", || {
+        cluster.brokers[cluster.primary()].log().matches("no exchange 'only-here'").count() >= 4
+    });
+    assert!((1..=2).contains(&ready(&mut there, "in")));
 }
 
 #[test]

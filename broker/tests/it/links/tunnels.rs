@@ -181,9 +181,15 @@ fn the_client_library_uses_proxies() {
         let connection = crate::client_library::builder(&cluster.addresses()).connect().await.unwrap();
         let channel = connection.channel().await.unwrap();
         channel.confirm_select().await.unwrap();
-        channel.publish("", "far.jobs", "1").await.unwrap().await.unwrap();
+        assert_eq!(
+            channel.publish("", "far.jobs", "1").await.unwrap().await.unwrap(),
+            understudy_client::Confirmation::Ack
+        );
         cluster.fail_over();
-        channel.publish("", "far.jobs", "2").await.unwrap().await.unwrap();
+        assert_eq!(
+            channel.publish("", "far.jobs", "2").await.unwrap().await.unwrap(),
+            understudy_client::Confirmation::Ack
+        );
         connection.close().await.unwrap();
     });
     assert_eq!(take_numbers(&mut remote.client(), "far.jobs"), [1, 2]);

@@ -13,7 +13,7 @@ use hashbrown::HashSet;
 use understudy_record::stream::{StreamChange, StreamRecord};
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{
-    Binding, Destination, HeldKey, Index, QueueId, Record, SeenKey, SessionChange, ShortStr, VhostId,
+    Admin, Binding, Destination, HeldKey, Index, QueueId, Record, SeenKey, SessionChange, ShortStr, VhostId,
 };
 
 use crate::bounds::{
@@ -26,6 +26,7 @@ use crate::queue::copied::CopiedChanges;
 use crate::queue::entry::Entry;
 use crate::queue::oldest_first::oldest_first;
 use crate::state::State;
+use crate::state::parameters::SHOVEL_RUN;
 use crate::state::vhost::Vhost;
 use crate::transfer::{TransferItem, TransferRecord};
 
@@ -130,7 +131,12 @@ impl Export {
                 let bounds = Some(stream.bounds()).filter(|_| !ExtraVariant::MoveWithoutNextOffset.is_enabled());
                 stream_items(id, bounds.into_iter().chain(stream.offset_changes()))
             });
-        marks.chain(consumed).chain(seen).map(TransferItem::from).chain(streams).collect()
+        let (parameters, component) = (state.parameters(), ShortStr::from_static(SHOVEL_RUN));
+        let runs = parameters.run_names(self.vhost, state.vhost(self.vhost).name()).filter_map(|name| {
+            let parameter = parameters.get(VhostId::DEFAULT, &component, &name)?.clone();
+            Some(Record::Admin(Admin::Parameter { vhost: VhostId::DEFAULT, parameter }))
+        });
+        marks.chain(consumed).chain(seen).chain(runs).map(TransferItem::from).chain(streams).collect()
     }
 
     pub(crate) fn queues<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Queue> {

@@ -9,6 +9,7 @@ pub(crate) mod export;
 pub(crate) mod fragments;
 pub(crate) mod length_limits;
 pub(crate) mod letter;
+pub(crate) mod link_ends;
 pub(crate) mod loads;
 pub(crate) mod long_waits;
 pub(crate) mod moves;

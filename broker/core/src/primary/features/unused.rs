@@ -6,6 +6,7 @@
 //!
 //! Neither kind is deleted while it has pending or retained dead letters. The deletion follows the last of them, unless the
 //! queue is used in the meantime. Nor is a queue deleted while it is paused or a prepared branch uses it; its timer restarts then.
+//! A link's source stays until that link is removed.
 //!
 //! A fragment's timer deletes nothing. It only *lapses*, and the group decides from the reports of all sets (rule 15).
 

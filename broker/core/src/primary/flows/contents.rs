@@ -6,6 +6,7 @@ use understudy_record::{QueueId, ShortStr, VhostId};
 use crate::command::ConnectionId;
 use crate::inspection::{Contents, RemovalEntry};
 use crate::primary::Primary;
+use crate::primary::features::link_ends::LinkUse;
 use crate::primary::features::removals::Removal;
 use crate::queue::Queue;
 
@@ -22,6 +23,7 @@ impl Primary {
             unacknowledged: queue.unacked() as u64,
             dead_letters: queue.retained.len() as u64,
             consumers: self.consumers.count(queue.id) as u64,
+            links: self.link_use(queue).links,
             is_paused: self.state.is_paused(queue.id),
             expires_messages: queue.rules.message_ttl.or(retention.and_then(|it| it.max_age_ms)).is_some()
                 || queue.first_deadline().is_some(),
@@ -39,7 +41,15 @@ impl Primary {
 
     /// Whether expiry and auto-delete have to wait.
     pub(in crate::primary) fn must_keep(&self, queue: &Queue) -> bool {
-        self.state.is_paused(queue.id) || self.has_commitments(queue)
+        self.state.is_paused(queue.id) || self.link_use(queue).is_source || self.has_commitments(queue)
+    }
+
+    pub(crate) fn set_link_ends(&mut self, ends: Vec<(ShortStr, ShortStr, bool)>) {
+        self.link_ends.replace(ends);
+    }
+
+    fn link_use(&self, queue: &Queue) -> LinkUse {
+        self.link_ends.of(self.state.vhost(queue.vhost).name(), &queue.spec.name)
     }
 
     /// The exchange's internal queue, if that has commitments.

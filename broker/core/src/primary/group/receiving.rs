@@ -17,6 +17,7 @@ use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Import, ImportedQueue};
 use crate::queue::Queue;
+use crate::state::parameters::SHOVEL_RUN;
 use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
 
 const RESTARTED: &str = "the target no longer has this attempt's copy; its primary may have changed";
@@ -196,6 +197,12 @@ impl Primary {
             }
             Record::Marks { marks } => self.import_marks(import, marks, out)?,
             Record::Stream(record) => self.import_stream_change(import, record, out)?,
+            Record::Admin(Admin::Parameter { parameter, .. })
+                if parameter.component.as_bytes() == SHOVEL_RUN.as_bytes() =>
+            {
+                // The links' planner deletes the run of a shovel that this set does not have.
+                self.write_imported(Record::Admin(Admin::Parameter { vhost: VhostId::DEFAULT, parameter }), out)?;
+            }
             Record::Admin(Admin::Parameter { parameter, .. }) => {
                 let pause = QueuePause::of(&parameter).ok_or_else(|| unexpected(FOREIGN_RECORD))?;
                 self.write_pause(QueuePause { queue: queue_of(import, pause.queue)?.id, ..pause }, out)?;

@@ -4,7 +4,7 @@
 //! generation, which no deposed primary can exceed, and the target is activated only after a committed seal.
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Index, VhostId, VhostPlacement, VhostRole};
+use understudy_record::{Index, ShortStr, VhostId, VhostPlacement, VhostRole};
 
 use crate::effect::Outputs;
 use crate::error;
@@ -79,6 +79,11 @@ impl Primary {
         let (attempts, problem) = self.transfers.history();
         let (vhost, to, problem) = (vhost.name().clone(), to.clone(), problem.map(str::to_owned));
         Some(MoveStatus { vhost, to, phase, bytes_copied, bytes_left, attempts, problem })
+    }
+
+    pub(crate) fn vhost_about_to_pause(&self) -> Option<ShortStr> {
+        let attempt: &Attempt = self.transfers.attempt().filter(|it| matches!(it.next, NextStep::Pause))?;
+        self.outgoing_move().filter(|(vhost, _)| vhost.id == attempt.vhost).map(|(vhost, _)| vhost.name().clone())
     }
 
     fn next_step(&mut self, out: &mut Outputs) -> Option<Step> {

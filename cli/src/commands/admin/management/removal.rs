@@ -64,16 +64,21 @@ impl Removal {
                 branch_count(branches)
             )
         });
+        let links: Option<String> = found["contents"]["links"]
+            .as_u64()
+            .filter(|links| *links > 0)
+            .map(|links| format!(". It is an end of {}, which may declare it again", count(links, "link")));
         match self {
             Self::Purge => format!(
                 "This permanently deletes all ready messages of {queue}, currently {}",
                 number("messages_ready", "message")
             ),
             Self::Delete { .. } => format!(
-                "This permanently deletes {queue}, which has {} and {}{}",
+                "This permanently deletes {queue}, which has {} and {}{}{}",
                 contents::describe(found),
                 number("consumers", "consumer"),
-                branches.unwrap_or_default()
+                branches.unwrap_or_default(),
+                links.unwrap_or_default()
             ),
         }
     }
@@ -113,5 +118,6 @@ mod tests {
         let found = json!({"messages": 7, "messages_ready": 5, "consumers": 1});
         assert!(Removal::Purge.warning(&orders(), &found).ends_with("currently 5 messages"));
         assert!(DELETE.warning(&orders(), &found).ends_with("has 7 messages and 1 consumer"));
+        assert!(DELETE.warning(&orders(), &json!({"contents": {"links": 2}})).contains("It is an end of 2 links"));
     }
 }
