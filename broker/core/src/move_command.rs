@@ -112,7 +112,9 @@ pub enum SkipReason {
     DeadLetter,
     #[error("the message has expired")]
     Expired,
-    #[error("the message has no x-death header that names a queue")]
+    #[error(
+        "the message has no x-death header that names a queue, or its publisher wrote that header; move it instead"
+    )]
     NoDeath,
     #[error("the destination is the source queue")]
     SameQueue,

@@ -344,9 +344,9 @@ fn an_unusable_destination_refuses_a_move_and_is_skipped_by_a_redrive() {
         reasons.push(reason);
     }
     let before = story.messages("a");
-    story.say(1, 1, [with_header("a", "moves", "x-death", died_in("b"))]);
+    story.say(1, 1, [expiring("work", "a"), publish("work", "moves")]).wait(100);
     assert_eq!(story.run_move(&redrive("a")), (1, reasons));
-    assert_eq!((story.messages("a"), story.bodies("b")), (before, vec!["moves".into()]));
+    assert_eq!((story.messages("a"), story.bodies("work")), (before, vec!["moves".into()]));
     assert!(matches!(story.ask(&request("mine", "b")), Err(MoveRefusal::Invalid(_))));
 }
 
@@ -373,6 +373,33 @@ fn a_redriven_message_gets_its_address_and_a_new_ttl_and_is_not_redriven_twice()
     "#]]);
     assert_eq!(story.run_move(&batch), (0, vec![]));
     assert_eq!(story.bodies("dead"), ["m"]);
+}
+
+/// That `work` dead-letters to `dead` proves nothing: whoever shares a dead-letter queue can publish to it.
+#[test]
+fn a_redrive_follows_only_deaths_that_the_broker_wrote_also_after_a_move() {
+    let mut story = story();
+    story.say(1, 1, [expiring("work", "dead"), declare("dead", ""), declare("parked", "")]);
+    let orders: [&[&'static str]; 4] = [
+        &["count", "queue", "reason"],
+        &["reason", "count", "queue"],
+        &["reason", "queue", "count"],
+        &["count", "count", "queue", "reason", "count"],
+    ];
+    for order in orders {
+        let value = |name: &str| if name == "count" { FieldValue::I64(1) } else { text_value("work") };
+        let death: FieldTable = order.iter().map(|name| (short(name), value(name))).collect();
+        story.say(1, 1, [with_header("dead", "forged", "x-death", FieldValue::Array(vec![FieldValue::Table(death)]))]);
+    }
+    let forged = || vec![SkipReason::NoDeath; orders.len()];
+    assert_eq!(story.run_move(&redrive("dead")), (0, forged()));
+
+    story.say(1, 1, [publish("work", "real")]).wait(100);
+    for (from, to) in [("dead", "parked"), ("parked", "dead")] {
+        assert_eq!(story.run_move(&request(from, to)), (5, vec![]));
+    }
+    assert_eq!(story.run_move(&redrive("dead")), (1, forged()));
+    assert_eq!(story.bodies("work"), ["real"]);
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use understudy_protocol::ClientConfig;
 
-use super::http::column;
+use super::http::{Api, column};
 use super::single;
-use crate::harness::Client;
+use crate::harness::{Client, await_true};
 
 #[test]
 fn a_consumer_is_cancelled_when_its_user_may_no_longer_read_its_queue() {
@@ -26,14 +26,25 @@ fn a_consumer_is_cancelled_when_its_user_may_no_longer_read_its_queue() {
     assert_eq!(api.get("/api/queues/%2F/public?columns=consumers,messages"), json!({"consumers": 0, "messages": 1}));
 }
 
+/// Sends one message through each exchange to the queue `ledger`, where it expires and goes to the queue `own`.
+fn dead_letter_through(api: &Api, exchanges: &[&str]) {
+    let arguments = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "own"});
+    let queues = json!({"queues": [{"name": "own"}, {"name": "ledger", "arguments": arguments}]});
+    api.expect(204, "POST", "/api/definitions", queues);
+    for exchange in exchanges {
+        api.expect(201, "PUT", &format!("/api/exchanges/%2F/{exchange}"), json!({"type": "fanout"}));
+        api.expect(201, "POST", &format!("/api/bindings/%2F/e/{exchange}/q/ledger"), json!({}));
+        let message = json!({"routing_key": "k", "payload": "x", "properties": {"expiration": "0"}});
+        api.expect(200, "POST", &format!("/api/exchanges/%2F/{exchange}/publish"), message);
+    }
+    await_true("the messages expire", || api.get("/api/queues/%2F/own")["messages"] == exchanges.len());
+}
+
 #[test]
 fn a_redrive_needs_write_permission_on_the_original_exchange() {
     let (_broker, api) = single();
-    api.expect(204, "POST", "/api/definitions", json!({"queues": [{"name": "own"}, {"name": "ledger"}]}));
     let user = api.new_user("app", "management", Some(r"^own$|^amq\.default$"));
-    let death = json!({"queue": "ledger", "exchange": "payments", "routing-keys": ["payout"], "reason": "rejected", "count": 1});
-    let message = json!({"routing_key": "own", "payload": "x", "properties": {"headers": {"x-death": [death]}}});
-    user.expect(200, "POST", "/api/exchanges/%2F//publish", message);
+    dead_letter_through(&api, &["payments"]);
     let path = "/api/queues/%2F/own/redrive";
     let cursor = json!({"cursor": user.expect(200, "POST", path, json!({}))["cursor"]});
     assert!(user.expect(401, "POST", path, cursor.clone())["reason"].as_str().unwrap().contains("exchange 'payments'"));
@@ -54,14 +65,8 @@ fn a_change_over_http_is_logged_with_its_user() {
 #[test]
 fn a_redrive_that_is_checked_in_slices_still_checks_its_last_message() {
     let (_broker, api) = single();
-    api.expect(204, "POST", "/api/definitions", json!({"queues": [{"name": "own"}, {"name": "ledger"}]}));
     let user = api.new_user("app", "management", Some(r"^(?:([\w-]+\.?)+(?<=\.dlq)$|own|amq\.|orders)"));
-    for exchange in ["orders.eu-west.a1", "orders.eu-west.a2", "orders.eu-west.a3", "payments"] {
-        let death =
-            json!({"queue": "ledger", "exchange": exchange, "routing-keys": ["k"], "reason": "rejected", "count": 1});
-        let message = json!({"routing_key": "own", "payload": "x", "properties": {"headers": {"x-death": [death]}}});
-        api.expect(200, "POST", "/api/exchanges/%2F//publish", message);
-    }
+    dead_letter_through(&api, &["orders.eu-west.a1", "orders.eu-west.a2", "orders.eu-west.a3", "payments"]);
     let redrive = |status, selection| {
         let path = "/api/queues/%2F/own/redrive";
         user.expect(status, "POST", path, json!({"cursor": user.expect(200, "POST", path, selection)["cursor"]}))

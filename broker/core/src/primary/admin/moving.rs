@@ -22,7 +22,7 @@ use crate::move_command::{
 use crate::primary::Primary;
 use crate::primary::connections::access::{Kind, Need};
 use crate::primary::connections::admission;
-use crate::primary::features::letter::{last_death, mark_client_deaths};
+use crate::primary::features::letter::{last_death, mark_moved_deaths};
 use crate::primary::features::moves::{Batch, Content, Move};
 use crate::primary::features::part_copy::PartCopy;
 use crate::primary::records::Settling;
@@ -331,7 +331,9 @@ impl Primary {
                 if let Some(address) = death.address {
                     (message.exchange, message.routing_key) = address;
                 }
-                self.move_destination(source, &death.queue)?
+                let queue: &Queue = self.move_destination(source, &death.queue)?;
+                // Otherwise a publisher could reach any queue with the permissions of whoever redrives.
+                death.is_authentic.then_some(queue).ok_or(SkipReason::NoDeath)?
             }
         };
         let (messages, bytes) = routing.incoming(destination.id);
@@ -348,7 +350,7 @@ impl Primary {
         }
         routing.add_incoming(destination.id, message.body_bytes());
         // As after a publish by a client, earlier deaths no longer count towards a dead-letter cycle.
-        if let Some(marked) = mark_client_deaths(&properties) {
+        if let Some(marked) = mark_moved_deaths(&properties) {
             message.properties = bcc_storage::attach(marked.as_bytes(), &bcc_storage::read(&message.properties));
         }
         message.persistent = properties.is_persistent() && destination.spec.durable;

@@ -5,7 +5,7 @@
 //! Cycle detection uses only the deaths since the message was last published by a client, as in RabbitMQ 4. A stored
 //! message has no place for that history except its headers, so the order of fields, which has no meaning in AMQP,
 //! tells the two apart: an `x-death` entry written by the broker starts with `count`, and one sent by a client is
-//! stored with `count` last.
+//! stored with `count` last. A move puts the broker's `count` second: that death forms no cycle, but a redrive trusts it.
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue, Properties};
@@ -131,6 +131,16 @@ impl Letter {
 
 /// A publisher's properties with its `x-death` entries marked as a client's. `None` if nothing has to change.
 pub(crate) fn mark_client_deaths(properties: &Properties) -> Option<Properties> {
+    place_counts(properties, |_| usize::MAX)
+}
+
+/// The same for a message that is moved. The broker's own entries stay distinguishable from a client's.
+pub(crate) fn mark_moved_deaths(properties: &Properties) -> Option<Properties> {
+    place_counts(properties, |death| if is_authentic(death) { 1 } else { usize::MAX })
+}
+
+/// Puts each entry's `count` at the given position, or last if the entry is shorter.
+fn place_counts(properties: &Properties, position: fn(&FieldTable) -> usize) -> Option<Properties> {
     // Searching for the encoded name is much cheaper than decoding the headers.
     if !properties.has_headers() || !properties.as_bytes().windows(8).any(|octets| octets == b"\x07x-death") {
         return None;
@@ -142,7 +152,9 @@ pub(crate) fn mark_client_deaths(properties: &Properties) -> Option<Properties> 
         if let FieldValue::Table(death) = death
             && let Some(count) = death.get(COUNT).cloned()
         {
-            *death = without_count(death).chain([(ShortStr::from_static(COUNT), count)]).collect();
+            let mut fields: Vec<(ShortStr, FieldValue)> = without_count(death).collect();
+            fields.insert(position(death).min(fields.len()), (ShortStr::from_static(COUNT), count));
+            *death = fields.into_iter().collect();
         }
     }
     headers.insert(ShortStr::from_static(DEATHS), FieldValue::Array(deaths));
@@ -155,6 +167,8 @@ pub(crate) struct LastDeath {
     pub(crate) queue: ShortStr,
     /// The exchange and the routing key with which it had reached that queue.
     pub(crate) address: Option<(ShortStr, ShortStr)>,
+    /// The broker recorded this death, and no client has published the message since.
+    pub(crate) is_authentic: bool,
 }
 
 /// Reads the newest `x-death` entry. A client may have written it, so it can have any shape.
@@ -164,7 +178,12 @@ pub(crate) fn last_death(properties: &Properties) -> Option<LastDeath> {
     let name = |value: &FieldValue| ShortStr::new(value.as_bytes()?.clone());
     let routing_key = death.get("routing-keys").and_then(FieldValue::as_array).and_then(|keys| name(keys.first()?));
     let address = death.get("exchange").and_then(name).zip(routing_key);
-    Some(LastDeath { queue: name(death.get("queue")?)?, address })
+    Some(LastDeath { queue: name(death.get("queue")?)?, address, is_authentic: is_authentic(death) })
+}
+
+/// A client's entry has no `count`, or has it last.
+fn is_authentic(death: &FieldTable) -> bool {
+    death.iter().skip_while(|(name, _)| name.as_bytes() != COUNT.as_bytes()).nth(1).is_some()
 }
 
 fn is_from_broker(death: &FieldTable) -> bool {
@@ -322,6 +341,12 @@ mod tests {
         assert_eq!(text("x-first-death-exchange").as_deref(), Some("ex"));
         assert_eq!(text("x-last-death-exchange").as_deref(), Some("dlx"));
         assert_eq!(third.message.routing_key, ShortStr::from_static("other"));
+    }
+
+    #[test]
+    fn a_death_without_a_count_is_not_authentic() {
+        let death = FieldTable::new().with("queue", "q").with("reason", "rejected");
+        assert!(!is_authentic(&death));
     }
 
     #[test]
