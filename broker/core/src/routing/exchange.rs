@@ -24,7 +24,7 @@ use crate::routing::header_index::HeaderIndex;
 use crate::routing::topic::TopicTrie;
 
 /// The work of all selectors on one message. Routing is not sliced, and must not last long enough to cause a failover.
-const MAX_SELECTOR_STEPS: usize = 1 << 20;
+pub(crate) const MAX_SELECTOR_STEPS: usize = 1 << 20;
 
 /// Carries the broker's own announcements. It is in every state, but clients see it only from cluster version 4 on.
 pub(crate) const FAILOVER: &str = "amq.failover";

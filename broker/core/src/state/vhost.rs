@@ -28,7 +28,7 @@ use crate::state::error::ApplyError;
 use crate::work::Work;
 
 /// Trie nodes, comparisons or matching bindings that make one unit of [`Work`].
-const ROUTING_STEPS_PER_UNIT: usize = 4;
+pub(crate) const ROUTING_STEPS_PER_UNIT: usize = 4;
 
 /// Of the default virtual host, until a record replaces it.
 pub(super) const DEFAULT_DESCRIPTION: &str = "Default virtual host";

@@ -29,7 +29,7 @@ use crate::primary::features::settlements::{Fate, Settlements};
 use crate::primary::methods::publish::unrouted::return_outcome;
 use crate::primary::records::Settling;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
-use crate::routing::exchange::Routed;
+use crate::routing::exchange::{MAX_SELECTOR_STEPS, Routed};
 use crate::state::State;
 
 /// The cluster version from which transactions log their rejections.
@@ -100,9 +100,9 @@ impl Primary {
             settled.push(Settling { queue, removed: Vec::new(), requeued: Vec::new() });
         }
         self.warnings.report_dropped(&batch, &self.state, &self.cx);
-        let mut promised = BTreeMap::new();
+        let (mut promised, mut selector_steps) = (BTreeMap::new(), MAX_SELECTOR_STEPS);
         for held in &mut published {
-            let is_duplicate: bool = self.route_held(caller.vhost, held, &mut promised, &batch);
+            let is_duplicate: bool = self.route_held(caller.vhost, held, &mut promised, &mut selector_steps, &batch);
             if is_duplicate {
                 gate = self.state.last_index();
             }
@@ -185,6 +185,7 @@ impl Primary {
         vhost: VhostId,
         held: &mut HeldPublish,
         promised: &mut BTreeMap<QueueId, usize>,
+        selector_steps: &mut usize,
         batch: &RoutingBatch,
     ) -> bool {
         let RoutedMessage { message, targets, seen } = &mut held.routed;
@@ -197,7 +198,9 @@ impl Primary {
         targets.retain(|id| self.state.queue(*id).is_some());
         held.mandatory &= targets.is_empty();
         if held.immediate {
-            targets.retain(|id| self.can_deliver_now(*id, promised.get(id).copied().unwrap_or(0)));
+            targets.retain(|id| {
+                self.can_deliver_now(*id, message, promised.get(id).copied().unwrap_or(0), selector_steps)
+            });
             targets.iter().for_each(|id| *promised.entry(*id).or_default() += 1);
             held.immediate = targets.is_empty() && !is_duplicate && self.direct_replies.recipient(message).is_none();
         }

@@ -4,10 +4,11 @@
 //! single active consumer.
 
 use understudy_protocol::ConsumerTicket;
-use understudy_record::Index;
+use understudy_record::{Index, Message};
 
-use super::{Consumer, Consumers, Subscription, Turn};
+use super::{Consumer, Consumers, MAX_COUNTED_CONSUMERS, Subscription, Turn};
 use crate::primary::connections::origin::ConsumerId;
+use crate::primary::connections::table::Connections;
 use crate::primary::consumers::reader::Reader;
 use crate::primary::consumers::search::Search;
 use crate::queue::Queue;
@@ -59,6 +60,36 @@ impl Consumers {
     pub(crate) fn has_unserved(&self, queue: &Queue) -> bool {
         let mut ready = self.queues.get(&queue.id).into_iter().flat_map(|queue| queue.turns.iter());
         ready.any(|id| self.by_id.get(&id).is_some_and(|consumer| consumer.may_find(queue, Index(u64::MAX))))
+    }
+
+    /// Whether the consumers that want `message` have room for it, after the ready messages and `promised` others. `None` if no
+    /// ready consumer has a selector. Selectors use up `steps`; once none are left, they count as matching.
+    pub(crate) fn has_room_for(
+        &self,
+        queue: &Queue,
+        message: &Message,
+        promised: usize,
+        steps: &mut usize,
+        connections: &Connections,
+    ) -> Option<bool> {
+        let ready = || {
+            let turns = self.queues.get(&queue.id).into_iter().flat_map(|queue| queue.turns.iter());
+            turns.filter(|id| !self.is_pull(*id)).take(MAX_COUNTED_CONSUMERS).filter_map(|id| self.by_id.get(&id))
+        };
+        ready().find(|consumer| consumer.search.is_some() && !consumer.is_browser())?;
+        // A selector that has examined all ready messages wants none of them, so they take none of its credit.
+        let (mut credit, mut idle_credit): (usize, usize) = (0, 0);
+        for consumer in ready().filter(|consumer| !consumer.is_browser()) {
+            let search: Option<&Search> = consumer.search.as_deref();
+            let (matches, used) = search.filter(|_| *steps > 0).map_or((true, 0), |search| search.matches(message));
+            *steps = steps.saturating_sub(used);
+            if matches {
+                let room: usize = consumer.credit(connections);
+                credit += room;
+                idle_credit += if search.is_some_and(|it| !it.has_work(queue, Index(u64::MAX))) { room } else { 0 };
+            }
+        }
+        Some(idle_credit > promised || credit > queue.ready() + promised)
     }
 
     /// The consumer that [`Self::next_ready`] returned cannot continue in this turn. It keeps its place for the next one.

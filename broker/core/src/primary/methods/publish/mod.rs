@@ -19,7 +19,7 @@ use crate::primary::features::streams::batch::can_batch;
 use crate::primary::methods::publish::check::Checked;
 use crate::primary::methods::publish::unrouted::Miss;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
-use crate::routing::exchange::Routed;
+use crate::routing::exchange::{MAX_SELECTOR_STEPS, Routed};
 
 impl Primary {
     pub(super) fn publish(&mut self, caller: Caller, publish: Publish, out: &mut Outputs) -> Result<(), Failure> {
@@ -57,7 +57,8 @@ impl Primary {
         }
         let is_unrouted = targets.is_empty();
         if immediate {
-            targets.retain(|id| self.can_deliver_now(*id, 0));
+            let mut steps: usize = MAX_SELECTOR_STEPS;
+            targets.retain(|id| self.can_deliver_now(*id, &message, 0, &mut steps));
         }
         let lacks_consumers = immediate && targets.is_empty() && !is_duplicate;
         is_duplicate |= match origin.connection.rules().forwards_messages {

@@ -1,12 +1,13 @@
 //! Finds the queues that a publish goes to.
 
-use understudy_record::{QueueId, VhostId};
+use understudy_record::{Message, QueueId, VhostId};
 
 use crate::command::Publish;
 use crate::error::{self, Failure, precondition_failed};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
 use crate::routing::exchange::Routed;
+use crate::state::vhost::ROUTING_STEPS_PER_UNIT;
 
 impl Primary {
     #[inline]
@@ -37,10 +38,21 @@ impl Primary {
         Ok(targets)
     }
 
-    /// Whether the queue's consumers have room for one more message than are ready or `promised` to them.
-    pub(in crate::primary::methods) fn can_deliver_now(&self, id: QueueId, promised: usize) -> bool {
-        let ahead = self.state.queue(id).filter(|queue| !queue.is_stream()).map_or(0, |queue| queue.ready() + promised);
-        self.consumers.client_credit(id, &self.connections).is_some_and(|credit| credit > ahead)
-            && !self.state.is_paused(id)
+    /// Whether the queue's consumers have room for `message`, after those that are ready or `promised` to them. Their selectors
+    /// use up `steps`, which starts at [`MAX_SELECTOR_STEPS`](crate::routing::exchange::MAX_SELECTOR_STEPS) for each request.
+    pub(in crate::primary::methods) fn can_deliver_now(
+        &self,
+        id: QueueId,
+        message: &Message,
+        promised: usize,
+        steps: &mut usize,
+    ) -> bool {
+        let Some(queue) = self.state.queue(id).filter(|_| !self.state.is_paused(id)) else { return false };
+        let before: usize = *steps;
+        let selected: Option<bool> = self.consumers.has_room_for(queue, message, promised, steps, &self.connections);
+        self.state.work().add((before - *steps) / ROUTING_STEPS_PER_UNIT);
+        let ahead: usize = if queue.is_stream() { 0 } else { queue.ready() + promised };
+        selected
+            .unwrap_or_else(|| self.consumers.client_credit(id, &self.connections).is_some_and(|credit| credit > ahead))
     }
 }
