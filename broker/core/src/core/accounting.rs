@@ -1,6 +1,6 @@
 //! The methods that account for messages: what a queue holds, what has left it, and what would be lost.
 
-use understudy_record::{Index, QueueId, ShortStr};
+use understudy_record::{Destination, Index, QueueId, ShortStr};
 
 use crate::balance::{Balance, Departures};
 use crate::core::{Core, Role};
@@ -49,7 +49,9 @@ impl Core {
             (queue.rules.dead_letter.as_deref()?, self.state().vhost(queue.vhost));
         if name.is_empty() {
             let dies_unrejected: bool = queue.rules.message_ttl.is_some() || queue.drops_oldest();
-            if dies_unrejected && routing_key.as_ref() == Some(&queue.spec.name) {
+            // A letter without a key keeps its own, which is the queue's name unless the message came through a binding.
+            let is_unbound = || vhost.bindings_to(&Destination::Queue(id)).next().is_none();
+            if dies_unrejected && routing_key.as_ref().map_or_else(is_unbound, |key| *key == queue.spec.name) {
                 return Some(
                     "its dead letters go to the queue itself, which is a cycle unless they were rejected".into(),
                 );

@@ -85,6 +85,17 @@ fn retention_counts_messages_and_not_their_blocks() {
 }
 
 #[test]
+fn expiry_to_the_default_exchange_without_a_key_is_a_cycle_unless_messages_can_have_other_keys() {
+    let mut story = marked_story();
+    let keyless: Field = ("x-dead-letter-exchange", text_value(""));
+    story.say(1, 1, [queue("q", &[keyless.clone(), ("x-message-ttl", 10.into())]), queue("retries", &[keyless])]);
+    let fault = |story: &Story, name| story.core.dead_letter_fault(story.core.find_queue(&short("/"), &short(name))?);
+    assert!(fault(&story, "q").is_some_and(|fault| fault.contains("cycle")));
+    assert_eq!(fault(&story, "retries"), None);
+    assert_eq!(fault(story.say(1, 1, [bind("q", "amq.fanout", "")]), "q"), None);
+}
+
+#[test]
 fn a_route_that_leads_nowhere_is_found_before_its_first_message() {
     let with_alternate =
         exchange_with("other", "direct", "", arguments(&[("alternate-exchange", text_value("amq.direct"))]));
