@@ -65,6 +65,17 @@ pub struct Activity {
     /// Publishes on channels in confirm mode, and those that have been confirmed.
     pub confirms_requested: u64,
     pub confirmed: u64,
+    /// Direct replies whose caller has gone, or has too many waiting.
+    pub direct_replies_dropped: u64,
+}
+
+impl Activity {
+    /// Counts a publish that is dropped because it has no route.
+    pub(crate) fn note_dropped(&mut self, message: &understudy_record::Message) {
+        let is_reply: bool = message.exchange.is_empty() && crate::command::is_reply_queue(&message.routing_key);
+        self.unroutable_dropped += 1;
+        self.direct_replies_dropped += u64::from(is_reply);
+    }
 }
 
 /// The numbers of objects that a request may have to list. Bindings include some that are deleted and not yet freed.

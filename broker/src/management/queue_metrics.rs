@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use prometheus::proto::MetricFamily;
-use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use understudy_core::DepartureCount;
 use understudy_management::{Api, QueueSample, Totals};
 use understudy_node::{RoleStatus, Shared};
@@ -110,6 +110,13 @@ fn families(queues: &[QueueSample], omitted: usize, totals: Option<&Totals>) -> 
     register(&registry, queues.iter(), &GAUGES, &COUNTERS)?;
     register(&registry, queues.iter().filter(|queue| queue.stream().is_some()), &STREAM_GAUGES, &STREAM_COUNTERS)?;
     register_departures(&registry, queues, totals)?;
+    if let Some(totals) = totals {
+        let help: &str =
+            "Direct replies that this primary dropped because their caller had gone or had too many waiting";
+        let dropped = IntCounter::new("direct_replies_dropped_total", help)?;
+        dropped.inc_by(totals.activity.direct_replies_dropped);
+        registry.register(Box::new(dropped))?;
+    }
     let without = IntGauge::new(
         "queues_without_metrics",
         "Queues beyond the limit of --queue-metrics; 0 on backups, and if that is 0",
@@ -202,7 +209,7 @@ mod tests {
         let mut families = registry.gather();
         families.extend(example());
         families.sort_by(|one, other| one.name().cmp(other.name()));
-        assert_eq!(families.len(), 175);
+        assert_eq!(families.len(), 176);
         if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
             std::fs::write(file, prometheus::TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
         }

@@ -187,7 +187,9 @@ impl Primary {
 
     pub(crate) fn activity(&self) -> Activity {
         let (confirms_requested, confirmed) = self.connections.confirm_counts();
-        Activity { confirms_requested, confirmed, ..self.activity }
+        let direct_replies_dropped: u64 =
+            self.activity.direct_replies_dropped + self.direct_replies.dropped() + self.state.dropped_replies();
+        Activity { confirms_requested, confirmed, direct_replies_dropped, ..self.activity }
     }
 
     pub(crate) fn traffic(&self) -> &TrafficCounter {

@@ -11,12 +11,20 @@ impl State {
         &self.departures
     }
 
+    /// The number of direct replies that sessions' reply queues have dropped at their length limit.
+    pub(crate) fn dropped_replies(&self) -> u64 {
+        self.dropped_replies
+    }
+
     /// Every message that a primary removes from a queue is counted here. The copy of a virtual host that is arriving or has
     /// moved away is not counted, because its owner counts the same messages.
     pub(crate) fn count_departures(&mut self, id: QueueId, departure: Departure, messages: u64) {
         let Some(queue) = self.queues.get_mut(&id).filter(|_| messages > 0) else { return };
         if self.vhosts.get(queue.vhost).is_some_and(|vhost| !vhost.is_copy()) {
             queue.note_departures(departure, messages);
+            if matches!(departure, Departure::Dropped(_)) && queue.is_for_replies() {
+                self.dropped_replies += messages;
+            }
             self.departures.add(queue.rules.is_quorum, queue.rules.dead_letters_at_least_once(), departure, messages);
         }
     }

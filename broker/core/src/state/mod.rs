@@ -77,6 +77,8 @@ pub(crate) struct State {
     /// The estimated size of the records that this primary has written.
     written_bytes: u64,
     departures: Departures,
+    /// See [`Self::dropped_replies`].
+    dropped_replies: u64,
     compiler: PatternCompiler,
     permission_patterns: PatternCache,
     accounts: Accounts,

@@ -144,6 +144,32 @@ fn replies_to_a_client_that_does_not_read_are_buffered_up_to_a_limit() {
     assert_eq!(deliveries, MAX_WAITING_ANSWERS_BYTES / (1 << 20) - 1, "each is a little more than its body");
     story.say(2, 1, [publish(&name, "and on")]);
     assert!(told(&mut story, &name).contains("'and on'"));
+    assert_eq!(story.core.activity().direct_replies_dropped, 20 - deliveries);
+}
+
+#[test]
+fn replies_whose_caller_has_gone_are_counted_unless_they_are_returned() {
+    let mut story = story();
+    story.say(2, 1, [declare("work", "")]);
+    story.say(1, 1, [consume(PSEUDO_QUEUE, "c", "no-ack"), request("work", "ask")]);
+    let (name, dropped) = (reply_name(&story), |story: &Story| story.core.activity().direct_replies_dropped);
+    assert_eq!(dropped(story.say(2, 1, [publish(&name, "arrives"), publish("nowhere", "no reply")])), 0);
+    story.writable(1, false);
+    assert_eq!(dropped(story.say(2, 1, [publish(&name, "waits")]).say(1, 1, [cancel("c")])), 1);
+    assert_eq!(dropped(story.say(2, 1, [publish(&name, "late"), mandatory(&name, "returned")])), 2);
+    assert_eq!(dropped(story.say(2, 1, [Command::TxSelect, publish(&name, "late"), Command::TxCommit])), 3);
+}
+
+#[test]
+fn replies_that_a_sessions_queue_drops_are_counted() {
+    let mut story = marked_story();
+    story.say(2, 1, [declare("work", "")]);
+    crate::sessions::attach(&mut story, 1, "guest", 1);
+    story.say(1, 1, [crate::sessions::start(0), consume(PSEUDO_QUEUE, "c", "no-ack"), request("work", "ask")]);
+    let (name, body) = (reply_name(&story), "x".repeat(1 << 20));
+    story.writable(1, false);
+    story.say(2, 1, (0..20).map(|_| publish(&name, &body)));
+    assert_eq!(story.core.activity().direct_replies_dropped, 20 - (MAX_WAITING_ANSWERS_BYTES >> 20));
 }
 
 /// The parts must stay in the log while the reply is being sent.

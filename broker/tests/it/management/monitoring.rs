@@ -70,6 +70,7 @@ fn metrics_have_the_names_of_rabbitmq() {
         "rabbitmq_queue_messages_ready 1",
         "rabbitmq_queue_messages_unacked 1",
         "rabbitmq_connections 1",
+        "understudy_direct_replies_dropped_total 0",
         "rabbitmq_channels_opened_total 1",
         r#"rabbitmq_global_publishers{protocol="amqp091"} 1"#,
         r#"rabbitmq_global_messages_received_total{protocol="amqp091"} 3"#,

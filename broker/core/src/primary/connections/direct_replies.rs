@@ -37,6 +37,7 @@ pub(crate) struct DirectReplies {
     pending: BTreeSet<Origin>,
     /// The bytes of waiting replies. Each [`Self::deliver`] counts them again.
     bytes_by_vhost: BTreeMap<VhostId, u64>,
+    dropped: u64,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +71,7 @@ impl DirectReplies {
 
     pub(crate) fn remove(&mut self, origin: Origin) {
         let Some(consumer) = self.consumers.remove(&origin) else { return };
+        self.dropped += consumer.waiting.len() as u64;
         self.by_key.remove(&consumer.key);
         self.pending.remove(&origin);
     }
@@ -115,6 +117,7 @@ impl DirectReplies {
         let share: u64 = (cx.transaction_allowance / ALLOWANCE_FRACTION).min(MAX_VHOST_BYTES);
         let has_room: bool = connection.writable || is_within_share(*of_vhost + bytes, total + bytes, share);
         if !has_room || !consumer.waiting.is_empty() && bytes > MAX_WAITING_ANSWERS_BYTES {
+            self.dropped += 1;
             return if std::mem::replace(&mut consumer.has_lost_reply, true) { Ok(()) } else { Err(connection.vhost) };
         }
         consumer
@@ -123,6 +126,11 @@ impl DirectReplies {
         (consumer.waiting_bytes, *of_vhost) = (bytes, *of_vhost + more);
         self.pending.insert(origin);
         Ok(())
+    }
+
+    /// The number of replies that were above a bound, or still waited when their consumer ended.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped
     }
 
     pub(crate) fn bytes(&self) -> u64 {

@@ -50,6 +50,10 @@ impl Primary {
             RoutedMessage { message, targets, seen: Vec::new() }
         });
         let (mut routed, batch) = (Vec::from_iter(copies), RoutingBatch::at(self.cx.time.wall_ms));
+        if decision == Decision::Commit {
+            let unrouted = routed.iter().filter(|it| it.targets.is_empty());
+            unrouted.for_each(|it| self.activity.note_dropped(&it.message));
+        }
         routed.iter().for_each(|message| self.router().reserve(message, &batch));
         let outcome = self.settle_together(deliveries, &batch);
         self.warnings.report_dropped(&batch, &self.state, &self.cx);

@@ -110,7 +110,9 @@ impl Primary {
                 let is_reply: bool = self.direct_replies.recipient(&held.routed.message).is_some();
                 let is_returned: bool = held.return_code().is_some();
                 self.activity.unroutable_returned += u64::from(is_returned);
-                self.activity.unroutable_dropped += u64::from(!is_returned && !is_reply && !is_duplicate);
+                if !is_returned && !is_reply && !is_duplicate {
+                    self.activity.note_dropped(&held.routed.message);
+                }
             }
         }
         let mut unrouted =

@@ -39,7 +39,9 @@ impl Primary {
         let reaches_client = is_returned || is_reply;
         let is_dropped = is_unrouted && !reaches_client && !is_duplicate;
         self.activity.unroutable_returned += u64::from(is_returned);
-        self.activity.unroutable_dropped += u64::from(is_dropped);
+        if is_dropped {
+            self.activity.note_dropped(&message);
+        }
         if is_returned && (immediate || rules.resends_returns) {
             seen.clear();
         }
