@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use understudy_record::branch::{BranchRecord, BranchSpec, Decision, Xid};
-use understudy_record::{BasePiece, Index, Message, PartRef, QueueId, VhostId};
+use understudy_record::{BasePiece, Index, Message, PartRef, QueueId, ShortStr, VhostId};
 
 use crate::state::State;
 use crate::state::error::ApplyError;
@@ -24,6 +24,8 @@ pub(crate) struct BranchTable {
     size: BranchSize,
     /// It has the same keys as `by_vhost`.
     sizes: BTreeMap<VhostId, BranchSize>,
+    /// It has no user without branches.
+    sizes_by_user: BTreeMap<(VhostId, ShortStr), BranchSize>,
     /// For each queue, the number of its branches, which is never 0, and of the messages that they publish to it.
     uses: BTreeMap<QueueId, (usize, u64)>,
     staged_messages: Vec<(Vec<QueueId>, Message)>,
@@ -128,6 +130,10 @@ impl BranchTable {
         self.sizes.get(&vhost).copied().unwrap_or_default()
     }
 
+    pub(crate) fn size_of_user(&self, vhost: VhostId, user: &ShortStr) -> BranchSize {
+        self.sizes_by_user.get(&(vhost, user.clone())).copied().unwrap_or_default()
+    }
+
     pub(crate) fn uses(&self, queue: QueueId) -> usize {
         self.use_of(queue).0
     }
@@ -159,6 +165,8 @@ impl BranchTable {
     fn insert(&mut self, branch: Branch) {
         self.size = self.size.plus(branch.size);
         self.sizes.insert(branch.spec.vhost, self.size_of(branch.spec.vhost).plus(branch.size));
+        let of_user = self.sizes_by_user.entry((branch.spec.vhost, branch.spec.user.detached())).or_default();
+        *of_user = of_user.plus(branch.size);
         for (queue, added) in branch.queues.iter().copied() {
             let (branches, messages) = self.use_of(queue);
             self.uses.insert(queue, (branches + 1, messages + added));
@@ -175,6 +183,11 @@ impl BranchTable {
         }
         self.size = self.size.minus(branch.size);
         self.sizes.entry(vhost).and_modify(|size| *size = size.minus(branch.size));
+        let user: (VhostId, ShortStr) = (vhost, branch.spec.user.clone());
+        match self.size_of_user(vhost, &user.1).minus(branch.size) {
+            BranchSize { branches: 0, .. } => self.sizes_by_user.remove(&user),
+            left => self.sizes_by_user.insert(user, left),
+        };
         for (queue, removed) in branch.queues.iter().copied() {
             match self.use_of(queue) {
                 (branches @ 2.., messages) => _ = self.uses.insert(queue, (branches - 1, messages - removed)),

@@ -270,7 +270,7 @@ fn the_number_and_the_memory_of_branches_are_limited_for_the_vhost_that_holds_th
         let message =
             Message { exchange: short(""), routing_key: short(""), properties, persistent: true, parts: None, body };
         for number in 1..=branches {
-            let spec = BranchSpec::new(holder, xid(number), short("bert"), 0);
+            let spec = BranchSpec::new(holder, xid(number), short("anna"), 0);
             for record in
                 [BranchRecord::Message { targets: Vec::new(), message: message.clone() }, BranchRecord::Add(spec)]
             {
@@ -280,5 +280,45 @@ fn the_number_and_the_memory_of_branches_are_limited_for_the_vhost_that_holds_th
         core.handle(ConnectionId(2), ChannelId(1), xa(XaRequest::Prepare), &mut out);
         assert_eq!(core.take_warnings().concat().contains(cause), is_own);
         assert_eq!(core.branch_figures().in_doubt, branches + usize::from(!is_own));
+    }
+}
+
+#[test]
+fn unroutable_publishes_are_counted_when_their_transaction_commits() {
+    let mut story = started_with(&[], &[]);
+    let dropped = |story: &Story| story.core.activity().unroutable_dropped;
+    ask(story.say(2, 1, [publish("nowhere", "x")]), 2, XaRequest::Prepare);
+    assert_eq!(dropped(&story), 0);
+    ask(&mut story, 2, XaRequest::Commit(xid(0)));
+    assert_eq!(dropped(&story), 1);
+    ask(story.say(2, 1, [begin(1), publish("nowhere", "x")]), 2, XaRequest::Abort);
+    assert_eq!(dropped(&story), 1);
+    story.say(2, 1, [publish("nowhere", "x"), Command::TxCommit]);
+    assert_eq!(dropped(&story), 2);
+}
+
+/// Anna prepares one branch, after the `holders` have prepared theirs.
+#[test]
+fn users_with_few_branches_have_a_bounded_reserve_in_a_full_vhost() {
+    let (all, reserve): (usize, usize) = (MAX_BRANCHES, MAX_BRANCHES / 8);
+    let cases: [(&[(&str, usize)], bool); 7] = [
+        (&[("anna", all - 1)], true),
+        (&[("anna", all)], false),
+        (&[("bert", all)], true),
+        (&[("bert", all), ("anna", reserve / 2 - 1)], true),
+        (&[("bert", all), ("anna", reserve / 2)], false),
+        (&[("bert", all), ("carl", reserve - 1)], true),
+        (&[("bert", all), ("carl", reserve)], false),
+    ];
+    for (holders, is_prepared) in cases {
+        let (mut core, mut out) = (started_with(&[], &[]).core, Outputs::default());
+        let users = holders.iter().flat_map(|(user, branches)| std::iter::repeat_n(*user, *branches));
+        for (number, user) in (1..).zip(users) {
+            let spec = BranchSpec::new(VhostId::DEFAULT, xid(number), short(user), 0);
+            core.append(Record::Branch(Box::new(BranchRecord::Add(spec))), &mut out);
+        }
+        let before: usize = core.branch_figures().in_doubt;
+        core.handle(ConnectionId(2), ChannelId(1), xa(XaRequest::Prepare), &mut out);
+        assert_eq!(core.branch_figures().in_doubt - before, usize::from(is_prepared), "{holders:?}");
     }
 }

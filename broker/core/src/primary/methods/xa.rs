@@ -26,7 +26,11 @@ use crate::primary::connections::connection::{HeldPublish, Transaction};
 use crate::primary::connections::deliveries::{Settlement, Unacked};
 use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::connections::reply::{Answer, Reply};
-use crate::state::branches::Branch;
+use crate::state::branches::{Branch, BranchSize};
+
+/// A virtual host may exceed its share of prepared branches by this fraction of the limit, for users that hold at most half
+/// as much. It is half of what one full virtual host leaves, so the other virtual hosts keep some room too.
+const RESERVE_FRACTION: u64 = 8;
 
 impl Primary {
     pub(super) fn handle_xa(&mut self, caller: Caller, request: XaRequest, out: &mut Outputs) -> Result<(), Failure> {
@@ -200,16 +204,20 @@ impl Primary {
 
     fn check_room(&self, branch: &Branch) -> Result<(), String> {
         let table = self.state.branches();
-        let [own, all] = [table.size_of(branch.spec.vhost), table.size()].map(|size| size.plus(branch.size()));
+        let BranchSpec { vhost, user, .. } = &branch.spec;
+        let held: [BranchSize; 3] = [table.size_of_user(*vhost, user), table.size_of(*vhost), table.size()];
+        let fits = |measure: fn(BranchSize) -> u64, limit: u64| {
+            has_room(held.map(|size| measure(size.plus(branch.size()))), limit)
+        };
         let limit = if table.get(branch.spec.vhost, &branch.spec.xid).is_some() {
             return Err("a branch with this XID is prepared already; use a new XID".to_owned());
         } else if self.transfers.attempt().is_some_and(|it| it.vhost == branch.spec.vhost && it.awaits_branches) {
             return Err("the virtual host is about to move to another set; try again".to_owned());
-        } else if !is_within_share(own.branches as u64, all.branches as u64, MAX_BRANCHES as u64) {
+        } else if !fits(|size| size.branches as u64, MAX_BRANCHES as u64) {
             format!("{MAX_BRANCHES} branches")
-        } else if !is_within_share(own.memory_bytes, all.memory_bytes, MAX_BRANCH_MEMORY_BYTES) {
+        } else if !fits(|size| size.memory_bytes, MAX_BRANCH_MEMORY_BYTES) {
             format!("{} MiB of memory", MAX_BRANCH_MEMORY_BYTES >> 20)
-        } else if !is_within_share(own.part_bytes, all.part_bytes, MAX_BRANCH_PART_BYTES) {
+        } else if !fits(|size| size.part_bytes, MAX_BRANCH_PART_BYTES) {
             format!("{} MiB of large messages", MAX_BRANCH_PART_BYTES >> 20)
         } else {
             return Ok(());
@@ -219,6 +227,15 @@ impl Primary {
              transaction list`"
         ))
     }
+}
+
+/// Whether a user, its virtual host and all virtual hosts may hold these amounts. A virtual host's only user gains nothing
+/// from the reserve, because its own amount must be within the share.
+fn has_room([user, vhost, all]: [u64; 3], limit: u64) -> bool {
+    let reserve: u64 = limit / RESERVE_FRACTION;
+    let may_use_reserve: bool = user <= reserve / 2 && is_within_share(user, all, limit);
+    let exempt: u64 = if may_use_reserve { reserve.min(vhost) } else { 0 };
+    is_within_share(vhost - exempt, all - exempt, limit)
 }
 
 fn branch_of(mut spec: BranchSpec, transaction: &Transaction) -> Branch {
