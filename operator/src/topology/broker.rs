@@ -32,7 +32,7 @@ pub(crate) struct Response {
     pub(crate) body: Value,
 }
 
-/// The cluster of one resource. It exists only if the cluster allows the resource's namespace.
+/// The cluster of one resource. It exists only if the cluster allows the resource's namespace, or to delete a user.
 pub(super) struct Broker<'a> {
     brokers: &'a dyn Brokers,
     key: ClusterKey,
@@ -42,9 +42,20 @@ pub(super) struct Broker<'a> {
 
 impl<'a> Broker<'a> {
     pub(super) fn of(brokers: &'a dyn Brokers, resource: &Resource) -> Result<Self, Problem> {
+        Self::new(brokers, resource, true)
+    }
+
+    /// A namespace that is no longer allowed may still delete its users. Their tag in the broker proves that they are its own.
+    pub(super) fn for_deletion(brokers: &'a dyn Brokers, resource: &Resource) -> Result<Self, Problem> {
+        Self::new(brokers, resource, resource.kind() != Kind::User)
+    }
+
+    fn new(brokers: &'a dyn Brokers, resource: &Resource, needs_consent: bool) -> Result<Self, Problem> {
         let key = resource.cluster()?;
         let cluster = brokers.cluster(&key)?;
-        check_consent(&cluster, resource)?;
+        if needs_consent {
+            check_consent(&cluster, resource)?;
+        }
         let broker = Self { brokers, key, cluster, caller: format!("operator ({resource})") };
         match (broker.cluster.orders.paused, broker.cluster.orders.hibernated) {
             (true, _) => Err(broker.unavailable("its reconciliation is paused")),

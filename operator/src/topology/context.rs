@@ -59,6 +59,10 @@ impl Context {
         Broker::of(&*self.brokers, resource)
     }
 
+    pub(super) fn broker_for_deletion(&self, resource: &Resource) -> Result<Broker<'_>, Problem> {
+        Broker::for_deletion(&*self.brokers, resource)
+    }
+
     pub(super) fn api(&self, kind: Kind, namespace: Option<&str>) -> Api<DynamicObject> {
         match namespace {
             Some(namespace) => Api::namespaced_with(self.client(), namespace, &kind.api_resource()),

@@ -1,7 +1,8 @@
 //! Deletes the object of a deleted resource, if the spec asks for it.
 //!
 //! A deletion waits only for a cluster that exists and may answer again, and only for a limited time. In every other
-//! case the object stays in the broker and the resource goes.
+//! case the object stays in the broker and the resource goes. A user could then still log in, so its deletion waits as long
+//! as the cluster exists, and does not need the cluster's consent to the namespace.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,10 +61,14 @@ async fn attempt(cx: &Context, resource: &Resource, waited: Duration) -> Result<
     if !resource.status().managed || !resource.deletes_object() {
         return Ok(());
     }
-    let outcome = async { delete_object(cx, &cx.broker(resource)?, resource).await }.await;
+    let is_user: bool = resource.kind() == Kind::User;
+    let outcome = async { delete_object(cx, &cx.broker_for_deletion(resource)?, resource).await }.await;
     match outcome {
         Ok(()) => {}
         Err(problem) if matches!(problem.reason(), Reason::ClusterNotFound | Reason::Outdated) => {}
+        Err(problem) if is_user && (problem.is_transient() || problem.reason() == Reason::Refused) => {
+            return Err(problem);
+        }
         Err(problem) if problem.is_transient() && waited < DELETION_TIMEOUT => return Err(problem),
         Err(problem) => {
             let note = format!("the object was not deleted from the broker: {}", problem.message());

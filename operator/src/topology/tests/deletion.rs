@@ -191,3 +191,50 @@ async fn the_sets_of_a_group_share_their_objects() {
     assert!(scene.delete(rival).await && scene.delete(vhost).await);
     assert_eq!(scene.take_broker_writes(), NO_WRITES);
 }
+
+const USER: Id = (Kind::User, "team/web");
+
+async fn with_user() -> Scene {
+    let scene = Scene::new();
+    scene.create(USER, json!({"name": "web"}));
+    settle().await;
+    assert_eq!(scene.take_broker_writes(), ["PUT users/web"]);
+    scene
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_deletion_of_a_user_outlasts_an_outage_or_a_refusal() {
+    let obstacles: [fn(&Scene, bool); 2] =
+        [|scene, is_on| scene.broker().is_down = is_on, |scene, is_on| scene.broker().refusal = is_on.then_some("no")];
+    let long_ago = jiff::Timestamp::now() - Duration::from_secs(86_400);
+    for obstacle in obstacles {
+        let scene = with_user().await;
+        obstacle(&scene, true);
+        assert!(!scene.delete_at(USER, long_ago).await);
+        obstacle(&scene, false);
+        // Paused time: this skips the longest delay between two attempts.
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        assert_eq!(scene.object("users/web"), None);
+        assert_eq!(scene.get(USER)["metadata"]["finalizers"], json!([]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_namespace_that_is_no_longer_allowed_still_deletes_its_own_user_and_no_other() {
+    for is_own in [true, false] {
+        let scene = with_user().await;
+        scene.allow(&[]);
+        if !is_own {
+            scene.broker().objects.get_mut("users/web").unwrap()["tags"] = json!([]);
+        }
+        assert!(scene.delete(USER).await);
+        assert_eq!(scene.object("users/web").is_none(), is_own);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_user_does_not_wait_for_a_cluster_that_is_gone() {
+    let scene = with_user().await;
+    scene.broker().cluster = None;
+    assert!(scene.delete(USER).await);
+}
