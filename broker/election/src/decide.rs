@@ -8,7 +8,7 @@ use std::time::Duration;
 use understudy_record::{Identity, Member, ReplicaName};
 
 use crate::candidate::Candidates;
-use crate::force::{force_highest, force_named};
+use crate::force::{force_highest, force_named, obstacle};
 use crate::reason::{BlockedReason, FailoverReason, WaitReason};
 use crate::recovery::{decide_without_lease, repeat_first_election};
 use crate::tracker::{Observed, Register};
@@ -37,7 +37,7 @@ enum Verdict {
 
 /// Returns the elector's next step. `now` and all times in `view` are on the elector's own monotonic clock.
 pub fn decide(now: Duration, view: &View) -> Decision {
-    if let Some(decision) = ignore_unreachable_forced(now, view) {
+    if let Some(decision) = ignore_impossible_force(now, view) {
         return decision;
     }
     let observed = match &view.register {
@@ -67,16 +67,13 @@ pub fn decide(now: Duration, view: &View) -> Decision {
     }
 }
 
-/// Handles a forced election whose named replica is unreachable. The request must not prevent a normal, lossless
-/// election, so this decides as if it had not been made. Returns `None` in every other situation.
-fn ignore_unreachable_forced(now: Duration, view: &View) -> Option<Decision> {
+/// Handles a forced election whose named replica is unreachable or cannot read the log. The request must not prevent a normal,
+/// lossless election, so this decides as if it had not been made. Returns `None` in every other situation.
+fn ignore_impossible_force(now: Duration, view: &View) -> Option<Decision> {
     let Force::Named(name) = &view.spec.forced else { return None };
-    if view.current_report(name).is_some() || view.register == Register::Unread {
-        return None;
-    }
+    let reason: WaitReason = obstacle(now, view, name)?;
     let mut others = view.clone();
     others.spec.forced = Force::No;
-    let reason = WaitReason::ForcedUnheard { name: name.clone() };
     Some(match decide(now, &others) {
         Decision::Wait { until, .. } => Decision::Wait { reason, until },
         Decision::Blocked { .. } => Decision::Wait { reason, until: None },

@@ -10,7 +10,7 @@ use understudy_record::{Member, Position, ReplicaName};
 use crate::candidate::{Candidates, best};
 use crate::decide::{Decision, election};
 use crate::reason::{Ahead, FailoverReason, LastHeard, LostMember, LostWhy, MayBeLost, WaitReason};
-use crate::tracker::Observed;
+use crate::tracker::{Observed, Register};
 use crate::view::{Contact, Report, StoreState, View};
 
 /// Elects the reachable replica with the longest intact log. Called only when no member of the set is electable.
@@ -25,6 +25,23 @@ pub(crate) fn force_highest(now: Duration, view: &View, observed: &Observed, can
         return Decision::Wait { reason: WaitReason::NobodyToForce, until: None };
     };
     force(now, view, observed, candidate, candidates)
+}
+
+/// Why the named replica cannot be elected even by force: it does not answer, or its build does not support the cluster version.
+pub(crate) fn obstacle(now: Duration, view: &View, name: &ReplicaName) -> Option<WaitReason> {
+    let version: ClusterVersion = match &view.register {
+        Register::Unread => return None,
+        Register::Held(observed) => observed.lease.cluster_version(),
+        Register::Absent { last, .. } | Register::Blank { last, .. } => {
+            let stored = view.current_reports().map(|report| report.cluster_version);
+            stored.chain(last.as_ref().map(|lease| lease.cluster_version())).max().unwrap_or_default()
+        }
+    };
+    let Some(report) = view.current_report(name) else { return Some(WaitReason::ForcedUnheard { name: name.clone() }) };
+    let why = LostWhy::Outdated { why: report.knows.check(version).err()? };
+    let member: Member = report.identity.member(view.spec.processes_in_set);
+    let cause = FailoverReason::Forced { may_be_lost: may_be_lost(now, view, report, Vec::new()) };
+    Some(WaitReason::MembersAway { cause, away: vec![member.clone()], lost: vec![LostMember { member, why }] })
 }
 
 /// Elects the named replica, even if a primary is serving. `None` if it is unreachable or already holds the Lease.

@@ -280,6 +280,9 @@ impl fmt::Display for WaitReason {
                     Stores(members)
                 )
             }
+            Self::MembersAway { cause: FailoverReason::Forced { may_be_lost }, lost, .. } => {
+                write!(f, "the election of {} was forced, but {}", may_be_lost.candidate, List(lost))
+            }
             Self::MembersAway { cause, away, lost } => {
                 write!(f, "{cause}; waiting for {}, which may hold confirmed messages", Stores(away))?;
                 if lost.is_empty() { Ok(()) } else { write!(f, " ({})", List(lost)) }

@@ -40,6 +40,20 @@ fn the_elector_waits_for_a_member_with_an_outdated_build() {
     "#]]);
 }
 
+/// Such a replica refuses to start as the primary, and the election would have removed the others from the set.
+#[test]
+fn a_build_that_does_not_support_the_version_cannot_be_forced() {
+    let with_old_b = |case: Case| case.builds(&["a", "c"], 3).builds(&["b"], 2).forcing("b");
+    let serving = || with_old_b(healthy(&["a", "b", "c"]).at_version(3));
+    for case in [serving(), serving().lease_deleted_unseen().log_ends("b", 3, 60)] {
+        let Decision::Wait { reason, .. } = decide(ms(case.now_ms), &case.view) else { panic!("b is elected") };
+        assert!(reason.to_string().contains("the build of b supports versions 1 to 2"), "{reason}");
+    }
+    let case = with_old_b(primary_gone());
+    let Decision::Elect { candidate, .. } = decide(ms(case.now_ms), &case.view) else { panic!("no failover") };
+    assert_eq!(candidate.name.as_str(), "c");
+}
+
 #[test]
 fn a_new_cluster_starts_at_the_newest_common_version() {
     let new_cluster = |newest| healthy(&["a", "b", "c"]).builds(&["a", "b"], 4).builds(&["c"], newest).new_cluster();

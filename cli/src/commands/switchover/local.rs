@@ -110,7 +110,10 @@ pub(super) async fn force(dir: &Path, to: &str, yes: bool) -> anyhow::Result<Out
             Decision::Blocked { reason } => bail!("{reason}"),
         };
         if candidate.name.as_str() != to {
-            bail!("cannot force {to}: it is not responding, and {} can be elected without data loss", candidate.name);
+            bail!(
+                "cannot force {to}: it is not responding or its build is too old, and {} can be elected without data loss",
+                candidate.name
+            );
         }
         if !confirmed {
             prompt::confirm_data_loss(&reason, yes)?;
