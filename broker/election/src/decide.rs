@@ -156,8 +156,8 @@ fn judge_reachable(now: Duration, view: &View, observed: &Observed, report: &Rep
     match report.role {
         Role::Primary { epoch } if epoch == observed.lease.epoch() => {
             let stalled_for = report.stalled_for;
-            // A stalled primary stops renewing, and tries to switch over by itself. The operator acts at once. A backup
-            // acts only if it has lost the primary and the Lease has expired.
+            // A stalled primary stops renewing, and tries to switch over unless promotion is manual. The operator acts at
+            // once. A backup acts only if it has lost the primary and the Lease has expired.
             let may_act = view.elector == Elector::Operator || now >= expiry(observed);
             if stalled_for >= view.timings.stall_timeout && may_act {
                 return Verdict::Replace(FailoverReason::JournalStalled { holder, stalled_for });

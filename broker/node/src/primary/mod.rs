@@ -442,7 +442,7 @@ impl PrimaryRole {
             tracing::warn!("slow request: requests have waited more than {} s for {obstacle}", LONG_WAIT.as_secs());
         }
         self.tick_version(cx);
-        if is_stalled && !self.is_switching_over() {
+        if is_stalled && cx.config.automatic_promotion && !self.is_switching_over() {
             self.switch_over_stalled(cx);
         }
         self.tick_switchover(cx);

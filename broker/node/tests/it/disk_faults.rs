@@ -43,3 +43,17 @@ fn a_primary_whose_disk_hangs_switches_over_only_to_a_backup_that_can_write() {
     scene.acknowledges(3, scene.node.core().last_index());
     assert_eq!(successor(&mut scene), Some(id(3)));
 }
+
+#[test]
+fn with_manual_promotion_a_primary_whose_disk_hangs_chooses_no_successor() {
+    for (mut scene, successor) in
+        [(Scene::of_primary(&[1, 2]), Some(id(2))), (Scene::with_manual_promotion(&[1, 2]), None)]
+    {
+        scene.connect_backup(2, LOG_END);
+        scene.acknowledges(2, scene.node.core().last_index());
+        scene.answer_lease();
+        scene.io.requests().stalled_for = Duration::from_secs(10);
+        [0, 200].iter().for_each(|millis| scene.wait(*millis));
+        assert_eq!(scene.answer_lease().last().and_then(|lease| lease.holder().cloned()), successor);
+    }
+}

@@ -71,7 +71,16 @@ impl Scene {
     }
 
     pub(crate) fn of_primary_at(cluster_version: ClusterVersion, set: &[u64]) -> Self {
-        let mut scene = Self::started(false, cluster_version);
+        Self::of_configured_primary(config(false), cluster_version, set)
+    }
+
+    pub(crate) fn with_manual_promotion(set: &[u64]) -> Self {
+        let config = NodeConfig { automatic_promotion: false, ..config(false) };
+        Self::of_configured_primary(config, ClusterVersion::FIRST, set)
+    }
+
+    fn of_configured_primary(config: NodeConfig, cluster_version: ClusterVersion, set: &[u64]) -> Self {
+        let mut scene = Self::started(config, cluster_version);
         scene.see_lease(1, EPOCH, set);
         scene.journal_completes();
         scene.answer_lease();
@@ -84,12 +93,13 @@ impl Scene {
     }
 
     pub(crate) fn with_durability(replicated_only: bool, holder: u64, epoch: Epoch, set: &[u64]) -> Self {
-        let mut scene = Self::started(replicated_only, ClusterVersion::FIRST);
+        let mut scene = Self::started(config(replicated_only), ClusterVersion::FIRST);
         scene.see_lease(holder, epoch, set);
         scene
     }
 
-    fn started(replicated_only: bool, cluster_version: ClusterVersion) -> Self {
+    fn started(config: NodeConfig, cluster_version: ClusterVersion) -> Self {
+        let replicated_only: bool = config.replicated_only;
         let mut core = Core::new(0);
         (1..=LOG_END).for_each(|index| {
             core.apply(Index(index), &Record::InSyncSet { members: Vec::new() }).expect("it changes nothing");
@@ -107,15 +117,7 @@ impl Scene {
         let recovered = Recovered { core, log, recorded_sets: RecordedSets::default(), inconsistency: None };
         let io = RecordingIo::default();
         let shared = Arc::new(Shared::new(id(1)));
-        let node = Node::new(
-            Duration::ZERO,
-            config(replicated_only),
-            id(1),
-            Box::new(io.clone()),
-            shared.clone(),
-            recovered,
-            0,
-        );
+        let node = Node::new(Duration::ZERO, config, id(1), Box::new(io.clone()), shared.clone(), recovered, 0);
         Self {
             node,
             io,
