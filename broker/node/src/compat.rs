@@ -20,6 +20,7 @@ impl TryFrom<ControlEvent> for ControlRequest {
             ControlEvent::Administer(commands, reply) => {
                 Ok(Self::Administer(commands.into_iter().map(Into::into).collect(), reply))
             }
+            ControlEvent::Seal(sealed, reply) => Ok(Self::Seal(sealed, None, reply)),
             event => Err(event),
         }
     }

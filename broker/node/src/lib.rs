@@ -46,7 +46,7 @@ pub use event::{
 pub use io::{NodeIo, Target};
 pub use memory::{MemoryPlan, MemoryReport, SharedMemory};
 pub use node::Node;
-pub use primary::{SEAL_SINCE, cost as effect_cost};
+pub use primary::{SEAL_CLAIMED, SEAL_SINCE, cost as effect_cost};
 pub use request::ControlRequest;
 pub use standby::StandbyStatus;
 pub use status::{CheckpointCounts, ClientRoute, Flow, NodeStatus, RemoteStatus, RoleStatus, Shared, Usage};

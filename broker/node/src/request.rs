@@ -1,7 +1,7 @@
 //! The successor of [`ControlEvent`](crate::ControlEvent). A new request to the node becomes a variant here.
 
 use understudy_core::AdminRequest;
-use understudy_record::ShortStr;
+use understudy_record::{Position, SealClaim, ShortStr};
 
 use crate::{AdminOutcomes, AdminReply};
 
@@ -16,4 +16,6 @@ pub enum ControlRequest {
     Barrier(AdminReply<AdminOutcomes>),
     /// See [`Core::set_link_ends`](understudy_core::Core::set_link_ends).
     SetLinkEnds(Vec<(ShortStr, ShortStr, bool)>),
+    /// Seals or unseals the cluster. A refusal because of the seal's claim starts with [`SEAL_CLAIMED`](crate::SEAL_CLAIMED).
+    Seal(bool, Option<SealClaim>, AdminReply<Position>),
 }

@@ -6,9 +6,11 @@ mod caller;
 mod codec;
 mod definitions;
 mod said;
+mod seal_claim;
 
 pub use caller::{caller_of, with_caller};
 pub use said::{ReadError, Said, identity, read, wire_identity};
+pub use seal_claim::{seal_claim_of, with_seal_claim};
 
 mod generated {
     #![allow(missing_docs, unreachable_pub, clippy::all)]

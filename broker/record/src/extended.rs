@@ -1,7 +1,7 @@
 //! The kinds of record that cluster version 6 and later versions add, and their encoding.
 
 use crate::wire::{Reader, Writer};
-use crate::{Index, MessageKey, QueueId, RecordError};
+use crate::{Index, MessageKey, QueueId, RecordError, StoreId};
 
 /// The successor of [`Record`](crate::Record) and [`BasePiece`](crate::BasePiece), which cannot gain variants. Every new
 /// kind is a variant here, with its own tag. It converts into either type, and their `extended` methods return it.
@@ -19,6 +19,20 @@ pub enum ExtendedRecord {
     KeyHorizon { wall_ms: u64 },
     /// A length limit has displaced these messages, and their dead letters are still to be written. Also a snapshot piece.
     Displaced { messages: Vec<(QueueId, Index)> },
+    /// The store of the standby that may have been promoted from the seal. Unsealing resets it. Also a snapshot piece.
+    SealClaimant { standby: Option<StoreId> },
+}
+
+/// What a request to seal or unseal does about the [claim](ExtendedRecord::SealClaimant) on the seal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SealClaim {
+    /// The standby with this store is about to be promoted. Refused if another one has the claim.
+    Take(StoreId),
+    /// That standby was not promoted. The claim of another one stays.
+    Release(StoreId),
+    /// Removes any claim.
+    Override,
 }
 
 impl ExtendedRecord {
@@ -27,6 +41,7 @@ impl ExtendedRecord {
     pub(crate) const QUEUE_KEY_HERE: u8 = 132;
     const KEY_HORIZON: u8 = 133;
     pub(crate) const DISPLACED: u8 = 134;
+    pub(crate) const SEAL_CLAIMANT: u8 = 135;
 
     /// Whether backups receive a placeholder instead.
     pub(crate) fn is_local(&self) -> bool {
@@ -44,6 +59,8 @@ impl ExtendedRecord {
             Self::Displaced { messages } => {
                 w.u8(Self::DISPLACED).list(messages, |w, (queue, index)| _ = w.u64(queue.0.0).u64(index.0))
             }
+            Self::SealClaimant { standby: None } => w.u8(Self::SEAL_CLAIMANT).bool(false),
+            Self::SealClaimant { standby: Some(store) } => w.u8(Self::SEAL_CLAIMANT).bool(true).u128(store.0),
         };
     }
 
@@ -60,6 +77,9 @@ impl ExtendedRecord {
             Self::DISPLACED => {
                 let messages = (0..r.count(16)?).map(|_| Ok((r.queue()?, r.index()?)));
                 Self::Displaced { messages: messages.collect::<Result<_, RecordError>>()? }
+            }
+            Self::SEAL_CLAIMANT => {
+                Self::SealClaimant { standby: r.bool()?.then(|| r.u128().map(StoreId)).transpose()? }
             }
             tag => return Err(RecordError::UnknownTag { tag }),
         })

@@ -6,12 +6,12 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use understudy_management::EventLog;
-use understudy_node::{ControlEvent, Target};
+use understudy_node::{ControlEvent, ControlRequest, SEAL_CLAIMED, Target};
 use understudy_proto as wire;
 use understudy_proto::disaster_recovery_server::DisasterRecovery;
 
 use crate::config::Config;
-use crate::handle::CoreHandle;
+use crate::handle::{CoreHandle, RequestError};
 use crate::links::Links;
 use crate::metrics::ReplicationBytes;
 use crate::peers::{Dialer, Download, FileEnd, ReplicaService, Route, convert};
@@ -64,6 +64,7 @@ impl DisasterRecovery for DisasterRecoveryService {
 
     async fn seal(&self, request: Request<wire::SealRequest>) -> Result<Response<wire::SealReply>, Status> {
         let wire::SealRequest { sealed, log_id } = request.get_ref();
+        let claim = wire::seal_claim_of(&request)?;
         if !log_id.is_empty() {
             let own =
                 self.core.shared().remote().log_id.ok_or_else(|| Status::failed_precondition("not the primary"))?;
@@ -76,7 +77,13 @@ impl DisasterRecovery for DisasterRecoveryService {
         log_request(&request, if *sealed { "sealing" } else { "unsealing" });
         let was_sealed = self.core.shared().remote().is_sealed;
         let _pause = if *sealed { Some(self.links.pause().await) } else { None };
-        let position = self.core.ask(|reply| ControlEvent::Seal(*sealed, reply)).await?;
+        let position = match self.core.ask(|reply| ControlRequest::Seal(*sealed, claim, reply).into()).await {
+            // Callers repeat a request after any other refusal.
+            Err(RequestError::Refused(why)) if why.starts_with(SEAL_CLAIMED) => {
+                return Err(Status::invalid_argument(why));
+            }
+            outcome => outcome?,
+        };
         Ok(Response::new(wire::SealReply { position: Some(convert::position_to_wire(position)), was_sealed }))
     }
 

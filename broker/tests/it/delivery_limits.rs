@@ -43,7 +43,7 @@ fn a_planned_promotion_keeps_them_on_both_clusters() {
 
     understudy(&["promote", "--dir", standby.dir(), "--source-dir", cluster.root.path().to_str().unwrap()]).unwrap();
     assert_all_kept(Client::guest(standby.await_ready()[0]));
-    cluster.understudy(&["unseal", "--yes"]).unwrap();
+    cluster.understudy(&["unseal", "--yes", "--force"]).unwrap();
     assert_all_kept(cluster.client());
 }
 

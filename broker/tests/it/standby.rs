@@ -384,6 +384,34 @@ fn only_the_standbys_own_source_is_sealed_and_a_seal_can_be_removed() {
 }
 
 #[test]
+fn after_a_planned_promotion_the_source_refuses_a_second_one_and_unsealing_unless_forced() {
+    let cluster = Cluster::start_with(accept_standbys);
+    // This also writes the file by which `promote` finds the source.
+    cluster.understudy(&["status"]).unwrap();
+    let sources: Vec<&Settings> = cluster.brokers.iter().map(|broker| &broker.settings).collect();
+    let [first, second] = ["first", "second"].map(|name| start_standby(&cluster.root.path().join(name), &sources));
+    let source: [&str; 3] = ["--source-dir", cluster.root.path().to_str().unwrap(), "--yes"];
+    promote(&first, &source).unwrap();
+    let error = promote(&second, &source).unwrap_err();
+    assert!(error.contains("was not promoted") && error.contains("a second standby"), "{error}");
+
+    // The claim is replicated.
+    cluster.understudy(&["switchover"]).unwrap();
+    let error = cluster.understudy(&["unseal", "--yes"]).unwrap_err();
+    assert!(error.contains("a planned promotion has claimed") && error.contains("--force"), "{error}");
+    assert!(refusal(cluster.brokers[cluster.primary()].amqp()).contains("sealed"));
+    cluster.understudy(&["unseal", "--yes", "--force"]).unwrap();
+    cluster.client().declare("work").unwrap();
+
+    // Neither cluster has kept the claim.
+    cluster.understudy(&["unseal", "--yes"]).unwrap();
+    first.await_ready();
+    for command in ["seal", "unseal"] {
+        understudy(&[command, "--yes", "--dir", first.dir()]).unwrap();
+    }
+}
+
+#[test]
 fn the_standby_port_is_read_only_and_has_its_own_certificates() {
     let source = Single::start_with(accept_standbys);
     let (own, port, tls) = (&source.settings, standby_address(&source.settings).port(), standby_tls(&source.settings));

@@ -120,6 +120,9 @@ pub(crate) struct SealOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct UnsealOptions {
+    /// Unseal even after a planned promotion. If the standby was promoted, both clusters deliver the same messages
+    #[arg(long)]
+    pub(crate) force: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub(crate) yes: bool,

@@ -39,7 +39,7 @@ async fn a_standby_is_promoted_and_fails_back() {
         let demotion = json!({ "replicaOf": { "addresses": ["orders-replication:7673"], "tlsSecretName": "any" } });
         let refusal = away.patch(demotion).await.err().context("a serving cluster became a standby")?;
         ensure!(format!("{refusal:#}").contains("replicaOf cannot be added"), "{refusal:#}");
-        succeeds(&home, &["unseal", "--cluster", "orders", "--yes"]).await?;
+        succeeds(&home, &["unseal", "--cluster", "orders", "--yes", "--force"]).await?;
         condition(&home, "Available", "PrimaryServing", "").await?;
 
         // The first snapshot has every message, so even an emergency promotion loses none.

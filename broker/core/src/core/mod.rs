@@ -127,6 +127,11 @@ impl Core {
         self.state().is_sealed()
     }
 
+    /// The store of the standby that may have been promoted from the seal.
+    pub fn seal_claimant(&self) -> Option<understudy_record::StoreId> {
+        self.state().seal_claimant()
+    }
+
     /// Starts a scrub of the whole state, oldest queue first.
     pub fn begin_scrub(&self) -> ScrubPass {
         self.state().begin_scrub()

@@ -1,6 +1,6 @@
 //! Applies the kinds of record that cluster version 6 added.
 
-use understudy_record::{BasePiece, ExtendedRecord, HeldKey, Index, QueueId};
+use understudy_record::{BasePiece, ExtendedRecord, HeldKey, Index, QueueId, StoreId};
 
 use crate::bounds::{KEY_BYTES, KEYS_PER_HORIZON, MAX_DISPLACED};
 use crate::state::State;
@@ -24,6 +24,7 @@ impl State {
                     self.displaced.push_back(*message);
                 }
             }
+            ExtendedRecord::SealClaimant { standby } => self.seal_claimant = standby,
             _ => unreachable!("the core handles every kind that the record crate decodes"),
         }
         Ok(())
@@ -41,6 +42,14 @@ impl State {
 
     pub(super) fn displaced_piece(&self) -> Option<BasePiece> {
         (!self.displaced.is_empty()).then(|| ExtendedRecord::Displaced { messages: self.displaced() }.into())
+    }
+
+    pub(crate) fn seal_claimant(&self) -> Option<StoreId> {
+        self.seal_claimant
+    }
+
+    pub(super) fn seal_claimant_piece(&self) -> Option<BasePiece> {
+        self.seal_claimant.map(|store| ExtendedRecord::SealClaimant { standby: Some(store) }.into())
     }
 
     fn add_queue_key(&mut self, index: Index, queue: QueueId, held: HeldKey) -> Result<(), ApplyError> {

@@ -188,7 +188,9 @@ impl State {
                 self.vhost_mut(index, *vhost)?;
                 self.parameters.set(*vhost, parameter);
             }
-            Admin::Seal { sealed } => self.is_sealed = *sealed,
+            Admin::Seal { sealed } => {
+                (self.is_sealed, self.seal_claimant) = (*sealed, self.seal_claimant.filter(|_| *sealed));
+            }
             Admin::Placement { vhost: id, placement } => {
                 let vhost = self.vhost_mut(index, *id)?;
                 let was_copy: bool = vhost.is_copy();

@@ -124,6 +124,7 @@ pub(crate) struct State {
     /// The last administrative record.
     admin_index: Index,
     is_sealed: bool,
+    seal_claimant: Option<understudy_record::StoreId>,
     /// The caller's JSON text, while this cluster is a set of a group.
     group: Option<String>,
     sessions: SessionTable,

@@ -151,6 +151,7 @@ impl State {
         let digest = sessions.reduce(u64::wrapping_add).map_or(digest, |sum| digest.word(sum));
         let digest = self.branches.iter().fold(digest, |digest, branch| digest.branch(branch));
         let digest = self.displaced.iter().fold(digest, |digest, (queue, index)| digest.word(queue.0.0).word(index.0));
+        let digest = self.seal_claimant.map_or(digest, |store| digest.bytes(&store.0.to_le_bytes()));
         StateDigest::Topology { exchanges, queues: self.queues.len() as u64, digest: digest.finish() }
     }
 

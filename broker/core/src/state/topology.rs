@@ -171,6 +171,7 @@ impl State {
             (!parts.is_empty()).then_some(BasePiece::Parts { message: Index(0), parts }),
             (self.wall_ms > 0).then_some(BasePiece::Time { wall_ms: self.wall_ms }),
             self.displaced_piece(),
+            self.seal_claimant_piece(),
         ];
         pieces.into_iter().flatten()
     }

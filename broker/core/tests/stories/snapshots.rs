@@ -1,7 +1,7 @@
 //! A topology that is read in slices shows the state as of its first moment.
 
-use understudy_core::{Core, SnapshotScope, TopologyReader};
-use understudy_record::{BasePiece, Epoch, Position};
+use understudy_core::{Core, Outputs, SnapshotScope, TopologyReader};
+use understudy_record::{Admin, BasePiece, Epoch, ExtendedRecord, Position, Record, StoreId};
 
 use crate::desk::Desk;
 use crate::harness::*;
@@ -77,4 +77,20 @@ fn changes_between_slices_are_not_shown() {
     }
     while !sliced.read(&mut desk.core, 1) {}
     sliced.check();
+}
+
+#[test]
+fn the_claim_on_a_seal_survives_a_snapshot_and_ends_with_the_seal() {
+    let (mut core, standby) = (marked_story().core, Some(StoreId(7)));
+    core.set_cluster_version(6);
+    let seal = |sealed| Record::Admin(Admin::Seal { sealed });
+    for (record, expected) in [
+        (seal(true), None),
+        (ExtendedRecord::SealClaimant { standby }.into(), standby),
+        (seal(true), standby),
+        (seal(false), None),
+    ] {
+        core.append(record, &mut Outputs::default());
+        assert_eq!([core.seal_claimant(), from_checkpoint(&core).seal_claimant()], [expected; 2]);
+    }
 }

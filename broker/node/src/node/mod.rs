@@ -290,6 +290,8 @@ impl Node {
             (ControlRequest::Barrier(reply), Role::Primary(role)) => role.commit_barrier(reply, cx),
             (ControlRequest::Barrier(_), _) => {}
             (ControlRequest::SetLinkEnds(ends), _) => cx.core.set_link_ends(ends),
+            (ControlRequest::Seal(sealed, claim, reply), Role::Primary(role)) => role.seal(sealed, claim, reply, cx),
+            (ControlRequest::Seal(.., reply), _) => _ = reply.send(Err(cx.not_primary())),
         }
     }
 
@@ -304,7 +306,7 @@ impl Node {
             }
             (ControlEvent::Inspect(Inspection(Question::Read(read))), Role::Primary(_)) => read(&cx.core),
             // Only a primary is inspected, and the others have become a `ControlRequest`.
-            (ControlEvent::Inspect(_) | ControlEvent::Administer(..), _) => {}
+            (ControlEvent::Inspect(_) | ControlEvent::Administer(..) | ControlEvent::Seal(..), _) => {}
             (ControlEvent::HandOver { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::ReadDefinitions { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Move(request, reply), Role::Primary(role)) => role.request_move(*request, reply),
@@ -317,8 +319,6 @@ impl Node {
                 role.receive_transfer(*request, reply, cx)
             }
             (ControlEvent::ReceiveTransfer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
-            (ControlEvent::Seal(sealed, reply), Role::Primary(role)) => role.seal(sealed, reply, cx),
-            (ControlEvent::Seal(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::PromoteStandby(required, reply), _) => self.promote_standby(required, reply),
             (ControlEvent::Follow(epoch, primary), _) => self.follow_without_lease(epoch, primary),
             (ControlEvent::Shutdown, _) => self.stop(),

@@ -48,7 +48,7 @@ use self::loads::{LoadedMessages, LoadedPart, Loads};
 use self::log_sizes::LogSizes;
 use self::moves::Moves;
 use self::scrubber::Scrubber;
-pub use self::seal::SEAL_SINCE;
+pub use self::seal::{SEAL_CLAIMED, SEAL_SINCE};
 use self::seal::{SEALED, SealReplies};
 use self::slow_replicas::SlowDisk;
 use self::streams::Streams;

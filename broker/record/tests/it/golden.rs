@@ -896,6 +896,11 @@ fn extended_records() {
     let expected = expect!["86010000000500000000000000060000\n0000000000\n"];
     check_record(&displaced.clone().into(), &expected);
     check_piece(&displaced.into(), &expected);
+    check_record(&ExtendedRecord::SealClaimant { standby: None }.into(), &expect!["8700\n"]);
+    let claimed = ExtendedRecord::SealClaimant { standby: Some(StoreId(5)) };
+    let expected = expect!["87010500000000000000000000000000\n0000\n"];
+    check_record(&claimed.clone().into(), &expected);
+    check_piece(&claimed.into(), &expected);
 
     for (record, followed) in [(keyed(true), keyed(true)), (keyed(false), Record::Withheld)] {
         let frame = Frame::record(Position::new(Epoch(1), Index(9)), Index(0), &record, &mut BytesMut::new());

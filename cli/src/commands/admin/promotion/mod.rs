@@ -14,6 +14,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 use understudy_proto as proto;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
+use understudy_record::{SealClaim, StoreId};
 
 use self::kubernetes::StandbyCluster;
 use self::seal::{lock, set_sealed};
@@ -79,6 +80,7 @@ fn source_of(options: &PromoteOptions) -> Option<Target> {
 struct Standby {
     client: DisasterRecoveryClient<Channel>,
     log_id: String,
+    store: StoreId,
     status: proto::Standby,
 }
 
@@ -91,7 +93,9 @@ impl Standby {
             status.complete.is_some(),
             "the standby has no complete copy of its source yet; watch it with `understudy status`"
         );
-        Ok(Self { client: DisasterRecoveryClient::new(channel), log_id: reply.log_id, status })
+        let store: Option<StoreId> = reply.identity.and_then(|identity| identity.store.parse().ok());
+        let store: StoreId = store.context("the standby did not name its store; try again")?;
+        Ok(Self { client: DisasterRecoveryClient::new(channel), log_id: reply.log_id, store, status })
     }
 
     /// Like [`Self::switch`], but accepts a standby that an interrupted attempt has promoted.
@@ -144,13 +148,13 @@ impl Standby {
  earlier attempt has sealed the source, it is still sealed"
         );
         ensure!(!self.log_id.is_empty(), "nothing was changed, because the standby is restarting; try again");
-        let reply = set_sealed(source, true, &self.log_id).await.map_err(|failure| match failure.may_be_applied {
-            true => failure
-                .error
-                .context("the source may be sealed; run this command again, or `understudy unseal` on the source"),
-            false => failure.error.context("cannot seal the source, so nothing was changed"),
-        })?;
-        let sealed_at = reply.position.context("the source is sealed, but its reply has no position")?;
+        let reply =
+            set_sealed(source, true, None, &self.log_id).await.map_err(|failure| match failure.may_be_applied {
+                true => failure
+                    .error
+                    .context("the source may be sealed; run this command again, or `understudy unseal` on the source"),
+                false => failure.error.context("cannot seal the source, so nothing was changed"),
+            })?;
         if reply.was_sealed && !yes {
             const RISK: &str =
                 "the source was sealed already; if another standby was promoted, both will deliver the same messages";
@@ -159,6 +163,11 @@ impl Standby {
                 &format!("{RISK}. Pass --yes to promote this one"),
             )?;
         }
+        // The claim follows the question, so that declining leaves none.
+        let claimed = set_sealed(source, true, Some(SealClaim::Take(self.store)), &self.log_id).await;
+        let claimed = claimed
+            .map_err(|failure| failure.error.context("the source is sealed, and this standby was not promoted"))?;
+        let sealed_at = claimed.position.context("the source is sealed, but its reply has no position")?;
         print_line(format_args!("sealed the source at position {}:{}", sealed_at.epoch, sealed_at.index))?;
         let deadline = Instant::now() + timeout;
         let _progress: Progress = Progress::on_terminal("waiting for the standby to catch up");
@@ -167,7 +176,7 @@ impl Standby {
                 Ok(last) => return Ok(last),
                 Err(status) if status.code() != Code::OutOfRange => bail!(
                     "the source is sealed, and the standby may be promoted ({}); check it with `understudy status`, then run \
-                     this command again, or `understudy unseal` on the source",
+                     this command again or, if it is not promoted, `understudy unseal --force` on the source",
                     status.message()
                 ),
                 Err(status) if Instant::now() >= deadline => break status,
@@ -175,12 +184,12 @@ impl Standby {
             }
         };
         let refusal = refusal.message();
-        ensure!(!reply.was_sealed, "{refusal}; the source stays sealed, as it was before");
-        match set_sealed(source, false, &self.log_id).await {
+        match set_sealed(source, reply.was_sealed, Some(SealClaim::Release(self.store)), &self.log_id).await {
+            Ok(_) if reply.was_sealed => bail!("{refusal}; the source stays sealed, as it was before"),
             Ok(_) => bail!("the promotion was cancelled and the source serves again, because {refusal}"),
             Err(failure) => Err(failure
                 .error
-                .context(format!("{refusal}, and the source is still sealed; run `understudy unseal` on it"))),
+                .context(format!("{refusal}, and the source is still sealed; run `understudy unseal --force` on it"))),
         }
     }
 

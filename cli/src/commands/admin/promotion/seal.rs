@@ -12,6 +12,7 @@ use understudy_journal::inspect::ReadOnlyDir;
 use understudy_journal::{DirStorage, Mark, StandbyState};
 use understudy_proto as proto;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
+use understudy_record::SealClaim;
 
 use crate::arguments::{SealOptions, UnsealOptions};
 use crate::commands::admin::client::{Primary, Target, administrator};
@@ -44,7 +45,7 @@ pub(crate) async fn seal(options: SealOptions) -> anyhow::Result<ExitCode> {
             "nothing was changed: pass --yes to seal the running cluster, which closes its clients",
         )?;
     }
-    set_sealed(&target, true, "").await.map_err(|failure| failure.error)?;
+    set_sealed(&target, true, None, "").await.map_err(|failure| failure.error)?;
     print_line(format_args!("the cluster is sealed: {EFFECT}"))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -58,7 +59,9 @@ pub(crate) async fn unseal(options: UnsealOptions) -> anyhow::Result<ExitCode> {
         )?;
     }
     let _lock = lock(&target)?;
-    set_sealed(&target, false, "").await.map_err(|failure| failure.error)?;
+    set_sealed(&target, false, options.force.then_some(SealClaim::Override), "")
+        .await
+        .map_err(|failure| failure.error)?;
     print_line("the cluster is unsealed and serves clients")?;
     Ok(ExitCode::SUCCESS)
 }
@@ -75,10 +78,15 @@ pub(super) fn lock(cluster: &Target) -> anyhow::Result<Option<FileLock>> {
 }
 
 /// An empty `log_id` matches any cluster.
-pub(super) async fn set_sealed(cluster: &Target, sealed: bool, log_id: &str) -> Result<proto::SealReply, RequestError> {
+pub(super) async fn set_sealed(
+    cluster: &Target,
+    sealed: bool,
+    claim: Option<SealClaim>,
+    log_id: &str,
+) -> Result<proto::SealReply, RequestError> {
     let call = async |primary: Primary| {
         let request = proto::with_caller(proto::SealRequest { sealed, log_id: log_id.into() }, &administrator());
-        match DisasterRecoveryClient::new(primary.channel.clone()).seal(request).await {
+        match DisasterRecoveryClient::new(primary.channel.clone()).seal(proto::with_seal_claim(request, claim)).await {
             Ok(reply) => Ok(Ok(reply.into_inner())),
             Err(status) if status.code() == Code::InvalidArgument => {
                 Ok(Err(RequestError::not_sent(anyhow!("{}", status.message()))))
