@@ -10,7 +10,7 @@ use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
 use crate::primary::connections::admission::stored_user;
 use crate::primary::connections::origin::Caller;
-use crate::primary::features::letter::mark_client_deaths;
+use crate::primary::features::letter::{mark_client_deaths, mark_moved_deaths};
 use crate::primary::methods::lookup::exchange_named;
 use crate::primary::methods::selective::requested_replication;
 use crate::routing::{bcc_storage, cc_bcc};
@@ -47,7 +47,9 @@ impl Primary {
         }
         let replicate = self.check_properties(&properties)?;
         let addressed = self.direct_replies.address(caller.origin, &properties)?;
-        let changed = mark_client_deaths(addressed.as_ref().unwrap_or(&properties)).or(addressed);
+        let is_pulled: bool = caller.origin.connection.rules().bypasses_routing;
+        let mark = if is_pulled { mark_moved_deaths } else { mark_client_deaths };
+        let changed = mark(addressed.as_ref().unwrap_or(&properties)).or(addressed);
         let keep_blind = self.cx.cluster_version >= bcc_storage::STORED_SINCE;
         let (more_keys, stripped) = cc_bcc::of(changed.as_ref().unwrap_or(&properties), keep_blind)?;
         Ok(Checked { more_keys, stored: stripped.or(changed.map(|changed| changed.as_bytes().clone())), replicate })
