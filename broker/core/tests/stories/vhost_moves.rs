@@ -394,3 +394,31 @@ fn a_copy_is_not_logged_as_complete_while_it_is_deleted() {
     let text = pair.b.skip().administer([assign(u64::MAX, Assignment::Deleting)]).take_text();
     assert!(text.lines().next().unwrap().contains("Deleting") && text.lines().count() == 2, "{text}");
 }
+
+#[test]
+fn publishers_that_outpace_the_copy_wait_until_it_has_caught_up_or_is_cancelled() {
+    for is_cancelled in [false, true] {
+        let mut pair = pair();
+        let is_blocked = |pair: &Pair| pair.a.core.blocked_vhosts().count() > 0;
+        let burst =
+            |pair: &mut Pair| _ = pair.a.say(1, 1, (0..TRANSFER_BATCH_MESSAGES).map(|_| publish("q", "m"))).skip();
+        pair.a.say(1, 1, [declare("q", "durable")]);
+        (0..3).for_each(|_| burst(&mut pair));
+        pair.start().steps(1);
+        for _ in 0..4 {
+            assert!(!is_blocked(&pair));
+            burst(&mut pair);
+            pair.steps(1).wait(10_000);
+        }
+        assert!(is_blocked(&pair));
+        if is_cancelled {
+            pair.a.administer([AdminCommand::CancelMove { vhost: short("/") }]).skip();
+        } else {
+            while pair.a.core.vhost_about_to_pause().is_none() {
+                pair.steps(1);
+            }
+        }
+        pair.wait(100);
+        assert!(!is_blocked(&pair));
+    }
+}

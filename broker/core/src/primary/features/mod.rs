@@ -12,6 +12,7 @@ pub(crate) mod letter;
 pub(crate) mod link_ends;
 pub(crate) mod loads;
 pub(crate) mod long_waits;
+pub(crate) mod move_pace;
 pub(crate) mod moves;
 pub(crate) mod part_copy;
 pub(crate) mod pulled_ttl;

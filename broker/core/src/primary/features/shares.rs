@@ -37,9 +37,11 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
-    /// Combines `at_share` with the blocks of `quotas`.
+    /// Combines `at_share` and `outpacing` with the blocks of `quotas`.
     blocks: BTreeMap<VhostId, VhostBlock>,
     at_share: BTreeMap<VhostId, VhostBlock>,
+    /// The virtual host whose move has to catch up with its publishers.
+    outpacing: Option<VhostId>,
     /// The virtual hosts that may not add topology, with the reason.
     refusals: BTreeMap<VhostId, String>,
     quotas: Quotas,
@@ -122,6 +124,11 @@ impl Shares {
         !self.refusals.is_empty() && state.topology_index() != self.reviewed_topology
     }
 
+    /// Takes effect at the next review.
+    pub(crate) fn set_outpacing(&mut self, vhost: Option<VhostId>) {
+        self.outpacing = vhost;
+    }
+
     /// Returns `true` once per interval.
     pub(crate) fn poll_interval(&mut self, now: Duration) -> bool {
         let is_due: bool = now >= self.next_time;
@@ -147,6 +154,11 @@ impl Shares {
         self.blocks.clear();
         for (vhost, block) in self.quotas.blocks().chain(self.at_share.iter().map(|(vhost, block)| (*vhost, block))) {
             self.blocks.entry(vhost).or_insert_with(|| block.clone()).admits_workers &= block.admits_workers;
+        }
+        if let Some(vhost) = self.outpacing.and_then(|id| state.vhosts().get(id)) {
+            let reason: String =
+                format!("vhost '{}' is moving, and its copy has to catch up; wait, or cancel the move", vhost.name());
+            self.blocks.entry(vhost.id).or_insert(VhostBlock { reason, admits_workers: false }).admits_workers = false;
         }
     }
 

@@ -8,6 +8,7 @@ use understudy_protocol::DeliveryId;
 use understudy_record::{Index, PartRef, QueueId, SessionId, VhostId};
 
 use crate::primary::features::export::Export;
+use crate::primary::features::move_pace::MovePace;
 use crate::primary::sessions::keys::UserTag;
 use crate::transfer::TransferTicket;
 
@@ -34,6 +35,7 @@ pub(crate) struct Transfers {
 pub(crate) struct Attempt {
     pub(crate) vhost: VhostId,
     pub(crate) export: Export,
+    pub(crate) pace: MovePace,
     pub(crate) next: NextStep,
     /// When the clients were closed.
     pub(crate) paused_at: Option<Duration>,
@@ -100,6 +102,7 @@ impl Transfers {
         self.put_attempt(Box::new(Attempt {
             vhost,
             export: Export::new(vhost, !self.target_refuses_sessions),
+            pace: MovePace::default(),
             next: NextStep::Copy,
             paused_at: None,
             awaits_branches: false,

@@ -85,6 +85,7 @@ impl Primary {
         if self.shares.poll_interval(self.cx.time.steady) {
             self.drop_expired_keys(out);
             self.advance_key_horizon(out);
+            self.shares.set_outpacing(self.outpacing_vhost());
             self.review_memory();
             self.dead_letters.wake_postponed();
             if self.unacked_limits.may_be_outdated(&self.cx) {

@@ -81,6 +81,12 @@ impl Primary {
         Some(MoveStatus { vhost, to, phase, bytes_copied, bytes_left, attempts, problem })
     }
 
+    /// The virtual host whose publishers have to wait for its copy.
+    pub(in crate::primary) fn outpacing_vhost(&self) -> Option<VhostId> {
+        let attempt: &Attempt = self.transfers.attempt().filter(|it| it.pace.blocks_publishers())?;
+        self.outgoing_move().map(|(vhost, _)| vhost.id).filter(|id| *id == attempt.vhost)
+    }
+
     pub(crate) fn vhost_about_to_pause(&self) -> Option<ShortStr> {
         let attempt: &Attempt = self.transfers.attempt().filter(|it| matches!(it.next, NextStep::Pause))?;
         self.outgoing_move().filter(|(vhost, _)| vhost.id == attempt.vhost).map(|(vhost, _)| vhost.name().clone())
@@ -133,6 +139,12 @@ impl Primary {
     fn copy(&mut self, attempt: &mut Attempt, must_end: bool) -> Step {
         let (mut items, is_complete) = attempt.export.next_batch(&mut self.state);
         let queues = || attempt.export.queues(&self.state);
+        if is_complete || attempt.paused_at.is_some() {
+            attempt.pace.note_caught_up();
+        } else {
+            let left = || queues().map(Queue::uncopied_bytes).sum();
+            attempt.pace.note_batch(self.cx.time.steady, attempt.export.bytes_copied(), left);
+        }
         attempt.next = match attempt.paused_at.is_some() || must_end {
             _ if !is_complete => NextStep::Copy,
             false => NextStep::Pause,
