@@ -9,6 +9,7 @@ use understudy_proto::backlogs_server::BacklogsServer;
 use understudy_proto::catalog_server::CatalogServer;
 use understudy_proto::control_server::ControlServer;
 use understudy_proto::disaster_recovery_server::DisasterRecoveryServer;
+use understudy_proto::discard_previews_server::DiscardPreviewsServer;
 use understudy_proto::hibernation_server::HibernationServer;
 use understudy_proto::observation_server::ObservationServer;
 use understudy_proto::relays_server::RelaysServer;
@@ -74,6 +75,9 @@ pub(crate) fn serve_group(listener: TcpListener, host: &Arc<links::Host>, manage
             CatalogServer::new(CatalogService(host.group.clone())).max_decoding_message_size(MAX_MESSAGE_BYTES),
         )
         .add_service(SpreadCommandsServer::new(CatalogService(host.group.clone())))
+        .add_service(
+            DiscardPreviewsServer::new(CatalogService(host.group.clone())).max_decoding_message_size(MAX_MESSAGE_BYTES),
+        )
         .add_service(FragmentService::server(host.clone()))
         .add_service(BacklogService::server(host.clone()))
         .add_service(TransferService::server(host.group.clone()))

@@ -62,10 +62,7 @@ impl LocalNode {
         };
         let (mut backlogs, mut discards): (Vec<QueueBacklog>, Vec<(String, String)>) = Default::default();
         for vhost in changes.iter().flatten().filter_map(of_policy).collect::<BTreeSet<ShortStr>>() {
-            if self.add_backlogs(vhost.clone(), &mut backlogs).await.map_err(unavailable)? {
-                let note: &str = "they were not checked, so compare the new limits with `understudy queue list`";
-                discards.push((format!("possibly, queues of vhost '{vhost}' in other sets"), note.to_owned()));
-            }
+            self.add_backlogs(vhost, &mut backlogs).await.map_err(unavailable)?;
         }
         let read = |core: &Core| (core.cluster_version(), core.parameters(), spread_vhosts(core));
         let (version, parameters, spread) = self.inspect(read).await.map_err(unavailable)?;
@@ -97,18 +94,19 @@ impl LocalNode {
         SCRATCH.run(user, run).await?
     }
 
-    /// Adds the virtual host's queues that have messages here. Returns whether other sets may have some too.
-    async fn add_backlogs(&self, vhost: ShortStr, backlogs: &mut Vec<QueueBacklog>) -> Result<bool, tonic::Status> {
-        let list = move |core: &Core| {
-            (core.queue_ids(Some(&vhost)), core.placement(&vhost).is_some_and(|it| it.role != VhostRole::Owned))
+    /// Adds the virtual host's queues that have messages here, unless they are only a move's copy.
+    async fn add_backlogs(&self, vhost: ShortStr, backlogs: &mut Vec<QueueBacklog>) -> Result<(), tonic::Status> {
+        let list = move |core: &Core| match core.placement(&vhost).map(|it| &it.role) {
+            Some(VhostRole::Receiving { .. } | VhostRole::Elsewhere { .. }) => Vec::new(),
+            _ => core.queue_ids(Some(&vhost)),
         };
-        let (mut ids, is_elsewhere): (Vec<QueueId>, bool) = self.inspect(list).await?;
+        let mut ids: Vec<QueueId> = self.inspect(list).await?;
         ids.sort_unstable();
         for batch in ids.chunks(QUEUES_PER_BATCH).map(<[QueueId]>::to_vec) {
             let read = move |core: &Core| Vec::from_iter(batch.iter().filter_map(|id| core.queue_backlog(*id)));
             backlogs.extend(self.inspect(read).await?);
         }
-        Ok(is_elsewhere)
+        Ok(())
     }
 
     fn check_room(&self, objects: usize) -> Result<(), ApiError> {

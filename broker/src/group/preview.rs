@@ -2,18 +2,22 @@
 
 use std::collections::HashSet;
 
+use futures::future::{join, join_all};
+use tonic::{Code, Status};
 use understudy_management::ApiError;
 use understudy_proto::admin_change::Change;
+use understudy_proto::discard_previews_client::DiscardPreviewsClient;
 use understudy_proto::limit_change::Of;
-use understudy_proto::{AdminChange, Definitions, Limit, LimitChange};
+use understudy_proto::{AdminChange, Definitions, Limit, LimitChange, SetAddress, SetChanges};
 
 use super::{Group, wire};
 use crate::admin::Previewed;
+use crate::peers::MAX_MESSAGE_BYTES;
 
 impl Group {
     /// The outcomes that [`Self::administer_for`] would return, and the messages that would be discarded. Changes nothing.
     pub(crate) async fn preview(&self, user: &str, changes: Vec<AdminChange>) -> Result<Previewed, ApiError> {
-        let unavailable = |status: tonic::Status| ApiError::unavailable(status.message());
+        let unavailable = |status: Status| ApiError::unavailable(status.message());
         // These have their patterns as they are stored, unlike an export.
         let mut all: Definitions = wire::joined(self.node.definitions(false).await.map_err(unavailable)?);
         for Definitions { exchanges, queues, bindings, .. } in self.read_definitions(true).await.map_err(unavailable)? {
@@ -22,6 +26,58 @@ impl Group {
             all.bindings.extend(bindings);
         }
         retain_relevant(&mut all, &changes);
+        let is_policy = |it: &&AdminChange| matches!(it.change, Some(Change::SetPolicy(_) | Change::ClearPolicy(_)));
+        let policies: Vec<AdminChange> = changes.iter().filter(is_policy).cloned().collect();
+        let (own, others) = join(self.preview_with(all, user, changes), self.other_discards(user, policies)).await;
+        own.map(|(outcomes, discards)| (outcomes, [discards, others].concat()))
+    }
+
+    /// What changes of policies would discard in this set.
+    pub(super) async fn own_discards(
+        &self,
+        user: &str,
+        policies: Vec<AdminChange>,
+    ) -> Result<Vec<(String, String)>, Status> {
+        let all: Definitions = wire::joined(self.node.definitions(false).await?);
+        Ok(self.preview_with(all, user, policies).await.map_err(|error| Status::aborted(error.to_string()))?.1)
+    }
+
+    async fn other_discards(&self, user: &str, policies: Vec<AdminChange>) -> Vec<(String, String)> {
+        let Some(view) = self.view.borrow().clone().filter(|_| !policies.is_empty()) else { return Vec::new() };
+        let ask = async |set: &str| {
+            let to = Some(SetAddress { group_id: view.id.clone(), set: set.to_owned() });
+            let request = SetChanges { to, user: user.to_owned(), changes: policies.clone(), ..SetChanges::default() };
+            let call = |channel| async {
+                DiscardPreviewsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).preview(request).await
+            };
+            match self.call(set, call).await {
+                Ok(answer) => Vec::from_iter(
+                    answer
+                        .into_inner()
+                        .discards
+                        .into_iter()
+                        .map(|it| (format!("{} in set '{set}'", it.subject), it.effect)),
+                ),
+                Err(status) => {
+                    let cause: &str =
+                        if status.code() == Code::Unimplemented { "its release is too old" } else { status.message() };
+                    let note: String = format!(
+                        "they were not checked ({cause}), so compare the new limits with `understudy queue list`"
+                    );
+                    vec![(format!("possibly, queues in set '{set}'"), note)]
+                }
+            }
+        };
+        let others = view.sets.iter().map(|set| set.name.as_str()).filter(|set| self.own_set() != Some(set));
+        join_all(others.map(ask)).await.concat()
+    }
+
+    async fn preview_with(
+        &self,
+        all: Definitions,
+        user: &str,
+        changes: Vec<AdminChange>,
+    ) -> Result<Previewed, ApiError> {
         let guest: Option<Change> = (!all.open_guest).then(|| Change::DeleteUser(understudy_core::GUEST.to_owned()));
         let mut existing: Vec<Change> = guest.into_iter().chain(wire::changes(all)).collect();
         // Existing queues may be older than a limit or a default type.

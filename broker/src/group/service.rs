@@ -6,6 +6,7 @@ use tonic::{Request, Response, Status};
 use understudy_group::{Directions, GroupState, PlacementChange};
 use understudy_proto as wire;
 use understudy_proto::catalog_server::Catalog;
+use understudy_proto::discard_previews_server::DiscardPreviews;
 use understudy_proto::placement_change::Action;
 use understudy_proto::spread_commands_server::SpreadCommands;
 
@@ -78,6 +79,17 @@ impl Catalog for CatalogService {
     async fn read_topology(&self, request: Request<wire::SetAddress>) -> Result<Response<wire::SetTopology>, Status> {
         let state = self.admit(Some(request.get_ref())).await?;
         Ok(Response::new(self.0.own_topology(state.is_some_and(|state| state.is_first())).await?))
+    }
+}
+
+#[tonic::async_trait]
+impl DiscardPreviews for CatalogService {
+    async fn preview(&self, request: Request<wire::SetChanges>) -> Result<Response<wire::DiscardPreview>, Status> {
+        let wire::SetChanges { to, user, changes, .. } = request.into_inner();
+        self.admit(to.as_ref()).await?;
+        let discards: Vec<(String, String)> = self.0.own_discards(&user, changes).await?;
+        let discards = discards.into_iter().map(|(subject, effect)| wire::PreviewedDiscard { subject, effect });
+        Ok(Response::new(wire::DiscardPreview { discards: discards.collect() }))
     }
 }
 

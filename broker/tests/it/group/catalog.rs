@@ -77,6 +77,20 @@ fn every_set_has_the_same_users_and_settings() {
 }
 
 #[test]
+fn a_preview_names_the_messages_that_a_policy_would_drop_in_another_set() {
+    let group = Group::start_with(&[1, 1], json!([{"pattern": "^a$", "set": "shop-1"}]), |_| {});
+    group.add_vhost("a");
+    let mut client = group.client("a").publishing_to("orders");
+    (0..5).for_each(|_| client.publish_confirmed("orders", "x").unwrap());
+    let file = json!({"policies": [{"vhost": "a", "name": "cap", "pattern": ".*", "definition": {"max-length": 2}}]});
+    let preview = group.sets[0].expect(200, "POST", "/api/understudy/definitions/preview", &file).to_string();
+    assert!(
+        preview.contains("queue 'orders' in vhost 'a' in set 'shop-1'") && preview.contains("3 of its 5"),
+        "{preview}"
+    );
+}
+
+#[test]
 fn a_shovel_runs_at_the_owner_and_its_own_deletion_reaches_the_catalog() {
     let group = Group::start(&[1, 1]);
     let value = json!({
