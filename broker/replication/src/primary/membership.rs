@@ -6,7 +6,7 @@ use std::time::Duration;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Identity, Member};
 
-use super::{JOIN_LAG_BYTES, Lost, Primary, PrimaryOutput};
+use super::{Follower, JOIN_LAG_BYTES, Lost, Primary, PrimaryOutput};
 use crate::commit::{InSyncSet, ProposeError};
 
 impl Primary {
@@ -82,13 +82,12 @@ impl Primary {
             }
             return;
         }
-        let end = self.recent.next();
         let ready = self.followers.values().find(|follower| {
             let durable = self.commit.durable_on(&follower.member);
             // Rule 4: the backup must have acknowledged on this stream. Otherwise its disk may still hang, and it would
             // block the confirms that its removal has just released.
-            let current =
-                follower.has_acknowledged && follower.next == end && follower.in_flight_bytes <= JOIN_LAG_BYTES;
+            let current = follower.has_acknowledged
+                && (self.is_near_end(follower) || self.outliers.is_turn_of(&follower.identity));
             let complete = follower.floor.is_some_and(|floor| durable >= floor) && durable >= self.commit.epoch_start()
                 || is_broken(Variant::AdmitTooEarly);
             // A set lists a name only once, so the replica's previous store must leave before this one joins.
@@ -100,6 +99,11 @@ impl Primary {
             self.awaiting_since = now;
             self.admit(now, out);
         }
+    }
+
+    /// Whether commits would wait only briefly for this backup.
+    pub(super) fn is_near_end(&self, follower: &Follower) -> bool {
+        follower.next == self.recent.next() && follower.in_flight_bytes <= JOIN_LAG_BYTES
     }
 
     /// Closes the earlier streams of a reconnecting replica. If it returns with another store, or with another process

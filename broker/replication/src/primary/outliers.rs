@@ -16,8 +16,8 @@ use understudy_record::{Identity, Index, Member};
 
 use self::gauge::Gauge;
 use self::limits::{Exclusion, Removals};
-use self::trial::{Removal, Trial};
-use super::{Primary, PrimaryOutput};
+use self::trial::{Held, Removal, Trial};
+use super::{Follower, Primary, PrimaryOutput};
 
 /// Ticks are 20 ms apart. In a longer gap than this the primary itself did not run, so it counts against no replica.
 const LONGEST_STEP: Duration = Duration::from_millis(50);
@@ -27,6 +27,10 @@ const MIN_MEMBERS: usize = 2;
 
 /// An outlier is needed in place of a member that has stalled for this long.
 const LONG_STALL: Duration = Duration::from_millis(500);
+
+/// At an equal rate, a recalled backup would never catch up. So commits wait for it this much longer than they usually take, and
+/// then advance by half as many records as it has.
+const TURN: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Outliers {
@@ -40,6 +44,10 @@ pub(super) struct Outliers {
     commits: Gauge,
     removals: Removals,
     trial: Trial,
+    /// Commits wait for a recalled backup that is far behind once the members have this record.
+    next_turn: Index,
+    /// That backup's last record at the end of the last turn.
+    held_after_turn: Option<Index>,
     own_slow_since: Option<Duration>,
 }
 
@@ -91,8 +99,7 @@ impl Outliers {
         if step <= LONGEST_STEP {
             self.clock += step;
         }
-        let held_by_members: Option<Index> = self.replicas.iter().filter(|it| it.is_member).map(|it| it.held).min();
-        self.commits.handle_progress(self.clock, held_by_members.unwrap_or(last), last);
+        self.commits.handle_progress(self.clock, self.held_by_members(), last);
         for at in 0..self.replicas.len() {
             let Replica { gauge, held, .. } = &mut self.replicas[at];
             gauge.handle_progress(self.clock, *held, last);
@@ -100,6 +107,10 @@ impl Outliers {
                 self.replicas[at].gauge.handle_due(self.clock);
             }
         }
+    }
+
+    fn held_by_members(&self) -> Index {
+        self.replicas.iter().filter(|it| it.is_member).map(|it| it.held).min().unwrap_or_default()
     }
 
     /// Whether `test` is true of the replicas with which this one is compared.
@@ -140,18 +151,33 @@ impl Outliers {
         if self.replicas[0].gauge.is_tolerated() {
             self.trial.extend(now);
         }
-        self.trial.retain(|backup| self.replicas.iter().any(|it| it.is_removed && it.identity == *backup));
-        let useless: Option<Identity> = self.trial.handle_tick(now, self.commits.slowness(self.clock));
+        let members: Index = self.held_by_members();
+        match self.replicas.iter_mut().find(|it| it.is_removed && self.trial.backup() == Some(&it.identity)) {
+            Some(it) => {
+                let (held, is_far_behind) =
+                    (Held { backup: it.held, members }, it.gauge.stall(self.clock) >= Some(LONG_STALL));
+                if self.trial.handle_tick(now, self.commits.slowness(self.clock), held, is_far_behind) {
+                    (it.is_recalled, it.exclusion, self.held_after_turn) = (true, Exclusion::default(), None);
+                }
+            }
+            None => self.trial.end(),
+        }
         let longest_pause: Duration = LONG_STALL + self.trial.tolerance(now).wait;
         for replica in &mut self.replicas {
-            if useless.as_ref() == Some(&replica.identity) {
-                (replica.is_recalled, replica.exclusion) = (true, Exclusion::default());
-            }
             if replica.held != replica.progress.0 || replica.gauge.stall(self.clock).is_none() {
                 replica.progress = (replica.held, self.clock);
             }
             replica.is_recalled &= self.clock < replica.progress.1 + longest_pause;
         }
+    }
+
+    /// Whether commits are to wait for this backup although it is far behind.
+    pub(super) fn is_turn_of(&self, backup: &Identity) -> bool {
+        self.is_recalled(backup) && self.held_by_members() >= self.next_turn
+    }
+
+    fn is_recalled(&self, backup: &Identity) -> bool {
+        self.replicas.iter().any(|it| it.is_recalled && it.identity == *backup)
     }
 
     /// The removed backups that may not return yet.
@@ -212,6 +238,7 @@ impl Primary {
         self.track_replicas();
         self.outliers.measure(now, self.last().index);
         self.outliers.tick(now);
+        self.end_turn(now, out);
         let needed: usize = if ExtraVariant::RemoveNeededOutlier.is_enabled() { 1 } else { self.members_needed() };
         for at in 1..self.outliers.replicas.len() {
             let replica: &Replica = &self.outliers.replicas[at];
@@ -223,19 +250,34 @@ impl Primary {
                 self.outliers.replicas[at].is_removed = true;
                 self.advance(now, out);
             } else if self.outliers.removals.allows_one(now) && self.remove_slow(now, replica.member.clone(), out) {
+                let members: Index = self.outliers.held_by_members();
                 let replica: &mut Replica = &mut self.outliers.replicas[at];
                 (replica.is_member, replica.is_removed) = (false, true);
                 if !ExtraVariant::KeepUselessRemoval.is_enabled() {
                     let stall: Option<Duration> = replica.gauge.stall(self.outliers.clock);
                     let latency: Duration = stall.unwrap_or(replica.gauge.recent_latency());
                     let (backup, is_stall) = (replica.identity.clone(), stall.is_some());
-                    self.outliers.trial.begin(Removal { backup, at: now, latency, is_stall });
+                    let held: Held = Held { backup: replica.held, members };
+                    self.outliers.trial.begin(now, Removal { backup, latency, is_stall }, held);
                 }
                 if self.outliers.removals.count_one(now) {
                     replica.exclusion.renew(now);
                 }
             }
         }
+    }
+
+    fn end_turn(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
+        let turn: Duration = TURN + self.outliers.trial.tolerance(now).wait;
+        let awaited = self.followers.values().find(|it| self.commit.awaited() == Some(&it.member));
+        let is_far = |it: &&Follower| self.outliers.is_recalled(&it.identity) && !self.is_near_end(it);
+        let Some(backup) = awaited.filter(is_far).filter(|_| now >= self.awaiting_since + turn) else { return };
+        let held: Index = self.commit.durable_on(&backup.member);
+        let gained: u64 = held.0.saturating_sub(self.outliers.held_after_turn.replace(held).unwrap_or(held).0);
+        // The records that have waited for this turn count too.
+        self.outliers.next_turn = Index(self.commit.committed().0 + gained / 2).max(self.last().index.next());
+        self.commit.forget_newcomer();
+        self.advance(now, out);
     }
 
     fn members_needed(&self) -> usize {

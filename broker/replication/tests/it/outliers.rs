@@ -50,6 +50,9 @@ impl Quota {
 struct Run {
     primary: Primary,
     window: u64,
+    record_bytes: usize,
+    /// The most records in a batch.
+    batch: u64,
     now: u64,
     last: u64,
     /// Each replica's last batch: when it is complete, unless that is past, and its last record.
@@ -70,6 +73,8 @@ impl Run {
         let mut run = Self {
             primary,
             window: 1,
+            record_bytes: 10,
+            batch: u64::MAX,
             now: 2,
             last: 1,
             batches: [(None, 1); 3],
@@ -110,11 +115,12 @@ impl Run {
         if self.last < primary.committed().0 + self.window {
             self.longest_wait = self.longest_wait.max(now - std::mem::replace(&mut self.last_publish, now));
             self.last += 1;
-            primary.handle_appended(at(now), &[frame(self.last, 10, 0)], &mut out);
+            primary.handle_appended(at(now), &[frame(self.last, self.record_bytes, 0)], &mut out);
         }
         for ((batch, quota), disk) in self.batches.iter_mut().zip(&mut self.quotas).zip(disks) {
             if batch.0.is_none() && batch.1 < self.last {
-                *batch = (Some(disk(now).max(quota.pay(now, self.last - batch.1))), self.last);
+                let records = self.batch.min(self.last - batch.1);
+                *batch = (Some(disk(now).max(quota.pay(now, records))), batch.1 + records);
             }
         }
         if now.is_multiple_of(20) {
@@ -224,6 +230,18 @@ fn a_backup_still_leaves_if_it_is_much_slower_than_a_shared_limit() {
     assert_eq!(run.sets, [set(&[1, 2], false), set(&[1, 2, 3], false)]);
     run.until(13_000, [HEALTHY, HEALTHY, |now| now + 400]);
     assert!(run.until(20_000, [HEALTHY, HEALTHY, |now| now + 400]) >= 95 && run.has_members(&[1, 2]));
+}
+
+#[test]
+fn commits_slow_down_for_a_recalled_backup_that_is_far_behind_at_an_equal_limit() {
+    let mut run = Run { record_bytes: 8000, batch: 40, ..with_equal_limits((0, 8), 20) };
+    run.quotas[..2].iter_mut().for_each(|quota| (quota.burst, quota.paid_at) = (8000, 0));
+    run.now = 9000;
+    run.last_publish = run.now;
+    run.until(50_000, [HEALTHY; 3]);
+    assert!(run.has_members(&[1, 2, 3]) && run.incomplete_for > 5000, "{:?} {}", run.sets, run.incomplete_for);
+    // It is 7 s behind, and joins like any backup once it lacks at most 1 MiB, which takes it a second.
+    assert!(run.longest_wait < 1500, "{} ms", run.longest_wait);
 }
 
 #[test]

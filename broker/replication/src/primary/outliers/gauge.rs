@@ -95,7 +95,7 @@ impl Gauge {
     }
 
     pub(super) fn lags_behind(&self, other: &Self) -> bool {
-        self.recent_latency() > TOLERATED + other.recent_latency() * DOMINANCE
+        self.recent_latency() > TOLERATED + other.recent_latency() * LATENCY_FACTOR
     }
 
     pub(super) fn recent_waits(&self) -> Duration {
