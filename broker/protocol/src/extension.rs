@@ -55,7 +55,10 @@ pub enum Extension {
     /// Answered by [`Answer::Xa`], except for a start.
     Xa(XaRequest),
     /// From the broker, before the first `attach-ok`: the virtual host has proxies, so requests need a [`Self::Route`].
-    HasProxies,
+    /// Their names start with one of these.
+    HasProxies(Vec<ShortStr>),
+    /// From a tunnel, before `attach-ok`: the upstream's limit on a message's body, in bytes.
+    MaxMessageSize(u64),
     /// From the broker, in place of `attach-ok`: the upstream has no sessions, and the connection continues without one.
     NoSession,
     /// Asks which broker has the method's queue or exchange. Answered by [`Answer::Route`] or [`Answer::Refused`].
@@ -77,10 +80,11 @@ pub enum Answer {
     Queue(QueueInfo),
     Xa(XaAnswer),
     /// The methods to send in turn, each with its upstream, or `None` for this broker. `main` is the position of the one
-    /// whose reply the client gets.
+    /// whose reply the client gets. `prefixes` replace those of [`Extension::HasProxies`].
     Route {
         steps: Vec<(Option<String>, Method)>,
         main: usize,
+        prefixes: Vec<ShortStr>,
     },
     /// A route, or a `basic.consume` with a credit, has failed. The channel stays open.
     Refused {

@@ -18,6 +18,7 @@ use understudy_protocol::{
 use crate::channel::Channel;
 use crate::event::{Fault, Request, SessionConfig, SessionEvent};
 use crate::in_flight::InFlight;
+use crate::switch::Unrouted;
 
 /// Requests that have not taken effect, above which a session is full. With commits of 20 ms it allows 400,000 a second.
 pub const MAX_BUFFERED_REQUESTS: usize = 8192;
@@ -69,8 +70,7 @@ pub struct Session {
     uses_extensions: bool,
     /// The descriptions of an AMQP 1.0 client and its links.
     identity: BTreeMap<Option<u32>, FieldTable>,
-    /// Once the broker has reported proxies: the requests that were submitted before that was known.
-    unrouted: Option<Vec<(ChannelId, Request)>>,
+    unrouted: Option<Box<Unrouted>>,
     events: VecDeque<SessionEvent>,
     /// Reason for closing the link at the next poll, which knows the time.
     parting: Option<String>,
@@ -180,10 +180,10 @@ impl Session {
         self.link.as_ref()?.poll_timeout()
     }
 
-    /// Call it after the first [`SessionEvent::Attached`]. `Some` if the virtual host has proxies, with the requests that
-    /// have been submitted so far. These and all later ones must pass a [`Switch`](crate::switch::Switch).
-    pub fn take_unrouted(&mut self) -> Option<Vec<(ChannelId, Request)>> {
-        self.unrouted.take()
+    /// Call it after the first [`SessionEvent::Attached`]. `Some` if the virtual host has proxies. All later requests
+    /// must then pass a [`Switch`](crate::switch::Switch).
+    pub fn take_unrouted(&mut self) -> Option<Unrouted> {
+        self.unrouted.take().map(|unrouted| *unrouted)
     }
 
     /// Forgets the link, for example because another primary exists. No [`SessionEvent::LinkLost`] follows.

@@ -12,6 +12,7 @@ mod requests;
 use std::collections::{BTreeMap, VecDeque};
 
 use understudy_protocol::{ChannelId, MethodId, ReplyCode};
+use understudy_record::ShortStr;
 
 use self::channel::Channel;
 use crate::event::{Fault, Request, SessionEvent};
@@ -35,6 +36,16 @@ impl BrokerId {
     pub const fn position(self) -> usize {
         self.0
     }
+}
+
+/// What a session hands over when it learns that its virtual host has proxies.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Unrouted {
+    /// Every proxy's name starts with one of these.
+    pub prefixes: Vec<ShortStr>,
+    /// Those submitted so far.
+    pub requests: Vec<(ChannelId, Request)>,
 }
 
 #[derive(Debug)]

@@ -186,8 +186,8 @@ impl Upstream {
 
     fn handle_attached(&mut self, session: u64) {
         self.end_routing();
-        if let Some(requests) = self.session.take_unrouted() {
-            self.proxies = Some(Box::new(Proxies::new(requests)));
+        if let Some(unrouted) = self.session.take_unrouted() {
+            self.proxies = Some(Box::new(Proxies::new(unrouted)));
         }
         let pause = self.outage.take().map_or(Duration::ZERO, |outage| outage.elapsed());
         self.events.push_back(match std::mem::replace(&mut self.stage, Stage::Opened) {

@@ -5,15 +5,18 @@
 mod places;
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use understudy_protocol::extension::{Answer, Extension, UPSTREAM_PROPERTY};
 use understudy_protocol::{ChannelId, Method, ReplyCode, basic};
-use understudy_session::switch::{BrokerId, Output, Switch};
+use understudy_session::switch::{BrokerId, Output, Switch, Unrouted};
 use understudy_session::{Request, SessionEvent};
 
 use self::places::Places;
 use super::{Failure, FailureKind, Stage, Upstream, UpstreamConfig, UpstreamEvent};
+
+/// The longest timeout that a broker accepts for a session.
+const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct Proxies {
@@ -35,8 +38,9 @@ struct Closing {
 }
 
 impl Proxies {
-    pub(super) fn new(requests: Vec<(ChannelId, Request)>) -> Self {
+    pub(super) fn new(Unrouted { prefixes, requests, .. }: Unrouted) -> Self {
         let mut proxies: Self = Self::default();
+        proxies.places.set_prefixes(prefixes);
         requests.into_iter().for_each(|(channel, request)| proxies.submit(channel, request));
         proxies
     }
@@ -156,7 +160,8 @@ impl Upstream {
             Some((channel, Answer::Refused { code, text })) if proxies.asked.remove(&channel).is_some() => {
                 proxies.switch.refuse(channel, code, &text);
             }
-            Some((channel, Answer::Route { steps, main })) => {
+            Some((channel, Answer::Route { steps, main, prefixes })) => {
+                proxies.places.set_prefixes(prefixes);
                 let Some(request) = proxies.asked.remove(&channel) else { return };
                 let upstream: Option<String> = steps.get(main).and_then(|(upstream, _)| upstream.clone());
                 proxies.places.note(Instant::now(), &request, upstream.clone());
@@ -190,7 +195,12 @@ impl Upstream {
             return Ok(BrokerId::at(at + 1));
         }
         let client_properties = self.config.client_properties.clone().with(UPSTREAM_PROPERTY, name.as_str());
-        let mut tunnel = Self::new(self.locator.clone(), UpstreamConfig { client_properties, ..self.config.clone() })?;
+        let mut config: UpstreamConfig = UpstreamConfig { client_properties, ..self.config.clone() };
+        // The upstream keeps serving while this cluster has no primary, so its timeout has to cover that wait.
+        if !config.session_timeout.is_zero() {
+            config.session_timeout = config.session_timeout.max(config.resume_timeout.min(MAX_SESSION_TIMEOUT));
+        }
+        let mut tunnel: Self = Self::new(self.locator.clone(), config)?;
         (tunnel.is_tunnelled, tunnel.session_secret) = (true, self.session_secret);
         (tunnel.home, tunnel.virtual_host) = (self.current_set(), self.virtual_host.clone());
         let proxies: &mut Proxies = self.proxies.get_or_insert_default();

@@ -145,6 +145,15 @@ impl Core {
         self.state().vhosts().named(vhost).is_some_and(|it| it.policies.sets(PROXY_UPSTREAM))
     }
 
+    /// The name of every proxy of the virtual host starts with one of these. Beyond a few dozen, they are replaced by "".
+    pub fn proxy_prefixes(&self, vhost: &ShortStr) -> Vec<ShortStr> {
+        const MAX_PREFIXES: usize = 64;
+        let all =
+            self.state().vhosts().named(vhost).into_iter().flat_map(|it| it.policies.prefixes_setting(PROXY_UPSTREAM));
+        let prefixes: Vec<ShortStr> = all.take(MAX_PREFIXES + 1).map(|it| it.try_into().unwrap_or_default()).collect();
+        if prefixes.len() > MAX_PREFIXES { vec![ShortStr::EMPTY] } else { prefixes }
+    }
+
     /// The upstream of a proxy queue. `None` if no policy names one, or a local queue has this name.
     pub fn queue_proxy(&self, vhost: &ShortStr, name: &ShortStr) -> Option<&str> {
         let here = self.state().vhosts().named(vhost).filter(|it| !it.names.contains_key(name))?;

@@ -321,6 +321,11 @@ impl Policies {
         self.lists.iter().flatten().any(|policy| policy.definition.contains(key))
     }
 
+    /// The literal starts of the patterns of the policies that set this key.
+    pub(crate) fn prefixes_setting(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.lists.iter().flatten().filter(move |it| it.definition.contains(key)).map(|it| it.pattern.prefix())
+    }
+
     /// The upstream that a policy names for a queue or an exchange that does not exist here.
     pub(crate) fn proxy_upstream(&self, target: Target, name: &ShortStr, work: &Work) -> Option<&str> {
         let may_be_proxied = !name.is_empty() && !name.as_bytes().starts_with(RESERVED_PREFIX);

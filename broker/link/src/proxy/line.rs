@@ -65,6 +65,10 @@ impl Line {
         self.offers_sessions == Some(true)
     }
 
+    pub(super) fn max_message_bytes(&mut self) -> Option<u64> {
+        self.connection().server_properties().get("max_message_size")?.as_int()?.try_into().ok()
+    }
+
     pub(super) fn is_resuming(&self) -> bool {
         self.outage.is_some()
     }

@@ -43,7 +43,7 @@ enum Stage {
     Serving,
     /// The home has admitted a tunnel, which has no upstream yet.
     Admitted,
-    /// The client's connection has ended, and its last requests are still being sent.
+    /// The client's connection has ended. A switch still sends its last requests, and a tunnel drops them.
     Finishing,
     Closing,
 }
@@ -164,7 +164,10 @@ impl Proxy {
     pub fn refuse(&mut self, now: Duration, id: ChannelId, code: ReplyCode, text: &str) {
         match &mut self.switch {
             Some(switch) => switch.refuse(id, code, text),
-            None => self.close_client(now, &Fault { code, text: text.to_owned(), cause: MethodId::NONE }),
+            None => {
+                self.stage = if self.stage == Stage::Closing { Stage::Closing } else { Stage::Finishing };
+                self.close_client(now, &Fault { code, text: text.to_owned(), cause: MethodId::NONE });
+            }
         }
     }
 

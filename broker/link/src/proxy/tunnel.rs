@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use understudy_protocol::extension::Extension;
-use understudy_protocol::{ChannelId, End, Event, Method, MethodId, ReplyCode, connection};
-use understudy_session::{Fault, Request as SessionRequest, SessionEvent};
+use understudy_protocol::{ChannelId, End, Event, Method, ReplyCode, connection};
+use understudy_session::{Request as SessionRequest, SessionEvent};
 
 use super::{BrokerId, Proxy, Request, Stage};
 
@@ -34,13 +34,18 @@ impl Proxy {
             }
             return None;
         };
+        if let Event::Method(_, Method::SessionAttach(_)) = event
+            && let Some(bytes) = upstream.max_message_bytes()
+        {
+            self.client.send_method(ChannelId::CONNECTION, &Extension::MaxMessageSize(bytes).into());
+        }
         match event {
+            // After a gap, the upstream would give a later command the number of the missing one.
+            _ if self.stage == Stage::Finishing && !matches!(event, Event::Ended(_)) => {}
             Event::ChannelOpen(id) => upstream.submit(id, SessionRequest::OpenChannel),
             Event::ChannelClose(id) => upstream.submit(id, SessionRequest::CloseChannel),
             // A session's commands would no longer have the same numbers at both ends.
-            Event::ChannelFailed { code, text, .. } => {
-                self.close_client(now, &Fault { code, text, cause: MethodId::NONE });
-            }
+            Event::ChannelFailed { channel, code, text } => self.refuse(now, channel, code, &text),
             Event::Method(_, Method::SessionAttach(_)) if !upstream.offers_sessions() => {
                 self.client.send_method(ChannelId::CONNECTION, &Extension::NoSession.into());
             }

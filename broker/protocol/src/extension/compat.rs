@@ -36,7 +36,8 @@ impl Extension {
                 key: name(table, "key")?,
             },
             "describe-queue" => Self::DescribeQueue { queue: name(table, "queue")? },
-            "has-proxies" => Self::HasProxies,
+            "has-proxies" => Self::HasProxies(prefixes(table)?),
+            "max-message-size" => Self::MaxMessageSize(number(table, "bytes")?),
             "no-session" => Self::NoSession,
             "route" => Self::Route(Box::new(method(table)?)),
             "routed" => Self::Routed(Box::new(Answer::from_bytes(table.get("answer")?.as_bytes()?)?)),
@@ -69,7 +70,8 @@ impl From<Extension> for Method {
                 .with("to-queue", to_queue)
                 .with("key", key),
             Extension::DescribeQueue { queue } => kind("describe-queue").with("queue", queue),
-            Extension::HasProxies => kind("has-proxies"),
+            Extension::HasProxies(prefixes) => with_prefixes(kind("has-proxies"), prefixes),
+            Extension::MaxMessageSize(bytes) => kind("max-message-size").with("bytes", bytes.cast_signed()),
             Extension::NoSession => kind("no-session"),
             Extension::Route(method) => with_method(kind("route"), &method),
             Extension::Routed(answer) => kind("routed").with("answer", answer.encode()),
@@ -99,12 +101,14 @@ impl Answer {
                 .with("arguments", queue.arguments.to_bytes())
                 .with("messages", queue.messages.cast_signed())
                 .with("consumers", queue.consumers.cast_signed()),
-            Self::Route { steps, main } => {
+            Self::Route { steps, main, prefixes } => {
                 let step = |(upstream, method): &(Option<String>, Method)| {
                     let upstream: FieldValue = upstream.as_deref().map_or(FieldValue::Void, Into::into);
                     FieldValue::Table(with_method(FieldTable::new().with("upstream", upstream), method))
                 };
-                kind("route").with("steps", Vec::from_iter(steps.iter().map(step))).with("main", main as i64)
+                with_prefixes(kind("route"), prefixes)
+                    .with("steps", Vec::from_iter(steps.iter().map(step)))
+                    .with("main", main as i64)
             }
             Self::Refused { code, text } => kind("refused").with("code", code.number()).with("text", text.as_str()),
             Self::Drained { consumer_tag, drain } => {
@@ -144,7 +148,7 @@ impl Answer {
                     Some((step.get("upstream")?.as_str().map(str::to_owned), method(step)?))
                 };
                 let steps = table.get("steps")?.as_array()?.iter().map(step).collect::<Option<_>>()?;
-                Self::Route { steps, main: number(table, "main")?.try_into().ok()? }
+                Self::Route { steps, main: number(table, "main")?.try_into().ok()?, prefixes: prefixes(table)? }
             }
             "refused" => Self::Refused {
                 code: ReplyCode::from_number(number(table, "code")?.try_into().ok()?)?,
@@ -172,4 +176,13 @@ fn with_method(table: FieldTable, method: &Method) -> FieldTable {
 
 fn method(table: &FieldTable) -> Option<Method> {
     Method::decode(table.get("method")?.as_bytes()?).ok()
+}
+
+fn with_prefixes(table: FieldTable, prefixes: Vec<ShortStr>) -> FieldTable {
+    table.with("prefixes", Vec::from_iter(prefixes.into_iter().map(FieldValue::from)))
+}
+
+fn prefixes(table: &FieldTable) -> Option<Vec<ShortStr>> {
+    let prefix = |it: &FieldValue| ShortStr::new(Bytes::copy_from_slice(it.as_bytes()?));
+    table.get("prefixes")?.as_array()?.iter().map(prefix).collect()
 }

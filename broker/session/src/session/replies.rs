@@ -11,6 +11,7 @@ use super::{Closing, Phase, Session, Unconfirmed};
 use crate::channel::{Call, CallKind};
 use crate::event::{Fault, SessionEvent};
 use crate::in_flight::{Command, Entry};
+use crate::switch::Unrouted;
 
 impl Session {
     pub(super) fn handle_link_event(&mut self, event: ClientEvent) {
@@ -85,7 +86,12 @@ impl Session {
             Method::SessionAttachOk(ok) if self.phase == Phase::Attaching => self.begin_restoring(&ok),
             Method::SessionRestoreConsumer(carrier) if self.phase == Phase::Attaching => {
                 match (Extension::decode(&carrier.arguments), self.id) {
-                    (Some(Extension::HasProxies), None) => self.unrouted = Some(Vec::new()),
+                    (Some(Extension::HasProxies(prefixes)), None) => {
+                        self.unrouted = Some(Box::new(Unrouted { prefixes, requests: Vec::new() }));
+                    }
+                    (Some(Extension::MaxMessageSize(bytes)), _) => {
+                        self.max_message_bytes = self.max_message_bytes.min(bytes)
+                    }
                     (Some(Extension::NoSession), None) => self.begin_plain(),
                     (Some(Extension::NoSession), Some(_)) => {
                         self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, "the session has ended"));

@@ -119,7 +119,7 @@ impl Session {
         self.unconfirmed.retain(|entry| entry.publish.is_some());
         channels.into_iter().for_each(|id| self.repeat_call(id, started_at));
         if let Some(unrouted) = self.unrouted.as_mut().filter(|_| !resumed) {
-            unrouted.extend(self.unsent.drain(..));
+            unrouted.requests.extend(self.unsent.drain(..));
             self.waiting = (0, 0);
         }
         while let Some((id, request)) = self.unsent.pop_front() {

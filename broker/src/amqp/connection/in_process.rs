@@ -84,10 +84,17 @@ impl Connection {
         self.amqp.core.inspect(read).await.unwrap_or(false)
     }
 
-    /// Whether this is a new session that has to ask for the routes of its requests.
-    pub(super) async fn needs_routes(&mut self, vhost: &ShortStr) -> bool {
+    /// The prefixes of the proxies' names, if this is a new session that has to ask for routes.
+    pub(super) async fn proxy_prefixes(&mut self, vhost: &ShortStr) -> Option<Vec<ShortStr>> {
         let version: ClusterVersion = self.amqp.core.shared().status.borrow().cluster_version;
-        self.protocol.client_capability(PROXIES_CAPABILITY) && version >= ROUTES_SINCE && self.has_proxies(vhost).await
+        if !(self.protocol.client_capability(PROXIES_CAPABILITY)
+            && version >= ROUTES_SINCE
+            && self.has_proxies(vhost).await)
+        {
+            return None;
+        }
+        let vhost: ShortStr = vhost.clone();
+        self.amqp.core.inspect(move |core| core.proxy_prefixes(&vhost)).await
     }
 
     async fn has_proxies(&mut self, vhost: &ShortStr) -> bool {

@@ -107,7 +107,7 @@ impl Connection {
             vhost: virtual_host.detached(),
             consumer_cancel_notify: self.protocol.client_capability("consumer_cancel_notify"),
         };
-        let needs_routes: bool = self.needs_routes(virtual_host).await;
+        let prefixes: Option<Vec<ShortStr>> = self.proxy_prefixes(virtual_host).await;
         let (answer, answered) = oneshot::channel();
         let opened = ClientEvent::Opened { id: self.id, info, outbox: self.outbox.clone(), answer };
         if self.amqp.clients.send(opened).await.is_err() {
@@ -121,8 +121,8 @@ impl Connection {
                 self.translated = is_translator.then(|| self.amqp.metrics.amqp10.count_connection());
                 let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);
-                if needs_routes {
-                    self.protocol.send_method(ChannelId::CONNECTION, &Extension::HasProxies.into());
+                if let Some(prefixes) = prefixes {
+                    self.protocol.send_method(ChannelId::CONNECTION, &Extension::HasProxies(prefixes).into());
                 }
             }
             Ok(Err(error)) => {

@@ -101,9 +101,15 @@ impl Routes {
         Ok(objects.into_iter().zip(places).filter_map(|(object, place)| object.map(|_| place)).collect())
     }
 
+    /// Empty if the virtual host has no proxies.
+    pub(super) async fn prefixes(&self) -> Result<Vec<ShortStr>, Refusal> {
+        let vhost: ShortStr = self.client.vhost.clone();
+        self.inspect(move |core| core.proxy_prefixes(&vhost)).await
+    }
+
     pub(super) async fn upstream(&self, name: &str) -> Result<Place, Refusal> {
         let (vhost, asked) = (self.client.vhost.clone(), name.to_owned());
-        let read = move |core: &Core| stored_upstream(core, &vhost, &asked).filter(|_| core.has_proxies(&vhost));
+        let read = move |core: &Core| stored_upstream(core, &vhost, &asked);
         self.place(name.to_owned(), self.inspect(read).await?)
     }
 
@@ -216,7 +222,7 @@ impl Routes {
         let parsed = parameter.and_then(|it| Some((Upstream::parse(&value_of(&it)).ok()?.0, it)));
         let undefined = || precondition(&format!("a policy names the upstream '{name}', which is not defined"));
         let (upstream, parameter) = parsed.ok_or_else(undefined)?;
-        if Some(parameter.owner) != self.amqp.core.shared().log_id() {
+        if parameter.owner != self.amqp.core.shared().log_id().ok_or_else(primary_changed)? {
             return Err(precondition(&format!(
                 "the upstream '{name}' of this restored or promoted cluster is stopped; run `understudy link resume`"
             )));

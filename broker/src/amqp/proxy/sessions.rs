@@ -63,7 +63,7 @@ impl SessionRoutes {
                 }
             }
         }
-        Ok(Answer::Route { steps, main: own_main })
+        Ok(Answer::Route { steps, main: own_main, prefixes: self.routes.prefixes().await? })
     }
 
     async fn prepare(&self, Place { name, upstream, .. }: &Place, method: Method) -> Result<(), Refusal> {
@@ -117,6 +117,7 @@ impl Tunnel {
             }
         };
         let places: Vec<Option<Place>> = match &method {
+            Method::SessionAttach(it) if !it.resume && routes.prefixes().await?.is_empty() => return Err(misrouted()),
             // The upstream knows all clients as one user, so this keeps them from each other's sessions, and from links'.
             Method::SessionAttach(attach) => {
                 let digest = Sha256::new().chain_update(Sha256::digest(&self.user)).chain_update(&attach.secret);

@@ -91,6 +91,43 @@ fn errors_returns_and_bindings_are_those_of_a_direct_connection() {
 }
 
 #[test]
+fn a_local_publish_does_not_wait_behind_unread_deliveries() {
+    let remote = Single::start();
+    let (cluster, gateway) = proxying_to(json!(uri(&remote)));
+    let mut direct = cluster.client().publishing_to("backlog");
+    (0..40).for_each(|_| direct.publish("backlog", "x".repeat(1_000_000)));
+    direct.await_confirms().unwrap();
+    direct.declare("results").unwrap();
+    let mut worker = gateway.client();
+    worker.consume("backlog", 0).unwrap();
+    await_true("deliveries are on their way", || ready(&mut direct, "backlog") < 39);
+    worker.publish("results", "x");
+    await_ready(&mut direct, "results", 1);
+}
+
+#[test]
+fn a_message_above_the_upstreams_limit_closes_only_its_channel() {
+    let remote = Single::start_with(|it| it.extra.push("--max-message-size=1000".into()));
+    let (_cluster, gateway) = proxying_to(json!(uri(&remote)));
+    let mut client = gateway.client().publishing_to("far.jobs");
+    assert_eq!(client.publish_confirmed("far.jobs", "x".repeat(2000)).unwrap_err().code(), 406);
+    client.open_channel(CHANNEL);
+    assert_eq!(ready(&mut client, "far.jobs"), 0);
+}
+
+#[test]
+fn a_former_user_of_proxies_survives_a_switchover_without_their_policy() {
+    let remote = Single::start();
+    let (cluster, gateway) = proxying_to(json!(uri(&remote)));
+    let mut client = gateway.client().publishing_to("near");
+    client.declare("far.jobs").unwrap();
+    cluster.understudy(&["policy", "clear", "links"]).unwrap();
+    cluster.understudy(&["switchover"]).unwrap();
+    client.publish_confirmed("near", "x").unwrap();
+    client.close();
+}
+
+#[test]
 fn a_tunnel_reaches_only_the_proxies_that_its_user_may_use() {
     let remote = Single::start();
     let (cluster, gateway) = proxying_to(json!(uri(&remote)));
@@ -114,6 +151,13 @@ fn a_tunnel_reaches_only_the_proxies_that_its_user_may_use() {
     }
     let mut publisher = confirming(tunnel());
     assert_eq!(publisher.publish_confirmed("far.open", "x").unwrap_err().code(), 403);
+
+    let mut config = ClientConfig::default();
+    config.client_properties = config.client_properties.with(UPSTREAM_PROPERTY, "far");
+    let mut publisher = Client::connect(cluster.addresses()[cluster.primary()], config).unwrap();
+    ["open.but.no.proxy", "far.secret"].into_iter().for_each(|queue| publisher.publish(queue, "x"));
+    publisher.await_ended();
+    assert_eq!(ready(&mut remote.client(), "far.secret"), 1, "a request has passed a refused one");
     let mut consumer = tunnel();
     assert!(consumer.get("far.open", true).is_some());
     cluster.understudy(&["user", "delete", "app"]).unwrap();

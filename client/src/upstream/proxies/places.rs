@@ -1,4 +1,5 @@
-//! Remembers for a short time which broker has a queue or an exchange, so that publishes and gets seldom wait for a route.
+//! Remembers for a short time which broker has a queue or an exchange, so that publishes and gets seldom wait for a route. The
+//! answer can be behind deliveries that the client has not read, so a name that cannot be a proxy's needs none.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -20,16 +21,23 @@ enum Object {
 
 #[derive(Default)]
 pub(super) struct Places {
+    /// Every proxy's name starts with one of these, as of the last route.
+    prefixes: Vec<ShortStr>,
     /// Each object's upstream, or `None` for the home, and when that was learnt.
     known: HashMap<Object, (Option<String>, Instant)>,
 }
 
 impl Places {
+    pub(super) fn set_prefixes(&mut self, prefixes: Vec<ShortStr>) {
+        self.prefixes = prefixes;
+    }
+
     /// `None` if the primary has to be asked.
     pub(super) fn find(&self, now: Instant, request: &Request) -> Option<Option<String>> {
         let object: Object = object(request)?;
         let (Object::Queue(name) | Object::Exchange(name)) = &object;
-        if name.as_bytes().starts_with(b"amq.") {
+        let starts_with = |prefix: &[u8]| name.as_bytes().starts_with(prefix);
+        if starts_with(b"amq.") || !self.prefixes.iter().any(|prefix| starts_with(prefix.as_bytes())) {
             return Some(None);
         }
         let (upstream, _) = self.known.get(&object).filter(|(_, at)| now < *at + LIFETIME)?;
