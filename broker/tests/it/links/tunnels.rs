@@ -110,7 +110,8 @@ fn a_message_above_the_upstreams_limit_closes_only_its_channel() {
     let remote = Single::start_with(|it| it.extra.push("--max-message-size=1000".into()));
     let (_cluster, gateway) = proxying_to(json!(uri(&remote)));
     let mut client = gateway.client().publishing_to("far.jobs");
-    assert_eq!(client.publish_confirmed("far.jobs", "x".repeat(2000)).unwrap_err().code(), 406);
+    client.publish("far.jobs", "x".repeat(2000));
+    assert_eq!(client.await_channel_closed().code(), 406);
     client.open_channel(CHANNEL);
     assert_eq!(ready(&mut client, "far.jobs"), 0);
 }
