@@ -142,6 +142,7 @@ struct Follower {
     /// When it last made a record durable, or had none to write.
     last_progress: Duration,
     last_sent: Duration,
+    last_heartbeat: Duration,
     /// It has acknowledged on this stream, which shows that its journal responds.
     has_acknowledged: bool,
     /// The last record that it has acknowledged as received on this stream, with a complete log.
@@ -166,6 +167,7 @@ impl Follower {
             last_contact: now,
             last_progress: now,
             last_sent: now,
+            last_heartbeat: now,
             has_acknowledged: false,
             received: Index(0),
             in_flight: VecDeque::new(),

@@ -46,8 +46,8 @@ pub(super) struct Outliers {
     trial: Trial,
     /// Commits wait for a recalled backup that is far behind once the members have this record.
     next_turn: Index,
-    /// That backup's last record at the end of the last turn.
-    held_after_turn: Option<Index>,
+    /// That backup's last record at the end of the last turn, and how far its progress lets commits advance.
+    after_turn: Option<(Index, Index)>,
     own_slow_since: Option<Duration>,
 }
 
@@ -59,6 +59,8 @@ struct Replica {
     held: Index,
     /// Its last record at the last tick, and since when.
     progress: (Index, Duration),
+    /// How long its last write took, if it was stalled meanwhile. A backlog is written in large batches.
+    last_write: Duration,
     /// It is connected and in the set, as of the last tick.
     is_member: bool,
     /// It was removed as an outlier, and has not rejoined.
@@ -73,9 +75,22 @@ struct Replica {
 
 impl Replica {
     fn new(identity: &Identity, member: &Member) -> Self {
-        let (held, progress, is_member, is_removed, is_recalled, skips_log, gauge, exclusion) = Default::default();
+        let (held, progress, last_write, gauge, exclusion) = Default::default();
+        let (is_member, is_removed, is_recalled, skips_log) = Default::default();
         let (identity, member) = (identity.clone(), member.clone());
-        Self { identity, member, held, progress, is_member, is_removed, is_recalled, skips_log, gauge, exclusion }
+        Self {
+            identity,
+            member,
+            held,
+            progress,
+            last_write,
+            is_member,
+            is_removed,
+            is_recalled,
+            skips_log,
+            gauge,
+            exclusion,
+        }
     }
 
     fn is_outlier(&self, clock: Duration) -> bool {
@@ -157,17 +172,20 @@ impl Outliers {
                 let (held, is_far_behind) =
                     (Held { backup: it.held, members }, it.gauge.stall(self.clock) >= Some(LONG_STALL));
                 if self.trial.handle_tick(now, self.commits.slowness(self.clock), held, is_far_behind) {
-                    (it.is_recalled, it.exclusion, self.held_after_turn) = (true, Exclusion::default(), None);
+                    (it.is_recalled, it.exclusion, self.after_turn) = (true, Exclusion::default(), None);
                 }
             }
             None => self.trial.end(),
         }
         let longest_pause: Duration = LONG_STALL + self.trial.tolerance(now).wait;
         for replica in &mut self.replicas {
+            if replica.held != replica.progress.0 {
+                replica.last_write = self.clock - replica.progress.1;
+            }
             if replica.held != replica.progress.0 || replica.gauge.stall(self.clock).is_none() {
                 replica.progress = (replica.held, self.clock);
             }
-            replica.is_recalled &= self.clock < replica.progress.1 + longest_pause;
+            replica.is_recalled &= self.clock < replica.progress.1 + longest_pause + replica.last_write * 2;
         }
     }
 
@@ -273,9 +291,11 @@ impl Primary {
         let is_far = |it: &&Follower| self.outliers.is_recalled(&it.identity) && !self.is_near_end(it);
         let Some(backup) = awaited.filter(is_far).filter(|_| now >= self.awaiting_since + turn) else { return };
         let held: Index = self.commit.durable_on(&backup.member);
-        let gained: u64 = held.0.saturating_sub(self.outliers.held_after_turn.replace(held).unwrap_or(held).0);
-        // The records that have waited for this turn count too.
-        self.outliers.next_turn = Index(self.commit.committed().0 + gained / 2).max(self.last().index.next());
+        let (earlier, allowed): (Index, Index) = self.outliers.after_turn.unwrap_or((held, self.commit.committed()));
+        let allowed: Index = Index(allowed.0 + held.0.saturating_sub(earlier.0) / 2);
+        self.outliers.after_turn = Some((held, allowed));
+        // The records that have waited for this turn are committed in any case, and count against later turns.
+        self.outliers.next_turn = allowed.max(self.last().index.next());
         self.commit.forget_newcomer();
         self.advance(now, out);
     }

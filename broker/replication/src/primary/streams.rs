@@ -63,11 +63,16 @@ impl Primary {
 
     pub(super) fn send_heartbeats(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let interval = self.config.backup_timeout / 5;
-        let quiet =
-            self.followers.iter().chain(self.observers.streams()).filter(|(_, follower)| {
-                !follower.awaits_snapshot && now.saturating_sub(follower.last_sent) >= interval
-            });
+        // A removed outlier's writes can be large enough to take longer than the timeout. It answers a heartbeat at once.
+        let is_unanswered = |it: &Follower| {
+            now.saturating_sub(it.last_contact.max(it.last_heartbeat)) >= interval
+                && self.removed_outliers().any(|outlier| *outlier == it.identity)
+        };
+        let quiet = self.followers.iter().chain(self.observers.streams()).filter(|(_, follower)| {
+            !follower.awaits_snapshot && (now.saturating_sub(follower.last_sent) >= interval || is_unanswered(follower))
+        });
         for stream in quiet.map(|(stream, _)| *stream).collect::<Vec<_>>() {
+            self.receiver_mut(stream).into_iter().for_each(|follower| follower.last_heartbeat = now);
             self.send_records(now, stream, Vec::new(), out);
         }
     }

@@ -57,12 +57,16 @@ struct Run {
     last: u64,
     /// Each replica's last batch: when it is complete, unless that is past, and its last record.
     batches: [(Option<u64>, u64); 3],
+    durable: [u64; 3],
+    /// Only the disks are slow. Otherwise the whole process is.
+    answers_heartbeats: bool,
     quotas: [Quota; 3],
     lease_answer_at: Option<u64>,
     sets: Vec<InSyncSet>,
     last_publish: u64,
     longest_wait: u64,
     incomplete_for: u64,
+    closed_streams: u64,
 }
 
 impl Run {
@@ -78,12 +82,15 @@ impl Run {
             now: 2,
             last: 1,
             batches: [(None, 1); 3],
+            durable: [1; 3],
+            answers_heartbeats: false,
             quotas: Default::default(),
             lease_answer_at: None,
             sets: Vec::new(),
             last_publish: 0,
             longest_wait: 0,
             incomplete_for: 0,
+            closed_streams: 0,
         };
         run.until(1000, [HEALTHY; 3]);
         run
@@ -106,8 +113,9 @@ impl Run {
             match end.take_if(|end| *end <= now) {
                 Some(_) if replica == 1 => primary.handle_durable(at(now), Epoch(1), Index(*last), &mut out),
                 Some(_) => ack(primary, now, replica, *last, &mut out),
-                None => {}
+                None => continue,
             }
+            self.durable[replica as usize - 1] = *last;
         }
         if self.lease_answer_at.take_if(|due| *due <= now).is_some() {
             primary.handle_outcome(at(now), SwapOutcome::Applied, &mut out);
@@ -127,10 +135,19 @@ impl Run {
             primary.handle_timeout(at(now), &mut out);
             primary.check_pace(at(now), &mut out);
         }
-        for output in out {
-            if let PrimaryOutput::ProposeSet(set) = output {
-                self.sets.push(set);
-                self.lease_answer_at = Some(now + LEASE_UPDATE_MS);
+        while let Some(output) = out.pop() {
+            match output {
+                PrimaryOutput::ProposeSet(set) => {
+                    self.sets.push(set);
+                    self.lease_answer_at = Some(now + LEASE_UPDATE_MS);
+                }
+                PrimaryOutput::Send(StreamId(replica), PrimaryMessage::Records(it))
+                    if it.frames.is_empty() && self.answers_heartbeats =>
+                {
+                    ack(primary, now, replica, self.durable[replica as usize - 1], &mut out);
+                }
+                PrimaryOutput::Close(..) => self.closed_streams += 1,
+                _ => {}
             }
         }
     }
@@ -242,6 +259,27 @@ fn commits_slow_down_for_a_recalled_backup_that_is_far_behind_at_an_equal_limit(
     assert!(run.has_members(&[1, 2, 3]) && run.incomplete_for > 5000, "{:?} {}", run.sets, run.incomplete_for);
     // It is 7 s behind, and joins like any backup once it lacks at most 1 MiB, which takes it a second.
     assert!(run.longest_wait < 1500, "{} ms", run.longest_wait);
+}
+
+#[test]
+fn a_backup_whose_writes_take_seconds_stays_connected_and_returns_at_an_equal_limit() {
+    for batch in [300, 500] {
+        let mut run = Run { record_bytes: 8000, batch, answers_heartbeats: true, ..with_equal_limits((0, 8), 20) };
+        run.quotas[..2].iter_mut().for_each(|quota| (quota.burst, quota.paid_at) = (8000, 0));
+        run.now = 9000;
+        run.last_publish = run.now;
+        run.until(70_000, [HEALTHY; 3]);
+        assert_eq!(run.closed_streams, 0, "batches of {batch}");
+        assert!(run.has_members(&[1, 2, 3]) && run.incomplete_for > 5000, "{batch}: {:?}", run.sets);
+        assert!(run.longest_wait < 1500, "{batch}: {} ms", run.longest_wait);
+    }
+}
+
+#[test]
+fn a_removed_backup_that_answers_no_heartbeat_is_disconnected() {
+    let mut run = Run::new(2);
+    run.until(3100, [HEALTHY, HEALTHY, |_| u64::MAX]);
+    assert_eq!((run.closed_streams, run.primary.slow_backups().count()), (1, 0));
 }
 
 #[test]

@@ -85,7 +85,9 @@ impl Trial {
         }
         // A removal cannot make commits slower, so such a result is due to another load.
         round.is_comparable &= removal.is_stall || commits.latency <= removal.latency * GAIN;
-        if now < round.began + ROUND {
+        // A write of a backlog can outlast a round, whose rate would then be zero.
+        let awaits_write: bool = !round.is_comparable && is_far_behind && held.backup == round.held.backup;
+        if now < round.began + ROUND || awaits_write {
             return false;
         }
         let ended: Round =
