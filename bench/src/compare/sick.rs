@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use tokio::time::sleep;
-use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, create_queue, delete_queue};
+use understudy_loadgen::{
+    Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target, create_queue, delete_queue,
+};
 
 use self::throttle::Throttle;
 use super::report::Sample;
@@ -30,36 +32,69 @@ pub(super) async fn measure(stage: &mut Stage<'_>, side: Side, row: Row) -> Resu
     let (queue, ledger) = (new_queue(peer), Ledger::new());
     create_queue(&peer.target(), &queue).await?;
     let pid: u32 = victim(peer, &queue.name, row == Row::SlowPrimary).await?;
-    let consumer = Consumer::start(&ledger, peer.target(), queue.clone(), ConsumerPlan::default());
-    let plan = PublisherPlan { window: row.load().window, ..PublisherPlan::default() };
-    let publisher = Publisher::start(&ledger, peer.target(), queue.clone(), plan);
-    if !publisher.wait_confirmed(WARM_UP_MESSAGES, TIMEOUT).await {
-        return Err(Failure::other("the healthy cluster confirms too few messages"));
-    }
-    let rate_after = async |delay: Duration| {
-        sleep(delay).await;
-        let (before, began): (u64, Instant) = (publisher.confirmed(), Instant::now());
-        sleep(duration).await;
-        (publisher.confirmed() - before) as f64 / began.elapsed().as_secs_f64()
+    let connect = || Clients::start(&ledger, peer.target(), &queue, row.load().window);
+    let mut clients: Clients = connect().await?;
+    let healthy: f64 = clients.rate(duration).await;
+    let mut longest: Duration = Duration::ZERO;
+    let after_settling = async {
+        if row == Row::SlowPrimary {
+            sleep(PRIMARY_SETTLES).await;
+            // After a switchover, a client may have reached a backup, which proxies it. A Service would lead to the primary.
+            longest = clients.stop(&ledger).await;
+            clients = connect().await?;
+        } else {
+            sleep(BACKUP_SETTLES).await;
+        }
+        let rate: f64 = clients.rate(duration).await;
+        Ok::<(f64, Clients), Failure>((rate, clients))
     };
-    let healthy: f64 = rate_after(Duration::ZERO).await;
-    let sick: Result<f64, PeerError> = tokio::select! {
-        rate = rate_after(if row == Row::SlowPrimary { PRIMARY_SETTLES } else { BACKUP_SETTLES }) => Ok(rate),
-        Err(error) = afflict(stage, row, pid, &ledger) => Err(error),
+    let (sick, clients): (f64, Clients) = tokio::select! {
+        measured = after_settling => measured?,
+        Err(error) = afflict(stage, row, pid, &ledger) => return Err(error.into()),
     };
-    let longest: Duration = publisher.stop(TIMEOUT).await.longest_silence;
-    ledger.drained(TIMEOUT).await;
-    consumer.stop().await;
+    let longest: Duration = longest.max(clients.stop(&ledger).await);
     if let Peer::Understudy(cluster) = peer {
         await_in_sync(cluster).await.map_err(Failure::other)?;
     }
     delete_queue(&peer.target(), &queue).await.ok(); // a leftover queue does not affect later rounds
-    let (sick, mut sample): (f64, Sample) = (sick?, Sample::default());
+    let mut sample: Sample = Sample::default();
     sample.set(Metric::Rate, sick);
     sample.set(Metric::RetainedShare, sick / healthy);
     sample.set(Metric::LongestWaitMs, milliseconds(longest));
     sample.add_account(&ledger.account());
     Ok(sample)
+}
+
+struct Clients {
+    publisher: Publisher,
+    consumer: Consumer,
+}
+
+impl Clients {
+    /// Returns after the warm-up.
+    async fn start(ledger: &Ledger, target: Target, queue: &QueuePlan, window: usize) -> Result<Self, Failure> {
+        let consumer: Consumer = Consumer::start(ledger, target.clone(), queue.clone(), ConsumerPlan::default());
+        let plan: PublisherPlan = PublisherPlan { window, ..PublisherPlan::default() };
+        let publisher: Publisher = Publisher::start(ledger, target, queue.clone(), plan);
+        if !publisher.wait_confirmed(WARM_UP_MESSAGES, TIMEOUT).await {
+            return Err(Failure::other("the cluster confirms too few messages"));
+        }
+        Ok(Self { publisher, consumer })
+    }
+
+    async fn rate(&self, duration: Duration) -> f64 {
+        let (before, began): (u64, Instant) = (self.publisher.confirmed(), Instant::now());
+        sleep(duration).await;
+        (self.publisher.confirmed() - before) as f64 / began.elapsed().as_secs_f64()
+    }
+
+    /// Returns the longest wait for a confirm.
+    async fn stop(self, ledger: &Ledger) -> Duration {
+        let longest: Duration = self.publisher.stop(TIMEOUT).await.longest_silence;
+        ledger.drained(TIMEOUT).await;
+        self.consumer.stop().await;
+        longest
+    }
 }
 
 async fn victim(peer: &Peer, queue: &str, is_leader: bool) -> Result<u32, PeerError> {
