@@ -31,8 +31,8 @@ class Cause(Enum):
     """What an event did that can justify a difference."""
 
     LINK_FAILURE = auto()
-    # More than a change of primary, so that a link's sessions may end.
-    LINK_SESSION_END = auto()
+    # A primary of an earlier release stopped, whose links had no sessions.
+    LINK_OF_RELEASE = auto()
     # A broker of the applications' cluster stopped serving.
     BROKER_FAILURE = auto()
     INTERRUPTION = auto()
@@ -93,9 +93,9 @@ def as_redelivered_by_priority_queues(stream: list[Observation], affected: Affec
 # Each entry needs a documented reason. A fault of the product does not belong here.
 ALLOWANCES = (
     Allowance(
-        "after its sessions have ended, a link may deliver a message twice unless its destination deduplicates "
+        "a link of release 0.2.0 or earlier may deliver a message twice unless its destination deduplicates "
         "(docs/links.md)",
-        Cause.LINK_SESSION_END,
+        Cause.LINK_OF_RELEASE,
         "link without deduplication",
         without_repeats,
     ),

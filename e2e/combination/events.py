@@ -101,18 +101,13 @@ MOVES: dict[str, tuple[Event, int]] = {}
 INTERRUPTIONS: dict[str, Interruption] = {}
 # These events end direct connections, so they serve as interruptions in an act without the gateway.
 ENDING_DIRECT_CONNECTIONS = ("kill", "switchover", "restart", "cancelled-promotion")
-# After these, a link must repeat no message.
-KEEPING_LINK_SESSIONS = (
-    *("kill", "kill-before-commit", "kill-twice", "kill-all", "freeze", "switchover", "restart", "resync"),
-    *("lose-backups", "freeze-backups", "upstream-kill", "move", "cancelled-move"),
-)
 
 
 def causes_of(name: str) -> list[Cause]:
     """The differences that an event or interruption can justify."""
     if name in ("restore-drill", "bit-rot"):
         return []
-    of_links = [Cause.LINK_FAILURE] if name in KEEPING_LINK_SESSIONS else [Cause.LINK_FAILURE, Cause.LINK_SESSION_END]
+    of_links = [Cause.LINK_FAILURE, Cause.LINK_OF_RELEASE] if name == "upgrade" else [Cause.LINK_FAILURE]
     return of_links if name in ("link-outage", "upstream-kill") else [*of_links, Cause.BROKER_FAILURE]
 
 

@@ -44,8 +44,8 @@ class ComparisonTest(unittest.TestCase):
             (PLAIN_LINK, "abab", [], 2),
             (PLAIN_LINK, "ba", [Cause.INTERRUPTION], 0),
             (PLAIN_LINK, "abb", [Cause.LINK_FAILURE], 2),
-            (PLAIN_LINK, "bab", [Cause.LINK_FAILURE, Cause.LINK_SESSION_END], None),
-            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE, Cause.LINK_SESSION_END], 0),
+            (PLAIN_LINK, "bab", [Cause.LINK_FAILURE, Cause.LINK_OF_RELEASE], None),
+            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE, Cause.LINK_OF_RELEASE], 0),
             (DEDUPLICATING_LINK, "ba", [Cause.LINK_FAILURE], None),
             (DEDUPLICATING_LINK, "abb", [Cause.LINK_FAILURE], 2),
         ]:
@@ -114,7 +114,7 @@ class ComparisonTest(unittest.TestCase):
     def test_only_needed_allowances_are_counted(self) -> None:
         used: Counter[str] = Counter()
         for actual, total in [("ab", 0), ("abb", 1)]:
-            incidents = [Incident(Cause.LINK_SESSION_END, EVENT)]
+            incidents = [Incident(Cause.LINK_OF_RELEASE, EVENT)]
             compare({PLAIN_LINK: messages("ab")}, {PLAIN_LINK: messages(actual)}, incidents, used)
             self.assertEqual(used.total(), total)
 
