@@ -4,6 +4,8 @@
 //! A binding between two brokers goes through a *bridge*: a local queue that a link empties into a proxy queue, or a
 //! local exchange that a link fills from a proxy exchange.
 
+mod exits;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,6 +21,7 @@ use understudy_protocol::{FieldTable, Method, Publish, ReplyCode, exchange, queu
 use understudy_record::{ExchangeKind, Index, ParameterSpec, ShortStr};
 
 use crate::amqp::Amqp;
+use crate::links::{Host, send};
 
 /// The limit on one connection's cached routes, and on its remembered temporary queues. A full cache is cleared.
 const MAX_REMEMBERED: usize = 1024;
@@ -28,6 +31,10 @@ const TEMPORARY_EXPIRES: i64 = 60_000;
 
 /// How long a tunnel keeps its cached routes after a change. Its client keeps routes for a second, and may have sent more.
 const TUNNEL_DELAY: Duration = Duration::from_secs(3);
+
+/// How long a request of this broker's own is repeated, which covers the upstream's failover.
+const ASK_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 const PRIMARY_CHANGED: &str = "the primary has changed";
 
@@ -147,11 +154,34 @@ impl Routes {
                 "exchanges on different brokers cannot be bound; use a federated exchange or a shovel",
             )),
             method => {
+                let method: Method =
+                    if let Some(place) = &target { self.confine(place, method).await? } else { method };
                 let removals = if target.is_some() { self.bridge_removals(&method).await? } else { Vec::new() };
                 let removals = removals.into_iter().map(|method| (None, Request::Method(method)));
                 Ok(Route { steps: [(target, Request::Method(method))].into_iter().chain(removals).collect(), main: 0 })
             }
         }
+    }
+
+    /// Sends a method to an upstream, outside the client's connection.
+    pub(super) async fn ask(&self, Place { name, upstream, .. }: &Place, method: Method) -> Result<(), Refusal> {
+        let (host, deadline): (Host, Instant) = (self.amqp.link_host(), Instant::now() + ASK_TIMEOUT);
+        let first: usize = host.successions.best(&upstream.uris).unwrap_or(0);
+        for uri in upstream.uris.iter().cycle().skip(first) {
+            let Err(failure) = send(&host, uri, &self.client.vhost, vec![method.clone()]).await else { break };
+            let reason: String = failure.to_string();
+            // The text of a channel error starts with its reply code.
+            let error = reason
+                .split_once(' ')
+                .and_then(|(code, text)| Some((ReplyCode::from_number(code.parse().ok()?)?, text)));
+            match error.or((Instant::now() >= deadline).then_some((ReplyCode::ConnectionForced, &reason))) {
+                Some((code, text)) => {
+                    return Err(Refusal { code, text: format!("upstream '{name}': {}", code.without_name(text)) });
+                }
+                None => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+        Ok(())
     }
 
     async fn route_publish(&mut self, mut publish: Publish) -> Result<Route, Refusal> {

@@ -2,35 +2,25 @@
 //! an upstream through a tunnel. The tunnel checks them again, because any client can open one.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use tokio::time::{Instant, sleep};
 use understudy_core::ConnectionInfo;
-use understudy_link::RequestFailure;
 use understudy_link::proxy::{BrokerId, Request};
 use understudy_protocol::extension::Answer;
-use understudy_protocol::{Method, Properties, Publish, ReplyCode, basic, session};
-use understudy_record::{Body, ShortStr};
+use understudy_protocol::{Method, Properties, Publish, basic, session};
+use understudy_record::Body;
 
 use super::routes::{Place, Refusal, Route, Routes, precondition};
 use crate::amqp::Amqp;
-use crate::links::{Host, send};
-
-/// How long the preparation of a bridge is repeated, which covers the upstream's failover.
-const PREPARATION_TIMEOUT: Duration = Duration::from_secs(15);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Answers one session's questions.
 pub(in crate::amqp) struct SessionRoutes {
     routes: Routes,
-    host: Host,
-    vhost: ShortStr,
 }
 
 impl SessionRoutes {
     pub(in crate::amqp) fn new(amqp: Arc<Amqp>, client: ConnectionInfo) -> Self {
-        Self { host: amqp.link_host(), vhost: client.vhost.clone(), routes: Routes::new(amqp, client) }
+        Self { routes: Routes::new(amqp, client) }
     }
 
     /// `None` if the session has to ask the next primary.
@@ -56,7 +46,7 @@ impl SessionRoutes {
             let step: Method = if let Request::Method(step) = request { step } else { method.clone() };
             match place {
                 // These concern a bridge's queue at the upstream, which a tunnel must not reach.
-                Some(place) if at != main => self.prepare(&place, step).await?,
+                Some(place) if at != main => self.routes.ask(&place, step).await?,
                 place => {
                     own_main = if at == main { steps.len() } else { own_main };
                     steps.push((place.map(|it| it.name), step));
@@ -64,29 +54,6 @@ impl SessionRoutes {
             }
         }
         Ok(Answer::Route { steps, main: own_main, prefixes: self.routes.prefixes().await? })
-    }
-
-    async fn prepare(&self, Place { name, upstream, .. }: &Place, method: Method) -> Result<(), Refusal> {
-        let deadline: Instant = Instant::now() + PREPARATION_TIMEOUT;
-        let first: usize = self.host.successions.best(&upstream.uris).unwrap_or(0);
-        for uri in upstream.uris.iter().cycle().skip(first) {
-            let reason: String = match send(&self.host, uri, &self.vhost, vec![method.clone()]).await {
-                Ok(()) => break,
-                Err(RequestFailure::NotFound(reason)) => reason,
-                Err(failure) => failure.to_string(),
-            };
-            // The text of a channel error starts with its reply code.
-            let error = reason
-                .split_once(' ')
-                .and_then(|(code, text)| Some((ReplyCode::from_number(code.parse().ok()?)?, text)));
-            match error.or((Instant::now() >= deadline).then_some((ReplyCode::ConnectionForced, &reason))) {
-                Some((code, text)) => {
-                    return Err(Refusal { code, text: format!("upstream '{name}': {}", code.without_name(text)) });
-                }
-                None => sleep(RETRY_PAUSE).await,
-            }
-        }
-        Ok(())
     }
 }
 
@@ -142,8 +109,10 @@ impl Tunnel {
             }
             method => routes.places(method).await?,
         };
-        let is_admitted: bool = !places.is_empty() && places.iter().all(|place| self.is_own(place));
-        is_admitted.then_some(Request::Method(method)).ok_or_else(misrouted)
+        match places.first().and_then(Option::as_ref).filter(|_| places.iter().all(|place| self.is_own(place))) {
+            Some(place) => routes.confine(place, method).await.map(Request::Method),
+            None => Err(misrouted()),
+        }
     }
 
     fn is_own(&self, place: &Option<Place>) -> bool {
