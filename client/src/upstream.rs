@@ -247,9 +247,11 @@ impl Upstream {
         if self.stage == Stage::Ended {
             return Poll::Pending;
         }
-        let mut progress: Poll<()> = self.poll_own_progress(context, may_read);
+        let (reads_own, reads_tunnels): (bool, bool) =
+            self.proxies.as_mut().map_or((may_read, may_read), |proxies| proxies.choose_reads(may_read));
+        let mut progress: Poll<()> = self.poll_own_progress(context, reads_own);
         for tunnel in self.tunnels() {
-            if tunnel.poll_progress(context, may_read).is_ready() {
+            if tunnel.poll_progress(context, reads_tunnels).is_ready() {
                 progress = Poll::Ready(());
             }
         }

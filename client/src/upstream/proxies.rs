@@ -26,6 +26,7 @@ pub(super) struct Proxies {
     /// The requests whose routes the primary has been asked for.
     asked: BTreeMap<ChannelId, Request>,
     places: Places,
+    reads_answers: bool,
     closing: Option<Closing>,
 }
 
@@ -79,6 +80,14 @@ impl Proxies {
         self.switch.buffered_bytes() + of_asked.chain(of_tunnels).sum::<usize>()
     }
 
+    /// Whether to read the client's own link, and the tunnels.
+    pub(super) fn choose_reads(&mut self, may_read: bool) -> (bool, bool) {
+        self.places.set_unread(!may_read);
+        let awaits_route: bool = !self.asked.is_empty();
+        let awaits_upstream: bool = !awaits_route && !self.switch.is_idle();
+        (may_read || self.reads_answers && awaits_route, may_read || self.reads_answers && awaits_upstream)
+    }
+
     /// Gives the switch one event of a tunnel, and returns whether there was any.
     fn take_tunnel_event(&mut self) -> bool {
         let mut events = (1..).zip(&mut self.tunnels).filter_map(|(at, (_, it))| Some((at, it.poll_event()?)));
@@ -95,6 +104,12 @@ impl Proxies {
 }
 
 impl Upstream {
+    /// Sets whether a link that may not be read is read all the same while a request waits for its answer, such as the route of a
+    /// publish to a proxy. The caller then needs room for the deliveries before that answer.
+    pub fn set_reads_answers(&mut self, reads_answers: bool) {
+        self.proxies.iter_mut().for_each(|proxies| proxies.reads_answers = reads_answers);
+    }
+
     #[inline]
     pub(super) fn tunnels(&mut self) -> impl Iterator<Item = &mut Self> {
         self.proxies.iter_mut().flat_map(|proxies| &mut proxies.tunnels).map(|(_, tunnel)| tunnel)

@@ -44,6 +44,7 @@ impl Connection {
         // The flow that would let unsent AMQP 1.0 deliveries leave may be waiting for an answer from the broker.
         let must_read = unsent > 0 && self.protocol.translator().is_some_and(|translator| translator.awaits_answer());
         let reads_broker = (has_room || must_read) && !is_stalled;
+        upstream.set_reads_answers(has_room && output < OVERFULL_BYTES - OUTPUT_BYTES);
 
         let (buffered, in_transactions) = (upstream.buffered_bytes(), upstream.transaction_bytes());
         let is_congested = is_stalled && upstream.is_attached();

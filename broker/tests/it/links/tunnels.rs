@@ -239,3 +239,60 @@ fn the_client_library_uses_proxies() {
     });
     assert_eq!(take_numbers(&mut remote.client(), "far.jobs"), [1, 2]);
 }
+
+#[test]
+fn a_publish_to_a_proxy_does_not_wait_for_the_client_to_read() {
+    let remote = Single::start();
+    let (cluster, gateway) = proxying_to(json!(uri(&remote)));
+    let (mut there, mut local) = (remote.client(), cluster.client().publishing_to("near"));
+    there.declare("far.jobs").unwrap();
+    (0..1000).for_each(|_| local.publish("near", vec![0; 60_000]));
+    local.await_confirms().unwrap();
+    let mut client = gateway.client();
+    client.consume("near", 0).unwrap();
+    let mut waiting = 1000;
+    await_true("the deliveries have stopped", || {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        let now = ready(&mut local, "near");
+        assert!(now > 0);
+        std::mem::replace(&mut waiting, now) == now && now < 1000
+    });
+    // The first publish needs a route. The last ones come after that has expired.
+    let (began, mut published) = (Instant::now(), 0);
+    while began.elapsed().as_secs() < 3 {
+        client.publish("far.jobs", "x");
+        published += 1;
+        await_ready(&mut there, "far.jobs", published);
+    }
+    assert!(ready(&mut local, "near") > 0, "the gateway has not read all deliveries instead");
+}
+
+#[test]
+fn a_new_proxy_passes_messages_on_only_to_proxies() {
+    let remote = Single::start();
+    let (cluster, gateway) = proxying_to(json!(uri(&remote)));
+    let to = |exchange: &str, key: Option<&str>| {
+        let arguments = FieldTable::new().with("x-dead-letter-exchange", exchange);
+        key.map_or(arguments.clone(), |key| arguments.with("x-dead-letter-routing-key", key))
+    };
+    remote.client().declare_with("far.old", to("private", None)).unwrap();
+    let connect: [&dyn Fn() -> Client; 2] = [&|| cluster.client(), &|| gateway.client()];
+    for connect in connect {
+        for arguments in
+            [to("private", None), to("amq.direct", Some("far.dead")), to("", Some("private")), to("", None)]
+        {
+            let refusal = connect().declare_with("far.new", arguments).unwrap_err();
+            assert!(refusal.code() == 403 && refusal.text().contains("extend the policy"), "{refusal:?}");
+        }
+        let arguments = FieldTable::new().with("alternate-exchange", "private");
+        let declare =
+            exchange::Declare { exchange: short("far.x"), kind: short("direct"), arguments, ..Default::default() };
+        assert_eq!(connect().call(declare).unwrap_err().code(), 403);
+        assert_eq!(remote.client().declare_as(passive("far.new")).unwrap_err().code(), 404);
+
+        let mut client = connect();
+        client.declare_with("far.old", to("private", None)).unwrap();
+        client.declare_with("far.a", to("far.dead", None)).unwrap();
+        client.declare_with("far.b", to("", Some("far.dead"))).unwrap();
+    }
+}

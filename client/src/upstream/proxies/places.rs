@@ -25,11 +25,17 @@ pub(super) struct Places {
     prefixes: Vec<ShortStr>,
     /// Each object's upstream, or `None` for the home, and when that was learnt.
     known: HashMap<Object, (Option<String>, Instant)>,
+    /// The primary is not read, so known places do not expire. The broker that gets a request still checks it.
+    is_unread: bool,
 }
 
 impl Places {
     pub(super) fn set_prefixes(&mut self, prefixes: Vec<ShortStr>) {
         self.prefixes = prefixes;
+    }
+
+    pub(super) fn set_unread(&mut self, is_unread: bool) {
+        self.is_unread = is_unread;
     }
 
     /// `None` if the primary has to be asked.
@@ -40,7 +46,7 @@ impl Places {
         if starts_with(b"amq.") || !self.prefixes.iter().any(|prefix| starts_with(prefix.as_bytes())) {
             return Some(None);
         }
-        let (upstream, _) = self.known.get(&object).filter(|(_, at)| now < *at + LIFETIME)?;
+        let (upstream, _) = self.known.get(&object).filter(|(_, at)| self.is_unread || now < *at + LIFETIME)?;
         // The route also checks a permission, and that for a get differs from that for a publish.
         (upstream.is_none() || matches!(request, Request::Publish(_))).then(|| upstream.clone())
     }
