@@ -307,6 +307,14 @@ impl Config {
         }
     }
 
+    /// The cluster's name, preceded by `NAMESPACE/` in Kubernetes.
+    pub(crate) fn qualified_cluster(&self) -> String {
+        match self.namespace() {
+            namespace if namespace.is_empty() => self.cluster.clone(),
+            namespace => format!("{namespace}/{}", self.cluster),
+        }
+    }
+
     pub(crate) fn node(&self) -> NodeConfig {
         NodeConfig {
             max_catch_ups: self.max_catch_ups,

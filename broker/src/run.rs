@@ -413,8 +413,12 @@ impl Broker {
         };
         let amqp = Amqp::start(parts, addresses.clone());
         let link_host = Arc::new(amqp.link_host());
-        let links =
-            Links::start(link_host.clone(), LinkMetrics::register(metrics.registry())?, &self.for_clients.links);
+        let links = Links::start(
+            link_host.clone(),
+            self.config.qualified_cluster(),
+            LinkMetrics::register(metrics.registry())?,
+            &self.for_clients.links,
+        );
         let process = Process {
             config: config.clone(),
             auth: self.auth.clone(),

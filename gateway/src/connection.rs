@@ -29,7 +29,7 @@ use understudy_net::socket::{Written, await_hang_up, part, write_some};
 use understudy_net::timer::Timer;
 use understudy_protocol::discovery::{NUMBERED_DECLARATIONS_CAPABILITY, SESSIONS_CAPABILITY};
 use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
-use understudy_protocol::pull::LINK_RECEIPTS_CAPABILITY;
+use understudy_protocol::pull::{LINK_RECEIPTS_CAPABILITY, LINK_RELAY_CAPABILITY};
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{ChannelId, FieldTable, FieldValue, MethodId, ReplyCode, ServerConfig};
 use understudy_session::Fault;
@@ -37,6 +37,7 @@ use understudy_session::Fault;
 use crate::drain::Drain;
 use crate::logins::Admission;
 use crate::metrics::Counted;
+use crate::relay::{self, Relay};
 use crate::shared::Shared;
 use timeouts::Deadlines;
 
@@ -60,6 +61,9 @@ struct Connection {
     step: Step,
     /// From the client's login until the session's last event.
     upstream: Option<Box<Upstream>>,
+    /// Replaces this connection after a link's login.
+    relay: Option<Box<Relay>>,
+    offers_relay: bool,
     /// The upstream is not driven until its first login is admitted.
     admission: Admission,
     /// An error for the client's `connection.open`. Most clients cannot report one that comes earlier.
@@ -124,9 +128,14 @@ where
 {
     let _counted = Counted::new(&shared.metrics.connections);
     // The rare steps are boxed, so that an idle connection does not carry their futures.
-    let properties = Box::pin(server_properties(&shared)).await;
+    let properties = Box::pin(server_properties(&shared, peer)).await;
     let mut connection = Connection::new(shared, peer, properties);
     poll_fn(|context| connection.poll_run(context, &mut stream)).await;
+    if let Some(relay) = connection.relay.take() {
+        let shared: Arc<Shared> = connection.shared.clone();
+        drop(connection);
+        return Box::pin(relay.run(&shared, stream, peer)).await;
+    }
     connection.release_session();
     let (is_abandoned, is_closed_by_client) = (connection.is_abandoned, connection.protocol.is_closed_by_peer());
     drop(connection);
@@ -140,7 +149,7 @@ where
 }
 
 /// The broker's properties for `connection.start`, or why there are none. Only a new gateway has to wait for them.
-async fn server_properties(shared: &Shared) -> Result<FieldTable, String> {
+async fn server_properties(shared: &Shared, peer: SocketAddr) -> Result<FieldTable, String> {
     let (router, timeout) = (&shared.router, shared.limits.resume_timeout);
     if router.server_properties().is_none() {
         tokio::select! {
@@ -153,6 +162,7 @@ async fn server_properties(shared: &Shared) -> Result<FieldTable, String> {
         }
     }
     let mut properties = router.server_properties().unwrap_or_default();
+    let offers_relay: bool = relay::is_offered(shared, &properties, peer);
     HIDDEN_PROPERTIES.iter().for_each(|name| _ = properties.remove(name));
     let mut capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
     capabilities.remove(SESSIONS_CAPABILITY);
@@ -160,6 +170,9 @@ async fn server_properties(shared: &Shared) -> Result<FieldTable, String> {
     capabilities.remove(EXTENSIONS_CAPABILITY);
     capabilities.remove(LINK_RECEIPTS_CAPABILITY);
     capabilities.remove(NUMBERED_DECLARATIONS_CAPABILITY);
+    if offers_relay {
+        capabilities = capabilities.with(LINK_RELAY_CAPABILITY, true);
+    }
     Ok(properties.with("capabilities", FieldValue::Table(capabilities)))
 }
 
@@ -173,6 +186,7 @@ impl Connection {
             Ok(properties) => (properties, None),
             Err(text) => (FieldTable::new(), Some(Box::new(fault(ReplyCode::ConnectionForced, text)))),
         };
+        let offers_relay: bool = relay::is_named(&server_properties);
         let config = ServerConfig {
             server_properties,
             whole_body_bytes: u64::MAX,
@@ -187,6 +201,8 @@ impl Connection {
             protocol: Server::new(Duration::ZERO, config, open_guest),
             step: Step::Greeting,
             upstream: None,
+            relay: None,
+            offers_relay,
             admission: Admission::Done,
             refusal,
             secret_updates: 0,
@@ -218,7 +234,7 @@ impl Connection {
             if self.continue_shutdown() {
                 continue;
             }
-            if self.is_abandoned || (self.protocol.is_closed() && !self.has_output()) {
+            if self.is_abandoned || self.relay.is_some() || (self.protocol.is_closed() && !self.has_output()) {
                 return Poll::Ready(());
             }
             ready!(self.poll_transfer(context, stream));

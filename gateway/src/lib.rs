@@ -16,6 +16,7 @@ mod http;
 mod listener;
 mod logins;
 mod metrics;
+mod relay;
 mod sets;
 mod shared;
 

@@ -1,5 +1,6 @@
 //! What all tasks of one gateway share.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::sync::{Semaphore, watch};
@@ -19,6 +20,8 @@ pub(crate) struct Shared {
     /// The value of [`crate::description::PROPERTY`].
     pub(crate) description: String,
     pub(crate) router: Router,
+    /// It knows the addresses of several sets.
+    pub(crate) is_of_group: bool,
     /// Messages and requests, which `--max-buffer-bytes` limits.
     pub(crate) buffers: Arc<MemoryAccount>,
     /// Connections, channels and consumers.
@@ -34,6 +37,14 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Logs that a client has found no place, and returns the text for it.
+    pub(crate) fn refuse_at_limit(&self, peer: SocketAddr) -> String {
+        let limit: usize = self.limits.max_connections;
+        let text: String = format!("connection refused: gateway connection limit ({limit}) is reached");
+        tracing::warn!(%peer, "{text}; raise --max-connections or add gateways");
+        text
+    }
+
     /// Completes when the gateway begins to shut down.
     pub(crate) fn draining(&self) -> impl Future<Output = Drain> + use<> {
         let mut drain = self.drain.subscribe();

@@ -5,6 +5,7 @@
 //! match, and removes the [`bridges`] that have drained.
 
 pub mod bridges;
+pub mod home;
 pub mod own_queue;
 mod plan;
 mod planner;

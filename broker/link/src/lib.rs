@@ -30,7 +30,7 @@ mod window;
 pub use batch::{Batch, RequestFailure};
 pub use demand::{Backlog, Demand, FederatedDemand, Reading, Rounds};
 pub use id::{LinkId, LinkKind};
-pub use link::{End, Link, Status};
+pub use link::{End, Link, Pause, Status};
 pub use progress::Progress;
 pub use removal::Removal;
 pub use spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, OBJECTS_PROPERTY, Source, Tap};

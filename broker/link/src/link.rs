@@ -8,6 +8,7 @@
 
 mod consuming;
 mod ending;
+mod pause;
 mod sessions;
 
 use std::time::Duration;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use understudy_protocol::{ChannelId, ClientConfig, ClientConnection, ClientEvent, Delivery, Method, queue};
 
 use self::consuming::REBIND_INTERVAL;
+pub use self::pause::Pause;
 use self::sessions::Sessions;
 use crate::destination::Publisher;
 use crate::peer::{Event, Failure, Peer};
@@ -124,6 +126,7 @@ pub struct Link {
     prefetch: u16,
     /// The source may drop a message that was requeued too often.
     source_counts_requeues: bool,
+    pause: Pause,
     remover: Option<Remover>,
     stop: Option<Stop>,
 }
@@ -136,6 +139,7 @@ impl Link {
             sessions: (spec.kind == Kind::Fragment).then(Sessions::default),
             receipts: None,
             count: Count::new(&spec),
+            pause: Pause::None,
             remover: None,
             allowance: 0,
             prefetch: spec.prefetch,
@@ -223,13 +227,15 @@ impl Link {
 
     /// `uri` names the broker in headers and messages, and must have no credentials.
     pub fn handle_connected(&mut self, now: Duration, end: End, mut config: ClientConfig, uri: String) {
+        let wants_relay: bool = self.wants_relay(end);
         if let side @ Side::Dialling = &mut self.sides[end as usize] {
             let objects =
                 if end == End::Source { Some(self.spec.source.objects()) } else { self.spec.destination.objects() };
             if let Some(objects) = objects {
                 config.client_properties = config.client_properties.with(OBJECTS_PROPERTY, objects);
             }
-            let mut peer = Peer::new(now, config, uri);
+            let mut peer: Peer =
+                if wants_relay { Peer::relayed(now, config, uri) } else { Peer::new(now, config, uri) };
             self.sessions.iter().for_each(|_| peer.defer_channels());
             *side = Side::Up(Box::new(peer));
         }
@@ -327,7 +333,8 @@ impl Link {
             Side::Dialling | Side::Ended => None,
         });
         let of_remover = self.remover.as_ref().and_then(Remover::poll_timeout);
-        let own = [self.publisher.poll_timeout(), self.stop.map(|stop| stop.deadline), of_remover, self.rebind_at];
+        let of_publisher: Option<Duration> = self.publisher.poll_timeout().filter(|_| self.pause == Pause::None);
+        let own = [of_publisher, self.stop.map(|stop| stop.deadline), of_remover, self.rebind_at];
         of_sides.chain(own.into_iter().flatten()).min().filter(|_| !self.has_ended())
     }
 
@@ -350,6 +357,7 @@ impl Link {
             self.window.drop_copies();
         }
         if let Some(peer) = peer_of(&mut self.sides, End::Destination)
+            && self.pause == Pause::None
             && !self.receipts.as_ref().is_some_and(Receipts::is_full)
             && let Err(failure) = self.publisher.publish(now, peer, &self.spec, &mut self.window)
         {

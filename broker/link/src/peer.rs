@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use understudy_protocol::discovery::LINK_CAPABILITY;
+use understudy_protocol::pull::LINK_RELAY_CAPABILITY;
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, DeliveryTag, FieldTable, FieldValue, Method,
     ReplyCode, queue,
@@ -107,16 +108,15 @@ pub(crate) struct Peer {
     commands: u64,
     acknowledgements: u64,
     has_session: bool,
+    asked_for_relay: bool,
     handshake_deadline: Option<Duration>,
     is_late: bool,
     stall: Stall,
 }
 
 impl Peer {
-    pub(crate) fn new(now: Duration, mut config: ClientConfig, uri: String) -> Self {
-        let capabilities = config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned();
-        let capabilities = capabilities.unwrap_or_default().with(LINK_CAPABILITY, true);
-        config.client_properties = config.client_properties.with("capabilities", capabilities);
+    pub(crate) fn new(now: Duration, config: ClientConfig, uri: String) -> Self {
+        let config: ClientConfig = with_capability(config, LINK_CAPABILITY);
         Self {
             vhost: config.virtual_host.clone(),
             connection: ClientConnection::new(now, config),
@@ -130,10 +130,21 @@ impl Peer {
             commands: 0,
             acknowledgements: 0,
             has_session: false,
+            asked_for_relay: false,
             handshake_deadline: Some(now + HANDSHAKE_TIMEOUT),
             is_late: false,
             stall: Stall::None,
         }
+    }
+
+    /// Like [`Self::new`], but a gateway is asked to relay the connection.
+    pub(crate) fn relayed(now: Duration, config: ClientConfig, uri: String) -> Self {
+        Self { asked_for_relay: true, ..Self::new(now, with_capability(config, LINK_RELAY_CAPABILITY), uri) }
+    }
+
+    /// Whether the connection is relayed. `None` unless it leads to a gateway that can do that.
+    pub(crate) fn is_relayed(&self) -> Option<bool> {
+        self.has_capability(LINK_RELAY_CAPABILITY).then_some(self.asked_for_relay)
     }
 
     /// Leaves the connection without channels, so that it can attach a session first.
@@ -364,4 +375,10 @@ impl Peer {
     fn property(&self, name: &str) -> Option<&str> {
         self.connection.server_properties().get(name)?.as_str()
     }
+}
+
+fn with_capability(config: ClientConfig, name: &'static str) -> ClientConfig {
+    let capabilities = config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned();
+    let capabilities: FieldTable = capabilities.unwrap_or_default().with(name, true);
+    ClientConfig { client_properties: config.client_properties.with("capabilities", capabilities), ..config }
 }

@@ -12,6 +12,10 @@ pub const RECEIPTS_CAPABILITY: &str = "understudy.pull-receipts";
 /// The server capability of a broker that lets a shovel or a federation link attach a [`PullSession`].
 pub const LINK_RECEIPTS_CAPABILITY: &str = "understudy.link-receipts";
 
+/// The capability with which a gateway offers, and a link asks, to have its connection relayed to the primary. The link then has
+/// a session of its own, instead of the gateway's.
+pub const LINK_RELAY_CAPABILITY: &str = "understudy.link-relay";
+
 /// Adds [`RECEIPTS_CAPABILITY`] to a server's properties.
 pub fn offer_receipts(properties: FieldTable) -> FieldTable {
     let capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();

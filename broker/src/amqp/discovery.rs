@@ -170,7 +170,7 @@ impl Discovery {
     }
 
     fn announcement(&self, snapshot: &Snapshot, tls: bool) -> Announcement {
-        let Config { name, cluster, known_hosts, .. } = &*self.config;
+        let Config { name, known_hosts, .. } = &*self.config;
         let hosts = self.hosts(snapshot, tls);
         let capabilities = self.properties.get("capabilities").and_then(FieldValue::as_table).cloned();
         let capabilities = capabilities
@@ -197,10 +197,7 @@ impl Discovery {
         // Add IP addresses: in a rolling update, a replaced pod can be the primary while DNS caches its old address.
         let by_ip = snapshot.ips.iter().filter_map(|ip| known_hosts.at(*ip, tls)).map(|address| address.to_string());
         Announcement {
-            cluster: match self.config.namespace() {
-                namespace if namespace.is_empty() => cluster.clone(),
-                namespace => format!("{namespace}/{cluster}"),
-            },
+            cluster: self.config.qualified_cluster(),
             name: name.to_string(),
             epoch: snapshot.epoch,
             primary: snapshot.primary.as_ref().map(ToString::to_string),

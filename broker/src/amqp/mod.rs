@@ -41,7 +41,7 @@ use crate::auth::{Authenticator, FailureLog, Peer};
 use crate::config::{Config, Mechanism};
 use crate::group::Group;
 use crate::handle::CoreHandle;
-use crate::links::{self, Unbinds};
+use crate::links::{self, CutGate, Unbinds};
 use crate::metrics::Metrics;
 use crate::peers::{AddressBook, RelayTarget};
 use crate::tunnel::Tunnel;
@@ -86,6 +86,7 @@ pub(crate) struct Amqp {
     next_connection: AtomicU64,
     /// The uncommitted bytes of large messages, on all connections together.
     uploads: Arc<AtomicUsize>,
+    cut_gate: Arc<CutGate>,
     unbinds: Arc<Unbinds>,
     successions: Arc<links::Successions>,
     memory: Arc<MemoryAccount>,
@@ -105,6 +106,7 @@ impl Amqp {
             places: Arc::new(Semaphore::new(config.clients.max_connections)),
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
+            cut_gate: Arc::default(),
             unbinds: Arc::default(),
             successions: Arc::default(),
             relay_windows: RelayWindows::new(memory.clone()),
@@ -129,6 +131,7 @@ impl Amqp {
             group: self.group.clone(),
             local: self.clone(),
             credentials_dir: self.config.links.credentials_dir.clone(),
+            cut_gate: self.cut_gate.clone(),
             unbinds: self.unbinds.clone(),
             successions: self.successions.clone(),
             memory: self.memory.clone(),

@@ -18,7 +18,7 @@ use crate::handle::{CoreHandle, RequestError};
 use crate::links::Links;
 use crate::peers::FileEnd;
 
-/// The longest pause of pulls. Other sets keep the messages in transit for twice as long.
+/// The longest pause of links. Other sets keep the messages in transit for twice as long.
 const PAUSE_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long the last step waits for its commit.
@@ -91,10 +91,10 @@ impl Cut {
         let id = tokio::time::timeout(PAUSE_LIMIT, self.expect(CutStep::Pause)).await.map_err(late)??;
         let end = self.files.lock().get(&id).and_then(Weak::upgrade).filter(|end| end.is_possible());
         let end = end.ok_or_else(|| Status::not_found("this broker has no such file with a complete snapshot"))?;
-        let pause = self.links.pause_pulls().await;
+        let (pause, others) = tokio::join!(self.links.pause_pulls(), self.links.pause_others());
         // Another backup may have begun the pause.
         tokio::time::timeout_at(pause.began() + PAUSE_LIMIT, self.end_file(&end)).await.map_err(late)??;
-        drop(pause);
+        drop((pause, others));
         let uncommitted = |_| Status::unavailable(format!("no record was committed within {COMMIT_TIMEOUT:?}"));
         tokio::time::timeout(COMMIT_TIMEOUT, self.core.commit_barrier()).await.map_err(uncommitted)??;
         if self.core.shared().status.borrow().epoch != epoch {
@@ -104,7 +104,7 @@ impl Cut {
         Ok(())
     }
 
-    /// Answers the first step, and takes the others. Pulls must be paused.
+    /// Answers the first step, and takes the others. Links must be paused.
     async fn end_file(&mut self, end: &FileEnd) -> Result<(), Status> {
         let has_unfinished_pulls =
             self.core.inspect(Core::has_pull_receipts).await.ok_or(RequestError::PrimaryChanged)?;

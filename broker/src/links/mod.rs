@@ -5,6 +5,7 @@
 
 mod amqp10;
 mod backlogs;
+mod cut_gate;
 mod dial;
 mod entry;
 mod federated_queues;
@@ -31,6 +32,7 @@ use understudy_net::memory::MemoryAccount;
 pub(crate) use understudy_net::pump::Socket;
 
 pub(crate) use self::backlogs::BacklogService;
+pub(crate) use self::cut_gate::CutGate;
 pub(crate) use self::dial::dial;
 pub(crate) use self::group_port::FragmentService;
 pub(crate) use self::metrics::LinkMetrics;
@@ -59,6 +61,7 @@ pub(crate) struct Host {
     pub(crate) group: Arc<Group>,
     pub(crate) local: Arc<dyn LocalBroker>,
     pub(crate) credentials_dir: Option<PathBuf>,
+    pub(crate) cut_gate: Arc<CutGate>,
     pub(crate) unbinds: Arc<Unbinds>,
     pub(crate) successions: Arc<Successions>,
     pub(crate) memory: Arc<MemoryAccount>,

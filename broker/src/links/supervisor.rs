@@ -18,6 +18,7 @@ use understudy_record::{LogId, ParameterSpec, ShortStr};
 
 use super::Host;
 use super::LinkMetrics;
+use super::cut_gate::LinkPause;
 use super::entry::Entry;
 use super::federated_queues::{FederatedQueues, Puller};
 use super::fragments::Fragments;
@@ -26,7 +27,7 @@ use super::pull_gate::PullPause;
 use super::requests::send;
 use super::running::Running;
 use understudy_link_plan::bridges::{self, Tidying};
-use understudy_link_plan::{Plan, own_queue, plan};
+use understudy_link_plan::{Plan, home, own_queue, plan};
 
 /// How often changed settings and the demand of federated queues are checked.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -52,6 +53,8 @@ const PAUSE_CHECK: Duration = Duration::from_millis(5);
 
 pub(crate) struct Links {
     host: Arc<Host>,
+    /// The cluster's name, with its namespace.
+    cluster: String,
     running: Mutex<Running>,
     fragments: Fragments,
     /// Held by the supervisor while links run, and by the caller of [`Self::pause`] while they must not.
@@ -61,10 +64,11 @@ pub(crate) struct Links {
 
 impl Links {
     /// All links run on `runtime`.
-    pub(crate) fn start(host: Arc<Host>, metrics: LinkMetrics, runtime: &Handle) -> Arc<Self> {
+    pub(crate) fn start(host: Arc<Host>, cluster: String, metrics: LinkMetrics, runtime: &Handle) -> Arc<Self> {
         let fragments = Fragments::new(host.clone(), metrics.clone());
         let running = Mutex::new(Running::new(host.clone(), metrics));
-        let links = Arc::new(Self { host, running, fragments, turn: ().into(), pause_requested: Notify::new() });
+        let links =
+            Arc::new(Self { host, cluster, running, fragments, turn: ().into(), pause_requested: Notify::new() });
         runtime.spawn(links.clone().run());
         links
     }
@@ -95,6 +99,11 @@ impl Links {
     /// Like [`Self::pause`], for the links between fragments alone.
     pub(crate) async fn pause_pulls(&self) -> PullPause {
         self.fragments.pause(PAUSE_TIMEOUT).await
+    }
+
+    /// Keeps the other links from moving messages, without disconnecting them.
+    pub(crate) async fn pause_others(&self) -> LinkPause {
+        self.host.cut_gate.clone().pause().await
     }
 
     async fn stop_all(&self) {
@@ -147,6 +156,7 @@ impl Links {
             let current = *index.borrow_and_update();
             let is_new = current != planned_for && Instant::now() >= plan_after;
             if is_new {
+                self.claim_links().await?;
                 let began = Instant::now();
                 wanted = plan(&self.host.core, self.host.core.shared().log_id()?, &wanted).await?;
                 wanted.warnings.drain(..).for_each(|warning| tracing::warn!("{warning}"));
@@ -197,6 +207,18 @@ impl Links {
                 _ = holds.changed() => {}
             }
         }
+    }
+
+    async fn claim_links(&self) -> Option<()> {
+        let (log, name): (LogId, String) = (self.host.core.shared().log_id()?, self.cluster.clone());
+        let changes: home::Changes = self.host.core.inspect(move |core| home::claim(core, log, &name)).await?;
+        if let Some(original) = changes.original {
+            tracing::warn!(
+                "this cluster has the volumes of {original}, so its links are stopped; once that cluster's links have \
+                 stopped, run `understudy link resume`"
+            );
+        }
+        self.change_records(changes.commands).await
     }
 
     /// Waits for the commit (rule 3). A failover can undo uncommitted changes, but not the deletion of a link's queue.

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use understudy_definitions::links::Uri;
-use understudy_link::{Binding, End, Link, LinkSpec, Progress, Removal, Status};
+use understudy_link::{Binding, End, Link, LinkSpec, Pause, Progress, Removal, Status};
 use understudy_link_plan::Setup;
 use understudy_management::LinkId;
 use understudy_net::timer::Timer;
@@ -17,6 +17,7 @@ use understudy_protocol::ClientConfig;
 
 use super::Host;
 use super::amqp10::Amqp10;
+use super::cut_gate::Passage;
 use super::memory::Memory;
 use super::{FORWARDER_PROPERTY, LinkMetrics, Socket, Succession, dial, group_port};
 
@@ -126,6 +127,9 @@ impl Task {
         metrics: LinkMetrics,
     ) -> bool {
         let (mut bindings, mut superseded) = (Arc::default(), Vec::new());
+        // The links between fragments are stopped instead.
+        let is_pull: bool = matches!(self.ends[0].address, Address::Fragment(_));
+        let mut passage: Passage = if is_pull { Arc::default() } else { self.host.cut_gate.clone() }.passage();
         control.mark_changed();
         while !self.link.has_ended() {
             tokio::select! {
@@ -144,10 +148,16 @@ impl Task {
                     self.link.set_allowance(wanted.allowance);
                     wanted.stop.into_iter().for_each(|cleans_up| self.link.stop(self.started.elapsed(), cleans_up));
                 }
+                () = passage.changed() => {}
                 () = poll_fn(|context| self.poll_progress(context)) => {}
             }
             let unix_seconds = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
+            let pause: Pause = passage.enter();
+            self.link.set_pause(pause);
             self.link.advance(self.started.elapsed(), unix_seconds);
+            if pause != Pause::None && !self.link.has_messages_at_both_ends() {
+                passage.rest();
+            }
             if !self.link.is_binding() {
                 superseded.clear();
             }

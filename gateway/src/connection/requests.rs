@@ -2,13 +2,16 @@
 
 use bytes::Bytes;
 use understudy_client::upstream::{Upstream, UpstreamConfig};
-use understudy_protocol::{ChannelId, End, Event, FieldTable, Method, ReplyCode, connection, discovery, sasl, session};
+use understudy_protocol::{
+    ChannelId, ClientConfig, End, Event, FieldTable, Method, ReplyCode, connection, discovery, sasl, session,
+};
 use understudy_record::ShortStr;
 use understudy_session::{Fault, Request};
 
 use super::flow::SESSION_BYTES;
 use super::{Connection, Step, fault};
 use crate::description;
+use crate::relay::{self, Relay};
 
 /// A client should wait for each answer. The updates of one that does not would pile up while the broker blocks it.
 const MAX_SECRET_UPDATES: u8 = 16;
@@ -88,6 +91,16 @@ impl Connection {
             Ok(credentials) => credentials,
             Err(text) => return self.refuse_login(&text),
         };
+        if self.offers_relay && relay::is_named(&client_properties) && self.protocol.translator().is_none() {
+            return match Relay::admit(
+                &self.shared,
+                self.peer,
+                ClientConfig { user, password, client_properties, ..Default::default() },
+            ) {
+                Ok(relay) => self.relay = Some(Box::new(relay)),
+                Err(text) => self.fail(Fault { cause: connection::Open::ID, ..fault(ReplyCode::NotAllowed, text) }),
+            };
+        }
         let admission = self.shared.logins.queue(&user, &password);
         let limits = &self.shared.limits;
         let config = UpstreamConfig {
@@ -141,9 +154,7 @@ impl Connection {
         match (&self.place, &mut self.upstream) {
             (Some(_), Some(upstream)) => upstream.open(virtual_host),
             _ => {
-                let limit = self.shared.limits.max_connections;
-                let text = format!("connection refused: gateway connection limit ({limit}) is reached");
-                tracing::warn!(peer = %self.peer, "{text}; raise --max-connections or add gateways");
+                let text: String = self.shared.refuse_at_limit(self.peer);
                 self.fail(Fault { cause: connection::Open::ID, ..fault(ReplyCode::NotAllowed, text) });
             }
         }

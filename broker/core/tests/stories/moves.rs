@@ -375,7 +375,7 @@ fn a_redriven_message_gets_its_address_and_a_new_ttl_and_is_not_redriven_twice()
     assert_eq!(story.bodies("dead"), ["m"]);
 }
 
-/// That `work` dead-letters to `dead` proves nothing: whoever shares a dead-letter queue can publish to it.
+/// That `work` dead-letters to `dead` proves nothing: any user who shares a dead-letter queue can publish to it.
 #[test]
 fn a_redrive_follows_only_deaths_that_the_broker_wrote_also_after_a_move() {
     let mut story = story();

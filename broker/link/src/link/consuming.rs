@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use understudy_protocol::FieldTable;
 
-use super::{End, Link, peer_of};
+use super::{End, Link, Pause, peer_of};
 use crate::receipts::{MAX_PREFETCH, Receipts};
 use crate::removal::Remover;
 use crate::source::{Subscription, upstream_bindings};
@@ -52,6 +52,9 @@ impl Link {
             // The acknowledgements wait until the window can be changed first.
             (None, Kind::Fragment) => return,
             (None, _) => {}
+        }
+        if self.pause == Pause::Frozen {
+            return;
         }
         let acks = self.window.take_acks(self.receipts.as_ref().is_some_and(Receipts::needs_ordered_acks));
         for ack in &acks {

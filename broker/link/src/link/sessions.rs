@@ -23,6 +23,8 @@ pub(super) struct Sessions {
     name: String,
     /// An end has refused its session. The link asks again after the next failure.
     is_declined: bool,
+    /// Each end's broker offered no session when it was last connected.
+    lacks_sessions: [bool; 2],
     /// Each end's last attempt has failed.
     has_failed: [bool; 2],
     /// Until this time, a lost session may still be waiting.
@@ -41,7 +43,17 @@ impl Link {
         self.sessions.as_ref().is_none_or(|sessions| sessions.has_failed[end as usize])
     }
 
+    /// Without sessions of its own, a link is better served by a gateway's session, which hides that cluster's failovers.
+    pub(super) fn wants_relay(&self, end: End) -> bool {
+        let is_possible = |it: &Sessions| !it.is_declined && !it.lacks_sessions[end.other() as usize];
+        self.spec.kind != Kind::Fragment && self.sessions.as_ref().is_some_and(is_possible)
+    }
+
     pub(super) fn tend_sessions(&mut self, now: Duration) {
+        let is_new = |side: &Side| matches!(side, Side::Up(peer) if peer.is_new());
+        if self.stop.is_none() && self.sides.iter().any(is_new) {
+            self.correct_relays(now);
+        }
         for end in End::BOTH {
             if self.stop.is_none() && peer_of(&mut self.sides, end).is_some_and(|peer| peer.is_new()) {
                 self.pair(now, end);
@@ -92,13 +104,30 @@ impl Link {
             || !self.receipts.as_ref().is_some_and(Receipts::is_empty)
     }
 
+    /// Replaces a connection to a gateway if the other end has turned out differently than was expected.
+    fn correct_relays(&mut self, now: Duration) {
+        for end in End::BOTH {
+            if let Some((sessions, peer)) = self.sessions.as_mut().zip(peer_of(&mut self.sides, end))
+                && peer.is_open()
+            {
+                sessions.lacks_sessions[end as usize] = !offers_link_session(peer);
+            }
+        }
+        for end in End::BOTH {
+            let is_relayed: Option<bool> =
+                peer_of(&mut self.sides, end).filter(|peer| peer.is_open()).and_then(|peer| peer.is_relayed());
+            if is_relayed.is_some_and(|is_relayed| is_relayed != self.wants_relay(end)) {
+                self.replace(now, end);
+            }
+        }
+    }
+
     fn pair(&mut self, now: Duration, end: End) {
         let Some(sessions) = &mut self.sessions else { return };
         sessions.has_failed[end as usize] = false;
         let offers = |peer: &Peer| match self.spec.kind {
             Kind::Fragment => peer.has_capability(RECEIPTS_CAPABILITY),
-            // A gateway hides only the first from its clients, if it is of an earlier release.
-            _ => [SESSIONS_CAPABILITY, LINK_RECEIPTS_CAPABILITY].iter().all(|name| peer.has_capability(name)),
+            _ => offers_link_session(peer),
         } && !sessions.is_declined;
         let partner: Partner = match &self.sides[end.other() as usize] {
             Side::Up(peer) if peer.is_new() => Partner::New { offers_session: offers(peer) },
@@ -136,4 +165,10 @@ impl Link {
     fn replace(&mut self, now: Duration, end: End) {
         self.disconnect(now, end, &Failure::new(String::new()), Some(Duration::ZERO));
     }
+}
+
+fn offers_link_session(peer: &Peer) -> bool {
+    // A gateway hides only the first from its clients, if it is of an earlier release.
+    peer.is_relayed().is_some()
+        || [SESSIONS_CAPABILITY, LINK_RECEIPTS_CAPABILITY].iter().all(|it| peer.has_capability(it))
 }

@@ -54,7 +54,7 @@ impl Gateway {
     }
 
     #[track_caller]
-    pub(super) fn metric(&self, name: &str) -> u64 {
+    pub(crate) fn metric(&self, name: &str) -> u64 {
         let (text, prefix) = (self.http("/metrics").unwrap(), format!("understudy_gateway_{name} "));
         text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
     }

@@ -213,6 +213,34 @@ fn a_message_that_is_pulled_during_the_backup_is_in_it_once() {
     });
 }
 
+#[test]
+fn a_message_that_is_shovelled_between_sets_during_the_backup_is_in_it_once() {
+    const MESSAGES: u32 = 20_000;
+    let (group, root) = (Group::start(&[1, 1]), tempfile::tempdir().unwrap());
+    group.add_vhost("other");
+    assert_eq!((group.owner("/"), group.owner("other")), (0, 1));
+    fill(group.client("/"), MESSAGES);
+    let distant = TcpListener::bind(loopback(0)).unwrap();
+    let [brokers, tls] = direct(&group, distant.local_addr().unwrap());
+    forward(distant, loopback(group.sets[0].primary().settings.grpc), Duration::from_millis(120));
+    let shovel = json!({
+        "src-uri": "amqp://", "src-queue": "q", "src-prefetch-count": 1,
+        "dest-uri": format!("amqp://guest:guest@{}/other", group.sets[1].primary().amqp()), "dest-queue": "q",
+    });
+    let first = [
+        format!("--brokers={}", loopback(group.sets[0].primary().settings.grpc)),
+        format!("--tls-dir={}", group.sets[0].primary().settings.tls.display()),
+    ];
+    understudy(&["parameter", "set", "shovel", "s", &shovel.to_string(), &first[0], &first[1]]).unwrap();
+    await_some("the shovel runs", || (pulled(&group) > 0).then_some(()));
+    let file = root.path().join("backup");
+    let created = parse(understudy(&["backup", "create", file.to_str().unwrap(), "--json", &brokers, &tls]));
+    assert_eq!(created["messages"], MESSAGES, "{}", messages_by_set(&created));
+    let moved = created["sets"][1]["messages"].as_u64().unwrap();
+    assert!(moved < MESSAGES.into(), "the shovel had finished");
+    await_some("the shovel continues", || (pulled(&group) > moved).then_some(()));
+}
+
 fn pulled(group: &Group) -> u64 {
     group.sets.iter().map(|set| set.primary().metric("link_messages_total").unwrap()).sum()
 }

@@ -25,6 +25,7 @@ pub(crate) struct Settings {
     /// The broker executable.
     pub(crate) program: PathBuf,
     pub(crate) name: String,
+    pub(crate) cluster: String,
     pub(crate) amqp: u16,
     pub(crate) grpc: u16,
     pub(crate) http: u16,
@@ -59,6 +60,7 @@ impl Settings {
         let name = "solo-0".to_owned();
         Self {
             program: super::program("understudy-broker"),
+            cluster: "test".to_owned(),
             peers: vec![(name.clone(), grpc)],
             log: root.join("solo-0.log"),
             data: root.join("data"),
@@ -90,7 +92,7 @@ impl Settings {
         let shown = |path: &Path| path.display().to_string();
         let options = [
             ("--name", self.name.clone()),
-            ("--cluster", "test".to_owned()),
+            ("--cluster", self.cluster.clone()),
             ("--data-dir", shown(&self.data)),
             ("--amqp-listen", if self.tls_only { "none".into() } else { loopback(self.amqp).to_string() }),
             ("--grpc-listen", loopback(self.grpc).to_string()),

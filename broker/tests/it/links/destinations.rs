@@ -26,11 +26,10 @@ fn hide_link_capability(broker: SocketAddr) -> SocketAddr {
         let mut buffer = [0; 1 << 16];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             let is_capability = |it: &[u8]| it == LINK_CAPABILITY.as_bytes();
-            buffer[..count]
-                .windows(LINK_CAPABILITY.len())
-                .position(is_capability)
-                .into_iter()
-                .for_each(|at| buffer[at] = b'_');
+            // This also hides the capabilities whose names start alike, so the link has no sessions.
+            while let Some(at) = buffer[..count].windows(LINK_CAPABILITY.len()).position(is_capability) {
+                buffer[at] = b'_';
+            }
             if to.write_all(&buffer[..count]).is_err() {
                 break;
             }

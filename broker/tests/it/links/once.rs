@@ -1,6 +1,7 @@
 //! Links between two Understudy ends move each message once, whichever primary changes.
 
 use super::*;
+use crate::gateway::Gateway;
 
 /// Many windows, so that a link is still busy at each event.
 const MESSAGES: u32 = 6000;
@@ -246,4 +247,37 @@ fn a_shovel_repeats_nothing_when_its_source_freezes_while_another_client_waits()
     let new = far.await_other_primary(old);
     assert_eq!(Client::guest(far.addresses()[new]).declare_as(passive("in")).map(drop).ok(), Some(()));
     assert_arrived_once(&near, "out", MESSAGES);
+}
+
+#[test]
+fn shovels_through_a_gateway_repeat_nothing_when_either_cluster_fails_over() {
+    let mut clusters = [Cluster::start(), Cluster::start()];
+    let gateway = Gateway::start(&clusters[1].addresses(), &[]);
+    let remote = json!(format!("amqp://guest:guest@{}", gateway.address));
+    for (failing, [from, via, to]) in [(0, ["a", "b", "c"]), (1, ["d", "e", "f"])] {
+        let near = &clusters[0];
+        filled(near, from, FieldTable::new());
+        shovel(near, [(remote.clone(), via), here(to)], json!("never"));
+        await_link(near, to, "running");
+        shovel(near, [here(from), (remote.clone(), via)], json!("never"));
+        await_busy(near, to, 1);
+        clusters[failing].fail_over();
+        assert_arrived_once(&clusters[0], to, MESSAGES);
+    }
+}
+
+#[test]
+fn a_shovel_without_sessions_uses_those_of_the_gateway() {
+    let (near, mut far, source) = (Cluster::start(), Cluster::start(), Single::start());
+    let gateway = Gateway::start(&far.addresses(), &[]);
+    publish_numbers(&mut source.client().publishing_to("in"), "", "in", 0..MESSAGES);
+    let value = json!({
+        "src-protocol": "amqp10", "src-uri": uri(&source), "src-address": "/queues/in", "src-prefetch-count": 20,
+        "dest-uri": format!("amqp://guest:guest@{}", gateway.address), "dest-queue": "out",
+    });
+    set(&near, "shovel", "out", value);
+    await_busy(&far, "out", 1);
+    far.fail_over();
+    assert_arrived_once(&far, "out", MESSAGES);
+    assert_eq!(gateway.metric("resumes_total"), 1);
 }

@@ -389,3 +389,27 @@ fn a_copy_names_the_queue_of_a_link_that_is_removed_before_it_is_resumed() {
     await_true("the queue is named", || log().contains("has the queue 'shovel: "));
     assert_eq!(remote.metric("queues"), Some(1));
 }
+
+#[test]
+fn a_copy_of_the_volumes_under_another_name_waits_to_be_resumed() {
+    let (mut cluster, remote) = (Cluster::start(), Single::start());
+    let value = json!({"src-uri": uri(&remote), "src-queue": "jobs", "dest-uri": "amqp://", "dest-queue": "jobs"});
+    set(&cluster, "shovel", "jobs", value);
+    await_link(&cluster, "jobs", "running");
+    cluster.brokers.iter_mut().for_each(|broker| broker.kill());
+    let mut there = confirming(remote.client());
+    publish_numbers(&mut there, "", "jobs", 0..5);
+    for broker in &mut cluster.brokers {
+        broker.settings.cluster = "rehearsal".to_owned();
+        broker.restart();
+    }
+    cluster.await_all_in_sync();
+    assert!(await_link(&cluster, "jobs", "stopped")["problem"].as_str().unwrap().contains("link resume"));
+    cluster.brokers[cluster.primary()].await_log("this cluster has the volumes of test");
+    assert_eq!(ready(&mut there, "jobs"), 5);
+
+    cluster.understudy(&["link", "resume"]).unwrap();
+    await_ready(&mut cluster.client(), "jobs", 5);
+    cluster.fail_over();
+    await_link(&cluster, "jobs", "running");
+}

@@ -332,7 +332,7 @@ impl Primary {
                     (message.exchange, message.routing_key) = address;
                 }
                 let queue: &Queue = self.move_destination(source, &death.queue)?;
-                // Otherwise a publisher could reach any queue with the permissions of whoever redrives.
+                // Otherwise a publisher could reach any queue with the permissions of the user who redrives.
                 death.is_authentic.then_some(queue).ok_or(SkipReason::NoDeath)?
             }
         };
