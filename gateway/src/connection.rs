@@ -121,20 +121,23 @@ enum Step {
     Ended,
 }
 
-/// Serves one client to its end. `_socket` is its place among the gateway's sockets.
-pub(crate) async fn serve<S>(shared: Arc<Shared>, mut stream: S, peer: SocketAddr, _socket: OwnedSemaphorePermit)
+/// Serves one client to its end. `socket` is its place among the gateway's sockets.
+pub(crate) async fn serve<S>(shared: Arc<Shared>, mut stream: S, peer: SocketAddr, socket: OwnedSemaphorePermit)
 where
-    S: AsyncRead + AsyncWrite + Unpin,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let _counted = Counted::new(&shared.metrics.connections);
+    let counted = Counted::new(&shared.metrics.connections);
     // The rare steps are boxed, so that an idle connection does not carry their futures.
     let properties = Box::pin(server_properties(&shared, peer)).await;
     let mut connection = Connection::new(shared, peer, properties);
     poll_fn(|context| connection.poll_run(context, &mut stream)).await;
     if let Some(relay) = connection.relay.take() {
         let shared: Arc<Shared> = connection.shared.clone();
-        drop(connection);
-        return Box::pin(relay.run(&shared, stream, peer)).await;
+        tokio::spawn(async move {
+            relay.run(&shared, stream, peer).await;
+            drop((counted, socket));
+        });
+        return;
     }
     connection.release_session();
     let (is_abandoned, is_closed_by_client) = (connection.is_abandoned, connection.protocol.is_closed_by_peer());

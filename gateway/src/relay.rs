@@ -63,7 +63,8 @@ impl Relay {
         Ok(Self { login, _place: place, _memory: memory })
     }
 
-    /// Ends when either side closes, the primary changes or the gateway stops.
+    /// Ends when either side closes, the primary changes, or a shutdown has ended all other clients. An earlier end would leave the
+    /// link without this address for longer than its sessions last. A shutdown must not wait for it.
     pub(crate) async fn run<S: AsyncRead + AsyncWrite + Unpin>(self, shared: &Shared, mut link: S, peer: SocketAddr) {
         let relayed = async {
             match tokio::time::timeout(LOGIN_TIMEOUT, self.log_in(shared, &mut link, peer)).await {
@@ -77,7 +78,7 @@ impl Relay {
         };
         tokio::select! {
             end = relayed => tracing::debug!(%peer, "a link's connection has ended: {end}"),
-            () = shared.closed_to_new_clients() => {}
+            () = shared.tasks.wait() => {}
         }
     }
 

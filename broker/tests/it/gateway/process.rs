@@ -68,7 +68,7 @@ impl Gateway {
         send_signal(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    pub(super) fn await_exit(&mut self) -> ExitStatus {
+    pub(crate) fn await_exit(&mut self) -> ExitStatus {
         await_some("the gateway exits", || self.child.try_wait().unwrap())
     }
 

@@ -281,3 +281,20 @@ fn a_shovel_without_sessions_uses_those_of_the_gateway() {
     assert_arrived_once(&far, "out", MESSAGES);
     assert_eq!(gateway.metric("resumes_total"), 1);
 }
+
+#[test]
+fn a_draining_gateway_serves_a_shovel_until_its_other_clients_have_gone() {
+    let (near, far) = (Cluster::start(), Cluster::start());
+    let mut gateway = Gateway::start(&far.addresses(), &["--accept-delay-ms=0", "--drain-timeout-ms=600000"]);
+    let mut holder = gateway.client().publishing_to("held");
+    holder.publish_confirmed("held", "x").unwrap();
+    holder.get("held", false).unwrap();
+    shovel(&near, [(json!(format!("amqp://guest:guest@{}", gateway.address)), "in"), here("out")], json!("never"));
+    await_link(&near, "out", "running");
+    gateway.signal(rustix::process::Signal::TERM);
+    await_true("the gateway takes no new client", || std::net::TcpStream::connect(gateway.address).is_err());
+    publish_numbers(&mut confirming(far.client()), "", "in", 0..10);
+    assert_arrived_once(&near, "out", 10);
+    holder.close();
+    assert!(gateway.await_exit().success());
+}
