@@ -16,6 +16,10 @@ const TABLE: &str = "{…}";
 
 /// Between two letters or digits, these continue a word, as in `order-1-b` or `1.5`.
 const CONNECTORS: &[u8] = b"-_.";
+const MAX_CONNECTORS: usize = 4;
+
+/// Small numbers that most messages of a queue share. An exact search finds them only as `NAME=VALUE`.
+const COMMON_NUMBERS: [&str; 4] = ["delivery_mode", "priority", "headers.x-death.count", "headers.x-delivery-count"];
 
 pub(super) struct Pattern {
     place: Place,
@@ -124,7 +128,8 @@ impl Place {
                     let is = |name: &str| [name, value].join("=").as_bytes().eq_ignore_ascii_case(finder.needle());
                     let is_named: bool =
                         has_name && (is(path.strip_prefix("headers.").unwrap_or(path)) || !is_exact && is(name));
-                    value != TABLE && (is_named || contains(finder, value.into(), is_exact))
+                    let needs_name: bool = is_exact && COMMON_NUMBERS.contains(&path);
+                    value != TABLE && (is_named || !needs_name && contains(finder, value.into(), is_exact))
                 };
                 contains(finder, message.routing_key.as_bytes().to_vec(), is_exact)
                     || any_field("", &properties_to_json(message), &test)
@@ -151,7 +156,9 @@ fn contains(finder: &Finder<'_>, mut text: Vec<u8>, as_words: bool) -> bool {
     text.make_ascii_lowercase();
     let needle: &[u8] = finder.needle();
     let is_whole = |at: usize| {
-        !continues_word(needle.first(), text[..at].iter().rev())
+        let is_negative: bool = text[..at].ends_with(b"-") && needle.first().is_some_and(u8::is_ascii_digit);
+        !is_negative
+            && !continues_word(needle.first(), text[..at].iter().rev())
             && !continues_word(needle.last(), text[at + needle.len()..].iter())
     };
     finder.find_iter(&text).any(|at| !as_words || is_whole(at))
@@ -167,9 +174,8 @@ fn is_in_word(byte: u8) -> bool {
 }
 
 /// Whether the word at one edge of a match continues beyond that edge.
-fn continues_word<'a>(edge: Option<&u8>, mut beyond: impl Iterator<Item = &'a u8>) -> bool {
-    let next: Option<&u8> =
-        beyond.next().and_then(|byte| if CONNECTORS.contains(byte) { beyond.next() } else { Some(byte) });
+fn continues_word<'a>(edge: Option<&u8>, beyond: impl Iterator<Item = &'a u8>) -> bool {
+    let next: Option<&u8> = beyond.take(MAX_CONNECTORS + 1).find(|byte| !CONNECTORS.contains(byte));
     edge.is_some_and(|byte| is_in_word(*byte)) && next.is_some_and(|byte| is_letter_or_digit(*byte))
 }
 
@@ -234,6 +240,7 @@ mod tests {
             headers: Some(headers.with("trace", FieldValue::Binary(Bytes::from_static(b"\xff\x01")))),
             message_id: Some(ShortStr::from_static("urn:uuid:0a-1b")),
             correlation_id: Some(ShortStr::from_static("cart-77")),
+            delivery_mode: Some(2),
             ..Default::default()
         };
         let message = Message {
@@ -288,6 +295,10 @@ mod tests {
         assert_eq!(exact("body", "order-1", "order-10 order-1", 0), Match);
         assert_eq!(exact("body", "order-1", "for order-10", 1), Partial);
         assert_eq!(exact("header", "attempt=12", "", 0), Match);
+        for (text, body) in [("2", "{}"), ("order-1", "order-1--b order-1__b"), ("5", r#"{"q":-5}"#)] {
+            assert_eq!(exact("all", text, body, 0), Inexact, "{text}");
+        }
+        assert_eq!((exact("all", "delivery_mode=2", "", 0), exact("all", "-5", "[-5]", 0)), (Match, Match));
     }
 
     #[test]
