@@ -78,6 +78,16 @@ impl Address {
         }
     }
 
+    pub(crate) fn is_temporary_queue(&self) -> bool {
+        matches!(self, Self::Queue { name, .. } if name.as_bytes().starts_with(b"amq.gen-"))
+    }
+
+    /// What must exist for a send. In a transaction, a temporary queue need not.
+    pub(crate) fn to_check(&self, is_transacted: bool) -> Self {
+        let is_optional: bool = is_transacted && self.is_temporary_queue();
+        if is_optional { Self::Exchange { name: ShortStr::EMPTY, key: None } } else { self.clone() }
+    }
+
     fn try_parse(text: &str, hint: Hint) -> Option<Self> {
         let plain = |text: &str| ShortStr::try_from(text).ok();
         // Version 1 escapes only slashes.

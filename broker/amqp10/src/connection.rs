@@ -77,6 +77,11 @@ impl Connection {
                         session.handle_xa_answer(answer, cx);
                     }
                 }
+                Some(Answer::RolledBack { code, text }) => {
+                    if let Some(session) = self.owner(channel, cx) {
+                        session.handle_rolled_back(&of_reply(code, &text), cx);
+                    }
+                }
                 Some(answer) => cx.jobs.handle_answer(channel, answer, &mut cx.broker),
                 None => {}
             },
@@ -90,9 +95,8 @@ impl Connection {
                     None => cx.jobs.handle_failed_close(&error),
                 }
             }
-            SessionEvent::Blocked { .. } => cx.is_blocked = true,
-            SessionEvent::Unblocked => {
-                cx.is_blocked = false;
+            event @ (SessionEvent::Blocked { .. } | SessionEvent::Unblocked) => {
+                cx.is_blocked = event != SessionEvent::Unblocked;
                 self.changed.extend(self.sessions.keys());
                 self.sessions.values_mut().for_each(Session::review_links);
             }
@@ -151,6 +155,11 @@ impl Connection {
 
     /// Sends what the sessions have gathered.
     pub(crate) fn flush(&mut self, cx: &mut Context) {
+        for (discharge, state) in std::mem::take(&mut cx.outcomes) {
+            if let Some(session) = self.sessions.get(&discharge.session) {
+                session.answer_discharge(Some(discharge), state, cx);
+            }
+        }
         while let Some(number) = self.changed.pop_first() {
             let Some(session) = self.sessions.get_mut(&number) else { continue };
             let before = session.held();
@@ -169,12 +178,19 @@ impl Connection {
         self.sessions.values_mut().for_each(|session| session.return_stranded(cx));
     }
 
-    pub(crate) fn stop_consumers(&mut self, cx: &mut Context) {
-        self.sessions.values_mut().for_each(|session| session.stop_consumers(cx));
+    /// Returns whether it has started a job.
+    pub(crate) fn shed_backlog(&mut self, cx: &mut Context) -> bool {
+        let holding = self.sessions.values_mut().filter(|session| session.held().outgoing > 0);
+        holding.fold(false, |has_any, session| session.shed_backlog(cx) | has_any)
+    }
+
+    pub(crate) fn stop_consumers(&mut self, is_clean: bool, cx: &mut Context) {
+        self.sessions.values_mut().for_each(|session| session.stop_consumers(is_clean, cx));
     }
 
     /// Passes on the last settlements, and releases the messages that the client has not been sent.
     pub(crate) fn close(&mut self, cx: &mut Context) {
+        cx.transactions = Default::default();
         std::mem::take(self).sessions.into_values().for_each(|mut session| session.release_unsent(cx));
     }
 

@@ -11,11 +11,11 @@ pub(crate) const PART_BYTES: usize = 256 << 10;
 /// Sessions per connection. JMS applications use one for each listener thread.
 pub(crate) const MAX_SESSIONS: u16 = 1024;
 
-/// Links per session, as in RabbitMQ.
-pub(crate) const MAX_SESSION_LINKS: u32 = 256;
-
 /// Links per connection. Each costs memory here and in the core.
 pub(crate) const MAX_LINKS: usize = 4096;
+
+/// Handles per session and per connection. A link beyond [`MAX_LINKS`] needs one for its refusal, until the client detaches it.
+pub(crate) const MAX_HANDLES: u32 = 2 * MAX_LINKS as u32;
 
 /// A message's sections other than the body. They are stored twice, as they are and converted.
 pub(crate) const MAX_METADATA_BYTES: usize = 48 << 10;

@@ -12,6 +12,9 @@ pub const DEFAULT_VHOST: &str = "/";
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
+    /// Added to the ID of a connection on which a refused transaction is rolled back, and leaves its channel open.
+    pub const FIRST_WITH_ROLLBACKS: Self = Self(1 << 56);
+
     /// Added to the ID of a connection that serves an AMQP 1.0 client.
     pub const FIRST_TRANSLATOR: Self = Self(1 << 57);
 

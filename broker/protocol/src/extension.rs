@@ -16,6 +16,9 @@ pub const PROXIES_CAPABILITY: &str = "understudy.session-proxies";
 /// The client property of a connection that the primary passes on to the named upstream of its proxies.
 pub const UPSTREAM_PROPERTY: &str = "understudy.upstream";
 
+/// The client property of a session that understands [`Answer::RolledBack`]. An older primary ignores it, and closes the channel.
+pub const ROLLBACKS_PROPERTY: &str = "understudy.rollbacks";
+
 /// The prefix of the exchanges in which AMQP 1.0 messages wait for their delivery time.
 pub const DELAY_EXCHANGE_PREFIX: &[u8] = b"understudy.delayed.";
 
@@ -88,6 +91,11 @@ pub enum Answer {
     },
     /// A route, or a `basic.consume` with a credit, has failed. The channel stays open.
     Refused {
+        code: ReplyCode,
+        text: String,
+    },
+    /// In place of `tx.commit-ok`: a publish or the commit was refused, with the effect of `tx.rollback`. The channel stays open.
+    RolledBack {
         code: ReplyCode,
         text: String,
     },

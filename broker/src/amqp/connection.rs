@@ -301,9 +301,19 @@ impl Connection {
 
     fn admission(&self) -> Admission {
         let shared = self.amqp.core.shared();
-        let admission = self.flow_control.admission(&shared.flow.borrow(), shared.workers_may_publish());
-        let block = shared.memory.block_of(&self.vhost);
-        block.map_or(admission, |block| self.flow_control.admission_in_block(admission, block.admits_workers))
+        let (flow, workers_may_publish) = (shared.flow.borrow(), shared.workers_may_publish());
+        let admission: Admission = self.flow_control.admission(&flow, workers_may_publish);
+        let has_margin: bool = workers_may_publish || matches!(*flow, Flow::Open);
+        drop(flow);
+        let admits_workers: Option<bool> = shared.memory.block_of(&self.vhost).map(|block| block.admits_workers);
+        match admits_workers.map_or(admission, |admits| self.flow_control.admission_in_block(admission, admits)) {
+            Admission::Blocked
+                if has_margin && admits_workers != Some(false) && self.flow_control.has_transit_room() =>
+            {
+                Admission::Finishing
+            }
+            admission => admission,
+        }
     }
 
     /// Makes the next flow control decision, and sends `connection.blocked` or `connection.unblocked` if it says so.
@@ -335,7 +345,8 @@ impl Connection {
                 Notice::Blocked => self.protocol.block(&reason()),
                 Notice::Unblocked => self.protocol.unblock(),
             }
-            self.listing.iter().for_each(|listing| listing.set_blocked(notice == Notice::Blocked));
+            let is_blocked: bool = notice == Notice::Blocked && self.flow_control.is_publisher();
+            self.listing.iter().for_each(|listing| listing.set_blocked(is_blocked));
         }
         (decision, allowance)
     }

@@ -11,6 +11,7 @@ use understudy_core::{ChannelId, Command, EffectKind, Restore, SessionCommand};
 use understudy_node::Flow;
 
 use super::gets::Gets;
+use super::transit::Transit;
 
 /// Replies and deliveries are not encoded while this many encoded bytes wait for the socket.
 const OUTPUT_BYTES: usize = 256 << 10;
@@ -35,6 +36,8 @@ pub(super) enum Admission {
     Blocked,
     /// The connection is a worker with credit, and may publish although others are blocked.
     Exempt,
+    /// The client is told that it is blocked, but its messages in [`Transit`] still pass.
+    Finishing,
 }
 
 /// The state of the connection outside [`FlowControl`].
@@ -105,7 +108,11 @@ pub(super) struct FlowControl {
     gets: Gets,
     /// The number of publishes that a worker has earned.
     credit: usize,
-    /// The client has published, or begun to. Only publishers get a [`Notice`].
+    /// The publishes that have passed in transit. A worker earns them back first.
+    debt: usize,
+    /// Set if the client is stopped by credit. It is therefore notified before it publishes.
+    transit: Option<Transit>,
+    /// The client has published, or begun to.
     is_publisher: bool,
     /// The last notice was [`Notice::Blocked`].
     is_blocked: bool,
@@ -126,6 +133,22 @@ impl FlowControl {
         self.credit = usize::MAX / 2;
     }
 
+    pub(super) fn block_by_credit(&mut self, transit: Transit) {
+        self.transit = Some(transit);
+    }
+
+    pub(super) fn has_transit_room(&self) -> bool {
+        self.transit.as_ref().is_some_and(Transit::has_room)
+    }
+
+    pub(super) fn is_publisher(&self) -> bool {
+        self.is_publisher
+    }
+
+    fn gets_notices(&self) -> bool {
+        self.is_publisher || self.transit.is_some()
+    }
+
     /// Narrows an admission for a connection whose virtual host is blocked.
     pub(super) fn admission_in_block(&self, admission: Admission, admits_workers: bool) -> Admission {
         match admission {
@@ -140,6 +163,10 @@ impl FlowControl {
         let is_blocked = now.admission == Admission::Blocked;
         let is_stopped_amid_publish = is_blocked && (now.is_amid_publish || now.lacks_memory);
         self.is_publisher |= is_stopped_amid_publish;
+        if let (Some(transit), Admission::Open | Admission::Exempt) = (&mut self.transit, now.admission) {
+            transit.renew();
+            self.debt = 0;
+        }
         let notice = self.next_notice(now);
         let sendable = self.sendable(now.admission);
         let is_throttled = is_stopped_amid_publish || now.is_upload_full || now.lacks_memory;
@@ -151,8 +178,8 @@ impl FlowControl {
         let wake = match () {
             () if waits || awaits_core || now.admission == Admission::Exempt => Wake::OnChange,
             // Its virtual host may be blocked already, which would wake it at once.
-            () if self.is_publisher && now.admission == Admission::Paused => Wake::OnChange,
-            () if self.is_publisher && now.is_open => Wake::WhenBlocked,
+            () if self.gets_notices() && now.admission == Admission::Paused => Wake::OnChange,
+            () if self.gets_notices() && now.is_open => Wake::WhenBlocked,
             () => Wake::Never,
         };
         Decision {
@@ -170,7 +197,9 @@ impl FlowControl {
 
     fn next_notice(&mut self, now: Conditions) -> Option<Notice> {
         let notice = match now.admission {
-            Admission::Blocked if !self.is_blocked && self.is_publisher && now.is_open => Notice::Blocked,
+            Admission::Blocked | Admission::Finishing if !self.is_blocked && self.gets_notices() && now.is_open => {
+                Notice::Blocked
+            }
             _ if now.has_waited_long && !self.is_blocked => Notice::Blocked,
             Admission::Open | Admission::Exempt if self.is_blocked && !now.has_waited_long => Notice::Unblocked,
             _ => return None,
@@ -231,6 +260,18 @@ impl FlowControl {
             let publishes = taken.iter().filter(|(_, command)| matches!(command, Command::BasicPublish(_)));
             self.credit = self.credit.saturating_sub(publishes.count());
         }
+        if let (Some(transit), Admission::Finishing) = (&mut self.transit, admission) {
+            for (_, command) in &taken {
+                match command {
+                    Command::BasicPublish(it) => {
+                        transit.charge(it.properties.len() + it.body.len());
+                        self.debt += 1;
+                    }
+                    Command::PublishPart { body } => transit.charge(body.len()),
+                    _ => {}
+                }
+            }
+        }
         self.gets.note_sent(&taken);
         taken
     }
@@ -239,7 +280,8 @@ impl FlowControl {
     pub(super) fn note_sent(&mut self, channel: ChannelId, effect: &EffectKind) {
         self.gets.note_answered(channel, effect);
         if matches!(effect, EffectKind::BasicDeliver { .. } | EffectKind::BasicGetOk { .. }) {
-            self.credit = MAX_CREDIT.min(self.credit + CREDIT_PER_DELIVERY);
+            let repaid: usize = self.debt.min(CREDIT_PER_DELIVERY);
+            (self.debt, self.credit) = (self.debt - repaid, MAX_CREDIT.min(self.credit + CREDIT_PER_DELIVERY - repaid));
         }
     }
 

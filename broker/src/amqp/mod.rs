@@ -16,6 +16,7 @@ mod relay_windows;
 mod relocation;
 mod stored_bodies;
 mod traffic;
+mod transit;
 mod translated;
 
 use std::sync::Arc;
@@ -86,6 +87,8 @@ pub(crate) struct Amqp {
     next_connection: AtomicU64,
     /// The uncommitted bytes of large messages, on all connections together.
     uploads: Arc<AtomicUsize>,
+    /// What has passed an alarm, on all connections together.
+    in_transit: Arc<AtomicUsize>,
     cut_gate: Arc<CutGate>,
     unbinds: Arc<Unbinds>,
     successions: Arc<links::Successions>,
@@ -106,6 +109,7 @@ impl Amqp {
             places: Arc::new(Semaphore::new(config.clients.max_connections)),
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
+            in_transit: Arc::default(),
             cut_gate: Arc::default(),
             unbinds: Arc::default(),
             successions: Arc::default(),

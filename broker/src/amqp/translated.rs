@@ -327,8 +327,8 @@ impl Driver {
         if progress || !reads_client || !reads_broker {
             self.upkeep.get_or_insert_with(|| Instant::now() + UPKEEP_INTERVAL);
         }
-        let is_stalled =
-            unsent > 0 && self.translator.output().len() >= unsent && !self.is_blocked && self.linger.is_none();
+        let is_excused: bool = self.is_blocked && !reads_client || self.linger.is_some();
+        let is_stalled = unsent > 0 && self.translator.output().len() >= unsent && !is_excused;
         let send_deadline = self.untaken.since(is_stalled).map(|since| since + self.send_timeout());
         self.excuse.review(
             self.to_client.is_waiting(),

@@ -234,6 +234,27 @@ class ThroughTheGateway(OnThePrimary):
 
 
 class DuringAnAlarm(unittest.TestCase):
+    def test_a_receiver_drains_the_backlog_that_blocks_a_sender_on_its_connection(self):
+        for vhost, address in ("direct", cluster.addresses()[0]), ("gateway", cluster.gateway_address):
+            with self.subTest(vhost):
+                cluster.add_vhost(vhost, "writer")
+                cluster.administer("limit", "set", "max-stored-bytes", "4Mi", "--vhost", vhost)
+                options = {"user": "writer", "password": "secret", "virtual_host": f"vhost:{vhost}"}
+                connection = BlockingConnection(address, timeout=30, allowed_mechs="PLAIN", **options)
+                self.addCleanup(connection.close)
+                sender, sent = connection.create_sender("q").link, []
+                connection.wait(lambda link=sender: link.credit)
+                while sender.credit > 0:
+                    sent += [sender.send(Message(bytes(10_000), id=len(sent) + number)) for number in range(10)]
+                    connection.wait(lambda link=sender, all=sent: link.credit <= 0 or all[-10].settled)
+                self.assertLess(len(sent), 460)
+                receiver = connection.create_receiver("q", credit=20)
+                for number in range(len(sent)):
+                    self.assertEqual(receiver.receive().id, number)
+                    receiver.accept()
+                connection.wait(lambda link=sender: link.credit > 0)
+                self.assertEqual({each.remote_state for each in sent}, {Delivery.ACCEPTED})
+
     def test_a_large_message_waits_like_any_other(self):
         flags = [f"--broker-arg=--disk-free-watermark={2**60}", "--broker-arg=--send-timeout-ms=1000"]
         alarmed = self.enterContext(brokers.Understudy(cluster.choose, flags))

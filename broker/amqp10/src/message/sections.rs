@@ -1,5 +1,7 @@
 //! Splits an encoded message into its sections (AMQP 1.0, section 3.2). The inside of the body is not examined.
 
+use bytes::Bytes;
+
 use crate::codec::code::{ARRAY, BINARY, DESCRIBED, LIST, LIST0, MAP, NULL, STRING, SYMBOL, WIDE};
 use crate::codec::value::Value;
 use crate::error::{Error, malformed, over_limit};
@@ -144,6 +146,14 @@ impl<'a> Sections<'a> {
     pub(crate) fn to(&self) -> Option<&'a str> {
         let [_, _, to] = self.properties.fields();
         to.as_text()
+    }
+}
+
+/// RabbitMQ's Python client starts a message without a body with a null one, in place of its header.
+pub(crate) fn without_misplaced_body(message: Bytes) -> Bytes {
+    match message[..] {
+        [DESCRIBED, 0x53, VALUE, NULL, DESCRIBED, 0x53, HEADER..DATA, ..] => message.slice(4..),
+        _ => message,
     }
 }
 

@@ -6,7 +6,7 @@ use fe2o3_amqp_types::definitions::{
 use fe2o3_amqp_types::messaging::{Target, TargetArchetype};
 use fe2o3_amqp_types::performatives::{Attach, Detach};
 use fe2o3_amqp_types::primitives::Value;
-use fe2o3_amqp_types::transaction::TxnCapability;
+use fe2o3_amqp_types::transaction::TxnCapability::{LocalTransactions, MultiSsnsPerTxn, MultiTxnsPerSsn};
 use understudy_protocol::queue;
 use understudy_record::ShortStr;
 
@@ -15,11 +15,12 @@ use super::outlet::Outlet;
 use super::publisher::Publisher;
 use super::settlements::{Holder, Verdict};
 use super::sources::{Joining, Reading};
+use super::transaction::Transaction;
 use super::{Context, Link, Session, Sink, Then, xa};
 use crate::address::{self, Address, Hint};
 use crate::error::{Error, error, over_limit, unsupported};
 use crate::job::{Report, Step, is_stream};
-use crate::limits::{MAX_LINKS, MAX_REQUEST_BYTES, MAX_SESSION_LINKS};
+use crate::limits::{MAX_HANDLES, MAX_LINKS, MAX_REQUEST_BYTES};
 use crate::management;
 
 pub(super) type Plan = (Node, Vec<Step>);
@@ -44,10 +45,13 @@ impl Session {
     /// An error closes the connection, as the specification requires.
     pub(super) fn handle_attach(&mut self, attach: Attach, cx: &mut Context) -> Result<(), Error> {
         let handle = attach.handle.0;
-        if handle >= MAX_SESSION_LINKS {
-            let text =
-                format!("handle {handle} exceeds the handle-max of {}; use more sessions", MAX_SESSION_LINKS - 1);
+        if handle >= MAX_HANDLES {
+            let text = format!("handle {handle} exceeds the handle-max of {}", MAX_HANDLES - 1);
             return Err(error(ConnectionError::FramingError, text));
+        } else if cx.handles >= MAX_HANDLES as usize {
+            return Err(over_limit(format!(
+                "{MAX_HANDLES} handles are in use; detach the links that the server has ended"
+            )));
         }
         if self.links.contains_key(&handle) {
             return Err(error(SessionError::HandleInUse, format!("handle {handle} is in use")));
@@ -56,7 +60,7 @@ impl Session {
             _ if cx.links >= MAX_LINKS => Err(over_limit(format!("a connection may have {MAX_LINKS} links"))),
             _ if attach.unsettled.as_ref().is_some_and(|it| !it.is_empty()) => Err(unsupported("resumed links")),
             (Role::Receiver, _) => self.plan_source(&attach, cx),
-            (_, Some(TargetArchetype::Target(target))) => plan_target(target),
+            (_, Some(TargetArchetype::Target(target))) => plan_target(target, self.has_coordinator),
             (_, Some(TargetArchetype::Coordinator(_))) => Ok((Node::Coordinator, Vec::new())),
             (_, None) => Ok((Node::Target(None), Vec::new())),
         };
@@ -103,8 +107,7 @@ impl Session {
             match &mut **answer.target.get_or_insert_with(|| Box::new(TargetArchetype::Target(Target::default()))) {
                 TargetArchetype::Target(target) => target.address = dynamic_address.or(target.address.take()),
                 TargetArchetype::Coordinator(coordinator) => {
-                    coordinator.capabilities =
-                        Some(vec![TxnCapability::LocalTransactions, TxnCapability::MultiTxnsPerSsn].into());
+                    coordinator.capabilities = Some(vec![LocalTransactions, MultiTxnsPerSsn, MultiSsnsPerTxn].into());
                 }
             }
         } else if let Some(source) = &mut answer.source {
@@ -127,8 +130,13 @@ impl Session {
         let handle = detach.handle.0;
         self.link(handle)?;
         let Some(link) = self.links.remove(&handle).filter(|link| !matches!(link, Link::Failed)) else { return Ok(()) };
-        if matches!(&link, Link::Out(outlet) if outlet.settles_late()) {
-            cx.has_stranded |= self.settlements.pass(Holder::Link(handle), Holder::Detached);
+        match &link {
+            Link::Out(_) if detach.error.is_some() => {}
+            Link::Out(outlet) if outlet.settles_late() => {
+                cx.has_stranded |= self.settlements.pass(Holder::Link(handle), Holder::Detached);
+            }
+            Link::Out(_) => self.settlements.give_back(Holder::Link(handle), Verdict::Release),
+            Link::In(..) | Link::Failed => {}
         }
         let barrier = match link {
             Link::In(_, Sink::Publisher(_)) => Some(Step::AwaitCloses),
@@ -149,7 +157,7 @@ impl Session {
     pub(super) fn fail_link(&mut self, handle: u32, error: Error, cx: &mut Context) {
         if let Some(link) = self.links.insert(handle, Link::Failed).filter(|link| !matches!(link, Link::Failed)) {
             if let Link::In(inlet, _) = &link
-                && let Some(Ok(transaction)) = inlet.transaction().map(|id| self.transactions.find(id))
+                && let Some(Ok(transaction)) = inlet.transaction().map(|id| cx.transactions.find(id))
             {
                 transaction.fail(&error);
             }
@@ -169,12 +177,15 @@ impl Session {
                 self.publishers.remove(&publisher.channel());
                 cx.broker.close(publisher.channel());
             }
-            Link::In(_, Sink::Coordinator) => self.transactions.roll_back_link(handle, &mut self.settlements),
+            Link::In(_, Sink::Coordinator) => {
+                let open: Vec<Transaction> = cx.transactions.take_of((self.window.channel(), handle));
+                open.into_iter().for_each(|transaction| self.roll_back(transaction, cx));
+            }
             Link::Out(mut outlet) => {
                 outlet.consumer_tag().into_iter().for_each(|tag| self.cancel(tag, cx));
                 self.durable.remove(&handle);
                 outlet.release_unsent(&mut self.window, &mut self.settlements);
-                self.settlements.requeue(Holder::Link(handle));
+                self.settlements.give_back(Holder::Link(handle), Verdict::Requeue);
             }
             Link::In(_, Sink::Management | Sink::Xa) | Link::Failed => {}
         }
@@ -204,7 +215,10 @@ impl Session {
             Node::DynamicTarget(Hint::Topic) => queue.map(Address::Topic),
             Node::DynamicTarget(_) => queue.map(|name| Address::Queue { name, creates: None }),
             Node::Requests => return Ok(Link::In(inlet(MAX_REQUEST_BYTES), Sink::Management)),
-            Node::Coordinator => return Ok(Link::In(inlet(MAX_REQUEST_BYTES), Sink::Coordinator)),
+            Node::Coordinator => {
+                self.has_coordinator = true;
+                return Ok(Link::In(inlet(MAX_REQUEST_BYTES), Sink::Coordinator));
+            }
             Node::Xa => {
                 self.uses_xa = true;
                 return Ok(Link::In(inlet(MAX_REQUEST_BYTES), Sink::Xa));
@@ -243,7 +257,8 @@ impl Session {
     }
 }
 
-fn plan_target(target: &Target) -> Result<Plan, Error> {
+/// A JMS session with a coordinator sends only in transactions.
+fn plan_target(target: &Target, is_transacted: bool) -> Result<Plan, Error> {
     let hint = Hint::of_capabilities(&target.capabilities);
     Ok(match target.address.as_deref() {
         _ if target.dynamic => (Node::DynamicTarget(hint), vec![Step::declare_temporary(hint)]),
@@ -252,7 +267,7 @@ fn plan_target(target: &Target) -> Result<Plan, Error> {
         Some(xa::ADDRESS) => (Node::Xa, Vec::new()),
         Some(text) => {
             let address = Address::parse(text, hint)?;
-            let check = Step::require_target(&address);
+            let check = Step::require_target(&address.to_check(is_transacted));
             (Node::Target(Some(address)), vec![check])
         }
     })

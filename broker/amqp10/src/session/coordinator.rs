@@ -6,12 +6,23 @@ use fe2o3_amqp_types::transaction::{Declared, TransactionError};
 use understudy_protocol::xa::XaCode;
 use understudy_protocol::{MethodId, basic, tx};
 
+use super::publishing::rejected;
 use super::settlements::{Commit, Verdict};
-use super::{Context, Session, Then, xa};
+use super::transaction::Transaction;
+use super::{Context, Session, State, Then, xa};
 use crate::codec::code::NULL;
 use crate::codec::value::Value;
 use crate::error::{Error, description, error, invalid, malformed, unsupported};
 use crate::job::Step;
+
+/// The delivery that has ended a transaction or carried an XA request. Another session may have to answer it.
+#[derive(Clone, Copy)]
+pub(crate) struct Discharge {
+    pub(crate) session: u16,
+    /// Tells that session from a later one with its number.
+    serial: u64,
+    delivery: u32,
+}
 
 impl Session {
     /// An error rejects the request.
@@ -31,33 +42,58 @@ impl Session {
             if id.code != NULL {
                 return Err(unsupported("global transaction IDs"));
             }
-            let txn_id = self.transactions.declare(cx.serial(), handle)?.into();
+            let serial: u64 = cx.serial();
+            let txn_id = cx.transactions.declare(serial, (self.window.channel(), handle))?.into();
             self.answer(delivery, &DeliveryState::Declared(Declared { txn_id }), cx);
             return Ok(());
         }
         let id = id.as_binary().filter(|_| is(0x32, "amqp:discharge:list")).ok_or_else(not_a_request)?;
         if fails.code == NULL || !fails.as_bool().ok_or_else(not_a_request)? {
-            // The commit checks them again, but its failure closes the shared channel.
-            let checks: Vec<_> = self.transactions.find(id)?.targets_to_check().map(Step::require_target).collect();
-            self.start_job(checks, Then::Commit(id.to_vec(), delivery), cx);
+            let transaction: &mut Transaction = cx.transactions.find(id)?;
+            if self.uses_xa && transaction.is_local() {
+                transaction.fail(&invalid("it has no XID, and its session uses XA"));
+            }
+            // The commit checks them again, but an older primary then closes the shared channel.
+            let checks: Vec<_> = transaction.targets_to_check().map(Step::require_target).collect();
+            let session: u16 = transaction.receiver().unwrap_or(self.window.channel());
+            cx.jobs.add(checks, (session, Then::Commit(id.to_vec(), self.discharge(delivery))));
         } else {
-            self.transactions.take(id)?.roll_back(&mut self.settlements);
+            let transaction: Transaction = cx.transactions.take(id)?;
+            self.roll_back(transaction, cx);
             self.answer(delivery, &Verdict::Accept.state(), cx);
         }
         Ok(())
     }
 
-    pub(super) fn commit(&mut self, id: &[u8], delivery: Option<u32>, failure: Option<Error>, cx: &mut Context) {
-        let Ok(transaction) = self.transactions.take(id) else { return };
-        let lacks_xid: bool = self.uses_xa && transaction.is_local();
-        let failure = failure
-            .or(transaction.failure())
-            .or_else(|| lacks_xid.then(|| invalid("it has no XID, and its session uses XA")));
+    pub(super) fn discharge(&self, delivery: Option<u32>) -> Option<Discharge> {
+        delivery.map(|delivery| Discharge { session: self.window.channel(), serial: self.serial, delivery })
+    }
+
+    pub(crate) fn answer_discharge(&self, discharge: Option<Discharge>, state: DeliveryState, cx: &mut Context) {
+        match discharge {
+            Some(it) if it.session != self.window.channel() => cx.outcomes.push((it, state)),
+            Some(it) if it.serial == self.serial && self.state == State::Open => {
+                self.answer(Some(it.delivery), &state, cx);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn roll_back(&mut self, transaction: Transaction, cx: &mut Context) {
+        match transaction.receiver().filter(|session| *session != self.window.channel()) {
+            Some(session) => cx.jobs.add([], (session, Then::RollBack(Box::new(transaction)))),
+            None => transaction.roll_back(&mut self.settlements),
+        }
+    }
+
+    pub(super) fn commit(&mut self, id: &[u8], discharge: Option<Discharge>, failure: Option<Error>, cx: &mut Context) {
+        let Ok(transaction) = cx.transactions.take(id) else { return };
+        let failure: Option<Error> = failure.or(transaction.failure());
         match failure.map_or_else(|| self.settlements.open(self.window.channel(), &mut cx.broker), Err) {
-            Ok(channel) => transaction.commit(channel, delivery, &mut self.settlements, &mut cx.broker),
+            Ok(channel) => transaction.commit(channel, discharge, &mut self.settlements, &mut cx.broker),
             Err(cause) => {
                 transaction.roll_back(&mut self.settlements);
-                self.reject(delivery, self.rolled_back(&cause), cx);
+                self.answer_discharge(discharge, rejected(self.rolled_back(&cause)), cx);
             }
         }
     }
@@ -65,7 +101,12 @@ impl Session {
     pub(super) fn handle_committed(&mut self, cx: &mut Context) {
         let Some(Commit { discharge, receipts, .. }) = self.settlements.pop_commit() else { return };
         self.send_receipts(&receipts, cx);
-        self.answer(discharge, &Verdict::Accept.state(), cx);
+        self.answer_discharge(discharge, Verdict::Accept.state(), cx);
+    }
+
+    pub(crate) fn handle_rolled_back(&mut self, cause: &Error, cx: &mut Context) {
+        let discharge: Option<Discharge> = self.settlements.roll_back_commit();
+        self.answer_discharge(discharge, rejected(self.rolled_back(cause)), cx);
     }
 
     pub(super) fn send_receipts(&self, receipts: &[(u32, Verdict)], cx: &mut Context) {
@@ -78,7 +119,7 @@ impl Session {
     /// failure. AMQP 1.0 has no outcome for this doubt, so the error closes the connection.
     pub(super) fn abandon_commits(&mut self, method: MethodId, cause: &Error, cx: &mut Context) -> Result<(), Error> {
         let commits = self.settlements.close(&mut cx.broker);
-        self.transactions.forget_deliveries(cause);
+        cx.transactions.forget_deliveries(self.window.channel(), cause);
         if commits.front().is_some_and(|first| first.discharge.is_some())
             && ![basic::Publish::ID, tx::Commit::ID].contains(&method)
         {
@@ -88,7 +129,7 @@ impl Session {
         for commit in commits {
             // A prepared branch outlives the channel.
             let refusal: Error = if commit.request.is_some() { cause.clone() } else { self.rolled_back(cause) };
-            self.reject(commit.discharge, refusal, cx);
+            self.answer_discharge(commit.discharge, rejected(refusal), cx);
         }
         Ok(())
     }

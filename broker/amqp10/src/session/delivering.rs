@@ -12,8 +12,9 @@ use understudy_record::{Body, ShortStr};
 use super::download::{Download, StoredBody};
 use super::settlements::Verdict;
 use super::window::Outgoing;
-use super::{Context, Link, Session};
+use super::{Context, Link, Session, Then};
 use crate::error::{Error, error, over_limit};
+use crate::job::Step;
 use crate::limits::MAX_RESPONSES;
 use crate::message::Wrapping;
 
@@ -37,6 +38,7 @@ impl Session {
         let present: usize = pieces.iter().map(Bytes::len).sum();
         let (bytes, max) = (present + download.as_ref().map_or(0, |it| it.bytes()), outlet.max_message_bytes());
         if bytes as u64 <= max {
+            outlet.note_size(bytes);
             return outlet.push(Outgoing { tag: Some(tag), pieces, bytes: present, download });
         }
         let text = format!("a message of {bytes} bytes exceeds the link's max-message-size of {max}");
@@ -59,6 +61,32 @@ impl Session {
         }
     }
 
+    /// Withdraws the broker's credit if messages wait for the session window, and starts a job that releases them. No client frame
+    /// is handled until those in transit have arrived, so none of them overtakes a released one. Returns whether there were any.
+    pub(crate) fn shed_backlog(&mut self, cx: &mut Context) -> bool {
+        let Some(channel) = self.settlements.channel().filter(|_| self.window.room() == 0) else { return false };
+        let mut has_backlog: bool = false;
+        for link in self.links.values_mut() {
+            if let Link::Out(outlet) = link {
+                has_backlog |= outlet.stop_for_window();
+                outlet.update_broker(&self.window, &self.settlements, cx);
+            }
+        }
+        if has_backlog {
+            self.start_job([Step::barrier(channel)], Then::Shed, cx);
+        }
+        has_backlog
+    }
+
+    pub(super) fn release_backlog(&mut self) {
+        for link in self.links.values_mut() {
+            if let Link::Out(outlet) = link {
+                outlet.release_backlog(&mut self.settlements);
+            }
+        }
+        self.review_links();
+    }
+
     pub(super) fn respond(&mut self, response: Bytes, cx: &mut Context) {
         let Some(handle) = self.responses else { return };
         match self.link(handle) {
@@ -70,7 +98,7 @@ impl Session {
     }
 
     /// An error ends the session.
-    pub(super) fn handle_disposition(&mut self, disposition: Disposition) -> Result<(), Error> {
+    pub(super) fn handle_disposition(&mut self, disposition: Disposition, cx: &mut Context) -> Result<(), Error> {
         let Disposition { role: Role::Receiver, first, last, settled, state, .. } = disposition else { return Ok(()) };
         let (outcome, transaction) = match state {
             Some(DeliveryState::TransactionalState(state)) => (state.outcome, Some(state.txn_id)),
@@ -90,8 +118,12 @@ impl Session {
             return Ok(());
         };
         // After a commit, some clients settle their deliveries with the state that they had in the transaction.
-        let found = self.transactions.find(&id);
+        let found = cx.transactions.find(&id);
         let transaction = if deliveries.is_empty() && found.is_err() { return Ok(()) } else { found? };
+        if !transaction.admits(self.window.channel()) {
+            deliveries.into_iter().for_each(|delivery| self.settlements.apply(delivery, Verdict::Requeue, settled));
+            return Ok(());
+        }
         let is_repeated = transaction.has_verdict(first) && transaction.has_verdict(last);
         let is_complete = deliveries.len() > last.wrapping_sub(first) as usize;
         deliveries.into_iter().for_each(|delivery| transaction.add_verdict(delivery, verdict, settled));

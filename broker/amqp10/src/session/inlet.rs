@@ -9,7 +9,7 @@ use super::upload::{Rest, Upload};
 use super::window::LinkFlow;
 use crate::error::{Error, error, invalid, unsupported};
 use crate::limits::{MAX_FRAME_BYTES, MAX_METADATA_BYTES};
-use crate::message::sections::Framing;
+use crate::message::sections::{Framing, without_misplaced_body};
 
 /// The credit that a sender gets whenever it has used half of it. At a round trip of 2 ms it allows 500,000 messages a second.
 const CREDIT: u32 = 2048;
@@ -19,6 +19,8 @@ pub(super) struct Inlet {
     max_message_bytes: u64,
     partial: Option<(Incoming, Content)>,
     owes_echo: bool,
+    /// Credit has been withdrawn, which the client may have used already.
+    tolerates_excess: bool,
 }
 
 /// What has arrived of a message.
@@ -50,6 +52,7 @@ impl Inlet {
             max_message_bytes,
             partial: None,
             owes_echo: false,
+            tolerates_excess: false,
         }
     }
 
@@ -93,7 +96,7 @@ impl Inlet {
             incoming.transaction = Some(state.txn_id.into_vec());
         }
         if size == 0 && !transfer.more {
-            return Ok(Some(Incoming { message: payload, ..incoming }));
+            return Ok(Some(Incoming { message: without_misplaced_body(payload), ..incoming }));
         }
         let mut content: Content = content.unwrap_or_default();
         content.size += payload.len();
@@ -136,6 +139,12 @@ impl Inlet {
         self.partial.as_mut()?.1.upload.as_deref_mut()
     }
 
+    pub(super) fn withdraw_credit(&mut self) {
+        if std::mem::take(&mut self.flow.credit) > 0 {
+            (self.owes_echo, self.tolerates_excess) = (true, true);
+        }
+    }
+
     pub(super) fn poll_flow(&mut self, has_room: bool) -> Option<LinkFlow> {
         let grants = has_room && self.flow.credit <= CREDIT / 2;
         if grants {
@@ -149,7 +158,7 @@ impl Inlet {
         if transfer.resume || transfer.message_format.is_some_and(|format| format != 0) {
             return Err(unsupported("resumed deliveries and message formats other than 0"));
         }
-        let credit = self.flow.credit.checked_sub(1);
+        let credit: Option<u32> = self.flow.credit.checked_sub(1).or(self.tolerates_excess.then_some(0));
         self.flow.credit = credit.ok_or_else(|| error(LinkError::TransferLimitExceeded, "the link has no credit"))?;
         self.flow.delivery_count = self.flow.delivery_count.wrapping_add(1);
         Ok(Incoming { id: Some(id), ..Incoming::default() })

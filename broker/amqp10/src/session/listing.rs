@@ -7,7 +7,7 @@ use understudy_protocol::FieldTable;
 
 use super::{Context, Link, Session};
 use crate::filters::Filters;
-use crate::limits::MAX_SESSION_LINKS;
+use crate::limits::MAX_HANDLES;
 
 /// Longer texts are cut.
 const MAX_TEXT_BYTES: usize = 255;
@@ -43,6 +43,6 @@ impl Session {
     }
 
     fn listing_key(&self, handle: u32) -> u32 {
-        u32::from(self.window.channel()) * MAX_SESSION_LINKS + handle
+        u32::from(self.window.channel()) * MAX_HANDLES + handle
     }
 }

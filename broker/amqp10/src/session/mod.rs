@@ -22,18 +22,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use fe2o3_amqp_types::definitions::{AmqpError, SessionError};
+use fe2o3_amqp_types::messaging::DeliveryState;
 use fe2o3_amqp_types::performatives::{Attach, Begin, Detach, End, Flow, Performative};
 use understudy_protocol::{ChannelId, FieldTable, Method, MethodId, basic};
 use understudy_record::ShortStr;
 
 use self::attach::Node;
+pub(crate) use self::coordinator::Discharge;
 pub use self::download::StoredBody;
 use self::inlet::{Incoming, Inlet};
 use self::outlet::Outlet;
 use self::publisher::Publisher;
 use self::publishing::Delayed;
 use self::settlements::Settlements;
-use self::transaction::Transactions;
+use self::transaction::{Transaction, Transactions};
 use self::window::Window;
 use crate::address::Address;
 use crate::broker::Broker;
@@ -57,20 +59,26 @@ pub(crate) struct Context {
     pub(crate) max_message_bytes: u64,
     /// A larger body is passed on in parts. `None` if the caller takes only whole messages.
     pub(crate) whole_body_bytes: Option<usize>,
-    /// Publishers get no new credit.
+    pub(crate) transactions: Transactions,
+    /// The outcomes that one session has for the discharges of others.
+    pub(crate) outcomes: Vec<(Discharge, DeliveryState)>,
+    /// Senders have no credit.
     pub(crate) is_blocked: bool,
     /// A session may have unsettled deliveries of a detached link, or deliveries whose credit has been withdrawn.
     pub(crate) has_stranded: bool,
     /// The descriptions of links that the broker has not been told of. That of a detached link is empty.
     pub(crate) listings: BTreeMap<u32, FieldTable>,
     links: usize,
+    /// Those, and the links that only the server has detached, as of each session's last flush.
+    handles: usize,
     last_serial: u64,
+    sessions_begun: u64,
 }
 
 /// The bytes of messages in memory.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Held {
-    /// Incomplete messages and open transactions.
+    /// Incomplete messages.
     pub(crate) incoming: usize,
     /// Deliveries that wait for the session window or for credit.
     pub(crate) outgoing: usize,
@@ -89,17 +97,26 @@ pub(crate) enum Then {
     Delay(Box<Delayed>),
     Respond(management::Request),
     /// Commits a transaction, and answers the delivery that has discharged it.
-    Commit(Vec<u8>, Option<u32>),
+    Commit(Vec<u8>, Option<Discharge>),
+    /// Another session has rolled back a transaction with this one's deliveries.
+    RollBack(Box<Transaction>),
+    /// Releases the messages that wait for the session window.
+    Shed,
     Nothing,
 }
 
 pub(crate) struct Session {
+    serial: u64,
     state: State,
     window: Window,
     /// By handle, which is the same in both directions.
     links: BTreeMap<u32, Link>,
     /// Links that may have deliveries or a flow to send.
     changed: BTreeSet<u32>,
+    /// Links that had messages in memory at the last flush, or have changed since.
+    holding: BTreeSet<u32>,
+    /// Its part of [`Context::handles`].
+    handles: usize,
     publishers: BTreeMap<ChannelId, u32>,
     consumers: BTreeMap<ShortStr, u32>,
     /// The queues that end with their links.
@@ -109,7 +126,7 @@ pub(crate) struct Session {
     /// The link for management responses.
     responses: Option<u32>,
     settlements: Settlements,
-    transactions: Transactions,
+    has_coordinator: bool,
     /// It has had a link to [`xa::ADDRESS`], and therefore commits no local transaction.
     uses_xa: bool,
     held: Held,
@@ -149,11 +166,15 @@ impl Context {
             origin: 0,
             max_message_bytes: 0,
             whole_body_bytes: None,
+            transactions: Transactions::default(),
+            outcomes: Vec::new(),
             is_blocked: false,
             has_stranded: false,
             listings: BTreeMap::new(),
             links: 0,
+            handles: 0,
             last_serial: 0,
+            sessions_begun: 0,
         }
     }
 
@@ -162,22 +183,30 @@ impl Context {
         self.last_serial += 1;
         self.last_serial
     }
+
+    fn session_serial(&mut self) -> u64 {
+        self.sessions_begun += 1;
+        self.sessions_begun
+    }
 }
 
 impl Session {
     pub(crate) fn begin(number: u16, begin: &Begin, cx: &mut Context) -> Self {
         Self {
+            serial: cx.session_serial(),
             state: State::Open,
             window: Window::begin(number, begin, &mut cx.frames),
             links: BTreeMap::new(),
             changed: BTreeSet::new(),
+            holding: BTreeSet::new(),
+            handles: 0,
             publishers: BTreeMap::new(),
             consumers: BTreeMap::new(),
             temporary: BTreeMap::new(),
             durable: BTreeMap::new(),
             responses: None,
             settlements: Settlements::default(),
-            transactions: Transactions::default(),
+            has_coordinator: false,
             uses_xa: false,
             held: Held::default(),
         }
@@ -200,17 +229,20 @@ impl Session {
         cx: &mut Context,
     ) -> Result<(), Error> {
         let result = match performative {
-            Performative::End(_) => {
-                self.stop_consumers(cx);
+            Performative::End(end) => {
+                self.stop_consumers(end.error.is_none(), cx);
                 self.start_job([], Then::TearDown, cx);
                 Ok(())
             }
             _ if self.state != State::Open => Ok(()),
             Performative::Transfer(transfer) => self.handle_transfer(transfer, payload, cx),
-            Performative::Disposition(disposition) => self.handle_disposition(disposition),
+            Performative::Disposition(disposition) => self.handle_disposition(disposition, cx),
             Performative::Flow(flow) => self.handle_flow(&flow, cx),
             Performative::Detach(detach) => self.handle_detach(detach, cx),
-            Performative::Attach(attach) => return self.handle_attach(attach, cx),
+            Performative::Attach(attach) => {
+                self.update_account(cx);
+                return self.handle_attach(attach, cx);
+            }
             Performative::Open(_) | Performative::Begin(_) | Performative::Close(_) => {
                 return Err(error(
                     AmqpError::IllegalState,
@@ -278,7 +310,9 @@ impl Session {
             Then::Upload(handle, address) => self.upload_checked(handle, address, &report, cx),
             Then::Delay(delayed) => self.continue_delayed(delayed, report, cx),
             Then::Respond(request) => self.respond(request.respond(report, &cx.location), cx),
-            Then::Commit(transaction, delivery) => self.commit(&transaction, delivery, report.error, cx),
+            Then::Commit(transaction, discharge) => self.commit(&transaction, discharge, report.error, cx),
+            Then::RollBack(transaction) => transaction.roll_back(&mut self.settlements),
+            Then::Shed => self.release_backlog(),
             Then::Nothing => {}
         }
     }
@@ -303,8 +337,12 @@ impl Session {
         let may_grant = self.settlements.flush_unless_committing(&mut cx.broker);
         self.window.continue_transfer(&mut self.settlements, &mut cx.frames);
         for handle in std::mem::take(&mut self.changed) {
+            self.holding.insert(handle);
             match self.links.get_mut(&handle) {
                 Some(Link::In(inlet, sink)) => {
+                    if cx.is_blocked && matches!(sink, Sink::Publisher(_)) {
+                        inlet.withdraw_credit();
+                    }
                     let has_room = if let Sink::Publisher(it) = sink { it.has_room() && !cx.is_blocked } else { true };
                     inlet
                         .poll_flow(has_room)
@@ -314,32 +352,47 @@ impl Session {
                 Some(Link::Out(outlet)) => {
                     outlet.flush(&mut self.window, &mut self.settlements, cx);
                     if may_grant {
-                        outlet.update_broker(&self.settlements, cx);
+                        outlet.update_broker(&self.window, &self.settlements, cx);
                     }
-                    self.changed.extend((!may_grant || outlet.is_sending(&self.window)).then_some(handle));
+                    let is_waiting: bool = !may_grant || outlet.is_sending(&self.window) || outlet.awaits_window();
+                    self.changed.extend(is_waiting.then_some(handle));
                 }
                 _ => {}
             }
         }
         self.settlements.flush_unless_committing(&mut cx.broker);
-        self.held = Held { incoming: self.transactions.bytes(), outgoing: self.window.unsent_bytes() };
-        for link in self.links.values() {
-            match link {
-                Link::In(inlet, _) => self.held.incoming += inlet.held_bytes(),
-                Link::Out(outlet) => self.held.outgoing += outlet.held_bytes(),
-                Link::Failed => {}
-            }
-        }
+        self.update_account(cx);
+    }
+
+    fn update_account(&mut self, cx: &mut Context) {
+        self.held = Held { incoming: 0, outgoing: self.window.unsent_bytes() };
+        self.holding.retain(|handle| {
+            let (total, bytes): (&mut usize, usize) = match self.links.get(handle) {
+                Some(Link::In(inlet, _)) => (&mut self.held.incoming, inlet.held_bytes()),
+                Some(Link::Out(outlet)) => (&mut self.held.outgoing, outlet.held_bytes()),
+                Some(Link::Failed) | None => return false,
+            };
+            *total += bytes;
+            bytes > 0
+        });
+        cx.handles = cx.handles - std::mem::replace(&mut self.handles, self.links.len()) + self.links.len();
     }
 
     /// Adds a job that waits for the deliveries in transit, which are released. Closing their channel would count them as failed.
-    pub(crate) fn stop_consumers(&mut self, cx: &mut Context) {
-        let Some(channel) = self.settlements.channel().filter(|_| !self.consumers.is_empty()) else { return };
+    /// If the client ends without an error, so are those that it has left unsettled, because it may not have read them.
+    pub(crate) fn stop_consumers(&mut self, is_clean: bool, cx: &mut Context) {
+        let Some(channel) = self.settlements.channel() else { return };
+        let has_consumers: bool = !self.consumers.is_empty();
         for consumer_tag in std::mem::take(&mut self.consumers).into_keys() {
             cx.broker.send(channel, basic::Cancel { consumer_tag, no_wait: true });
         }
+        if is_clean {
+            self.settlements.release_unsettled();
+        }
         self.release_unsent(cx);
-        self.start_job([Step::barrier(channel)], Then::Nothing, cx);
+        if has_consumers {
+            self.start_job([Step::barrier(channel)], Then::Nothing, cx);
+        }
     }
 
     /// Call it before closing the shared channel.
@@ -379,7 +432,8 @@ impl Session {
     fn tear_down(&mut self, cx: &mut Context) {
         self.release_unsent(cx);
         self.settlements.close(&mut cx.broker);
-        self.transactions = Transactions::default();
+        let cause: Error = error(AmqpError::IllegalState, "the session of its deliveries has ended");
+        cx.transactions.forget_deliveries(self.window.channel(), &cause);
         while let Some((handle, link)) = self.links.pop_first() {
             self.dismantle(handle, link, cx);
         }

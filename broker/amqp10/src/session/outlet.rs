@@ -12,8 +12,12 @@ use super::settlements::{Settlements, Verdict};
 use super::sources::Reading;
 use super::window::{LinkFlow, Outgoing, Window};
 
-/// The most credit that the broker has at a time, and so the most messages that can wait here for the session window.
+/// The most credit that the broker has at a time.
 const BROKER_CREDIT: u32 = 2048;
+
+/// What the broker may deliver beyond the session window, so that a small window is refilled without waiting for it.
+const AHEAD_BYTES: usize = 512 << 10;
+const AHEAD_MESSAGES: usize = 16;
 
 pub(super) struct Outlet {
     /// `drain` is set until the drain has been answered.
@@ -31,6 +35,12 @@ pub(super) struct Outlet {
     sent: u64,
     /// The broker's limit on deliveries.
     limit: u64,
+    /// The session window, and not the client's credit, has set that limit.
+    awaits_window: bool,
+    /// The broker may deliver nothing until the session window opens.
+    is_stopped: bool,
+    /// The size of the last message, which stands for the next ones.
+    message_bytes: usize,
     drain: Drain,
     owes_echo: bool,
     was_stranded: bool,
@@ -43,6 +53,8 @@ enum Drain {
     Asked(u64),
     /// It was asked before the client's last flow, so its answer does not count.
     Outdated,
+    /// The broker has reached its limit, which was below the client's credit.
+    Limited,
     /// The queue had no more messages.
     Answered,
 }
@@ -62,6 +74,9 @@ impl Outlet {
             unsent_bytes: 0,
             sent: 0,
             limit: 0,
+            awaits_window: false,
+            is_stopped: false,
+            message_bytes: 1,
             drain: Drain::Off,
             owes_echo: false,
             was_stranded: false,
@@ -111,6 +126,27 @@ impl Outlet {
         window.is_sending(self.flow.handle) || self.flow.credit > 0 && !self.unsent.is_empty()
     }
 
+    pub(super) fn awaits_window(&self) -> bool {
+        self.awaits_window
+    }
+
+    pub(super) fn note_size(&mut self, bytes: usize) {
+        self.message_bytes = bytes.max(1);
+    }
+
+    /// Returns whether [`Self::release_backlog`] would free memory.
+    pub(super) fn stop_for_window(&mut self) -> bool {
+        self.is_stopped = true;
+        self.can_release()
+    }
+
+    pub(super) fn release_backlog(&mut self, settlements: &mut Settlements) {
+        if self.can_release() {
+            self.release_queued(settlements);
+            self.outdate_drain();
+        }
+    }
+
     pub(super) fn push(&mut self, message: Outgoing) {
         self.unsent_bytes += message.held_bytes();
         self.unsent.push_back(message);
@@ -122,6 +158,10 @@ impl Outlet {
             self.flow.credit = credit.saturating_sub(in_transit);
         }
         (self.flow.drain, self.owes_echo) = (flow.drain, self.owes_echo || flow.echo);
+        self.outdate_drain();
+    }
+
+    fn outdate_drain(&mut self) {
         if self.drain != Drain::Off {
             self.drain = Drain::Outdated;
         }
@@ -129,11 +169,14 @@ impl Outlet {
 
     pub(super) fn handle_drained(&mut self, number: u64) {
         if self.drain == Drain::Asked(number) {
-            (self.drain, self.limit) = (Drain::Answered, self.sent + self.unsent.len() as u64);
+            let taken: u64 = self.sent + self.unsent.len() as u64;
+            let is_limited: bool = (self.limit..self.sent + u64::from(self.flow.credit)).contains(&taken);
+            (self.drain, self.limit) = (if is_limited { Drain::Limited } else { Drain::Answered }, taken);
         }
     }
 
     pub(super) fn flush(&mut self, window: &mut Window, settlements: &mut Settlements, cx: &mut Context) {
+        self.is_stopped &= window.room() == 0;
         while let Some(message) = self.unsent.pop_front_if(|_| self.flow.credit > 0 && window.is_open()) {
             (self.unsent_bytes, self.sent) = (self.unsent_bytes - message.held_bytes(), self.sent + 1);
             self.use_credit(1);
@@ -173,13 +216,20 @@ impl Outlet {
             .for_each(|tag| settlements.settle(tag, Verdict::Release));
     }
 
-    /// A browser or a stream would not deliver a released message again, so theirs wait here for credit.
     fn is_stranded(&self) -> bool {
-        self.flow.credit == 0
-            && !self.unsent.is_empty()
-            && self.consumer_tag.is_some()
-            && !self.sends_copies
-            && !self.reads_stream
+        self.flow.credit == 0 && self.can_release()
+    }
+
+    /// A browser or a stream would not deliver a released message again, so theirs wait here.
+    fn can_release(&self) -> bool {
+        !self.unsent.is_empty() && self.consumer_tag.is_some() && !self.sends_copies && !self.reads_stream
+    }
+
+    /// An estimate of the messages that the session window can take, and some more.
+    fn window_credit(&self, window: &Window, frame_bytes: usize) -> u64 {
+        let ahead: usize =
+            if self.is_stopped { 0 } else { (AHEAD_BYTES / self.message_bytes).clamp(1, AHEAD_MESSAGES) };
+        u64::from(window.room()) / self.message_bytes.div_ceil(frame_bytes) as u64 + ahead as u64
     }
 
     fn use_credit(&mut self, count: u32) {
@@ -187,12 +237,16 @@ impl Outlet {
             (self.flow.credit - count, self.flow.delivery_count.wrapping_add(count));
     }
 
-    pub(super) fn update_broker(&mut self, settlements: &Settlements, cx: &mut Context) {
+    pub(super) fn update_broker(&mut self, window: &Window, settlements: &Settlements, cx: &mut Context) {
         let Some((consumer_tag, channel)) = self.consumer_tag.as_ref().zip(settlements.channel()) else { return };
-        let limit = self.sent + u64::from(self.flow.credit.min(BROKER_CREDIT));
+        let (of_link, of_window): (u64, u64) =
+            (self.flow.credit.min(BROKER_CREDIT).into(), self.window_credit(window, cx.frames.max_frame_bytes()));
+        self.awaits_window = of_window < of_link;
+        let limit: u64 = self.sent + of_link.min(of_window);
         let is_current = match self.drain {
             Drain::Answered => true,
             Drain::Outdated => false,
+            Drain::Limited => limit <= self.limit,
             Drain::Asked(_) => limit == self.limit,
             Drain::Off => limit == self.limit && !self.flow.drain,
         };

@@ -138,10 +138,6 @@ impl Session {
         self.answer(delivery, &DeliveryState::TransactionalState(state), cx);
     }
 
-    pub(super) fn reject(&self, delivery: Option<u32>, error: Error, cx: &mut Context) {
-        self.answer(delivery, &rejected(error), cx);
-    }
-
     fn take_message(&mut self, handle: u32, incoming: &Incoming, cx: &mut Context) {
         if let Err(error) = self.try_take_message(handle, incoming, cx) {
             self.refuse(handle, incoming, error, cx);
@@ -161,7 +157,8 @@ impl Session {
         };
         let address = publisher.address().cloned().map_or_else(|| own_address(&sections), Ok)?;
         if publisher.needs_check(&address) {
-            self.start_job([Step::require_target(&address)], Then::Publish(handle, incoming.clone(), address), cx);
+            let check: Step = Step::require_target(&address.to_check(incoming.transaction.is_some()));
+            self.start_job([check], Then::Publish(handle, incoming.clone(), address), cx);
             return Ok(());
         }
         let mut publish = to_publish_from(cx.origin, &incoming.message, &sections, &address)?;
@@ -189,7 +186,7 @@ impl Session {
             return Err(invalid("a large message must name its transaction in its first transfer"));
         }
         if let Some(id) = &incoming.transaction {
-            self.transactions.find(id)?.add_message(address, publish);
+            cx.transactions.add_message(id, address, publish)?;
             self.accept_within(id, incoming.id, cx);
         } else {
             publisher.publish(incoming.id, publish, &mut cx.broker);
@@ -209,11 +206,15 @@ impl Session {
 
     /// A settled delivery cannot be rejected, so its link reports the error. Its transaction must not commit without it.
     fn refuse(&mut self, handle: u32, incoming: &Incoming, error: Error, cx: &mut Context) {
-        if let Some(Ok(transaction)) = incoming.transaction.as_ref().map(|id| self.transactions.find(id)) {
+        if let Some(Ok(transaction)) = incoming.transaction.as_ref().map(|id| cx.transactions.find(id)) {
             transaction.fail(&error);
         }
         self.abandon_upload(handle, cx);
-        if incoming.id.is_some() { self.reject(incoming.id, error, cx) } else { self.fail_link(handle, error, cx) }
+        if incoming.id.is_some() {
+            self.answer(incoming.id, &rejected(error), cx)
+        } else {
+            self.fail_link(handle, error, cx)
+        }
     }
 }
 
@@ -230,6 +231,6 @@ fn queue_deleted() -> Error {
     error(AmqpError::ResourceDeleted, "the link's queue has been deleted")
 }
 
-fn rejected(error: Error) -> DeliveryState {
+pub(super) fn rejected(error: Error) -> DeliveryState {
     DeliveryState::Rejected(Rejected { error: Some(error) })
 }

@@ -10,6 +10,7 @@ use understudy_protocol::extension::Extension;
 use understudy_protocol::xa::{XaRequest, Xid};
 use understudy_protocol::{ChannelId, Delivery, DeliveryTag, Event, Method, Publish, basic, tx};
 
+use super::coordinator::Discharge;
 use super::sources::STORED_OFFSET_MARK;
 use crate::broker::Broker;
 use crate::error::Error;
@@ -70,7 +71,9 @@ pub(super) enum Ending {
 /// What to tell the client when a commit or an XA request has ended.
 pub(super) struct Commit {
     /// The delivery that has discharged the transaction or carried the request.
-    pub(super) discharge: Option<u32>,
+    pub(super) discharge: Option<Discharge>,
+    /// The deliveries that the broker still holds if it rolls the transaction back.
+    settled: Vec<DeliveryTag>,
     pub(super) receipts: Vec<(u32, Verdict)>,
     /// Set for a request about prepared branches, which ends no transaction.
     pub(super) request: Option<XaRequest>,
@@ -155,15 +158,19 @@ impl Settlements {
         any
     }
 
-    /// Requeues a detached link's deliveries at the second call. Returns whether any are left.
+    /// Releases a detached link's deliveries at the second call. Returns whether any are left.
     pub(super) fn expire_detached(&mut self) -> bool {
-        self.requeue(Holder::Expiring);
+        self.give_back(Holder::Expiring, Verdict::Release);
         self.pass(Holder::Detached, Holder::Expiring)
     }
 
-    pub(super) fn requeue(&mut self, holder: Holder) {
+    pub(super) fn give_back(&mut self, holder: Holder, verdict: Verdict) {
         let left: Vec<_> = self.unsettled.extract_if(.., |_, it| it.holder == holder).collect();
-        left.into_iter().for_each(|(_, it)| self.settle(it.tag, Verdict::Requeue));
+        left.into_iter().for_each(|(_, it)| self.settle(it.tag, verdict));
+    }
+
+    pub(super) fn release_unsettled(&mut self) {
+        std::mem::take(&mut self.unsettled).into_values().for_each(|it| self.settle(it.tag, Verdict::Release));
     }
 
     /// Only a delivery's first verdict counts.
@@ -204,7 +211,7 @@ impl Settlements {
         channel: ChannelId,
         messages: Vec<Publish>,
         ending: Ending,
-        discharge: Option<u32>,
+        discharge: Option<Discharge>,
         broker: &mut Broker,
     ) {
         if !std::mem::replace(&mut self.is_transactional, true) {
@@ -218,15 +225,24 @@ impl Settlements {
             }
         };
         messages.into_iter().for_each(|message| broker.push(Event::Publish(channel, message)));
+        let undoable = self.verdicts.iter().filter(|(_, it)| discharge.is_some() && *it != Verdict::Release);
+        let settled: Vec<DeliveryTag> = undoable.map(|(tag, _)| *tag).collect();
         self.send_verdicts(channel, broker);
         broker.send(channel, last);
-        self.commits.push_back(Commit { discharge, receipts: std::mem::take(&mut self.receipts), request: None });
+        let receipts: Vec<(u32, Verdict)> = std::mem::take(&mut self.receipts);
+        self.commits.push_back(Commit { discharge, settled, receipts, request: None });
     }
 
     /// Unlike a job, the request does not delay the connection's other sessions.
-    pub(super) fn ask(&mut self, channel: ChannelId, request: XaRequest, delivery: Option<u32>, broker: &mut Broker) {
+    pub(super) fn ask(
+        &mut self,
+        channel: ChannelId,
+        request: XaRequest,
+        discharge: Option<Discharge>,
+        broker: &mut Broker,
+    ) {
         broker.send(channel, Extension::Xa(request.clone()));
-        self.commits.push_back(Commit { discharge: delivery, receipts: Vec::new(), request: Some(request) });
+        self.commits.push_back(Commit { discharge, settled: Vec::new(), receipts: Vec::new(), request: Some(request) });
     }
 
     pub(super) fn unanswered(&self) -> usize {
@@ -237,12 +253,22 @@ impl Settlements {
         self.commits.pop_front()
     }
 
-    /// One acknowledgement covers the accepted deliveries that precede all open ones.
+    /// The broker has undone the first commit's settlements. Its deliveries count as failed. Returns its discharge.
+    pub(super) fn roll_back_commit(&mut self) -> Option<Discharge> {
+        let Commit { discharge, settled, receipts, .. } = self.commits.pop_front()?;
+        self.verdicts.extend(settled.into_iter().map(|tag| (tag, Verdict::Requeue)));
+        self.receipts.extend(receipts.into_iter().map(|(id, _)| (id, Verdict::Requeue)));
+        discharge
+    }
+
+    /// One acknowledgement covers the accepted deliveries that precede all open ones, and all that a rollback could reopen.
     fn send_verdicts(&mut self, channel: ChannelId, broker: &mut Broker) {
         let (mut released, mut accepted_up_to) = (Vec::new(), None);
+        let undoable = self.commits.iter().flat_map(|commit| &commit.settled);
+        let first_open: Option<DeliveryTag> = self.open.keys().take(1).chain(undoable).min().copied();
         for (delivery_tag, verdict) in std::mem::take(&mut self.verdicts) {
             match verdict {
-                Verdict::Accept if self.open.keys().next().is_none_or(|first| delivery_tag < *first) => {
+                Verdict::Accept if first_open.is_none_or(|first| delivery_tag < first) => {
                     accepted_up_to = accepted_up_to.max(Some(delivery_tag));
                 }
                 Verdict::Accept => broker.send(channel, basic::Ack { delivery_tag, multiple: false }),

@@ -1,10 +1,11 @@
-//! The work of a session's open transactions. The broker sees none of it before the commit.
+//! The work of a connection's open transactions. The broker sees none of it before the commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use fe2o3_amqp_types::transaction::TransactionError;
 use understudy_protocol::{ChannelId, Publish};
 
+use super::coordinator::Discharge;
 use super::settlements::{Ending, Settlements, Unsettled, Verdict};
 use crate::address::{Address, topic_exchange};
 use crate::broker::Broker;
@@ -12,12 +13,17 @@ use crate::error::{Error, error, invalid, over_limit};
 use crate::limits::MAX_TRANSACTIONS;
 
 #[derive(Default)]
-pub(super) struct Transactions(BTreeMap<Vec<u8>, Transaction>);
+pub(crate) struct Transactions {
+    by_id: BTreeMap<Vec<u8>, Transaction>,
+    bytes: usize,
+}
 
 #[derive(Default)]
-pub(super) struct Transaction {
-    /// The handle of the link that has declared it.
-    coordinator: u32,
+pub(crate) struct Transaction {
+    /// The session and the handle of the link that has declared it.
+    coordinator: (u16, u32),
+    /// The session whose deliveries it settles. The broker commits the work of only one channel at a time.
+    receiver: Option<u16>,
     messages: Vec<Publish>,
     targets: BTreeSet<Address>,
     /// By delivery ID. The flag says whether the client has settled the delivery.
@@ -29,34 +35,42 @@ pub(super) struct Transaction {
 }
 
 impl Transactions {
-    pub(super) fn bytes(&self) -> usize {
-        self.0.values().map(|transaction| transaction.bytes).sum()
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
-    pub(super) fn declare(&mut self, serial: u64, coordinator: u32) -> Result<Vec<u8>, Error> {
-        if self.0.len() >= MAX_TRANSACTIONS {
+    pub(super) fn declare(&mut self, serial: u64, coordinator: (u16, u32)) -> Result<Vec<u8>, Error> {
+        if self.by_id.values().filter(|it| it.coordinator.0 == coordinator.0).count() >= MAX_TRANSACTIONS {
             return Err(over_limit(format!("a session may have {MAX_TRANSACTIONS} open transactions")));
         }
-        self.0.insert(serial.to_be_bytes().into(), Transaction { coordinator, ..Transaction::default() });
+        self.by_id.insert(serial.to_be_bytes().into(), Transaction { coordinator, ..Transaction::default() });
         Ok(serial.to_be_bytes().into())
     }
 
     pub(super) fn find(&mut self, id: &[u8]) -> Result<&mut Transaction, Error> {
-        self.0.get_mut(id).ok_or_else(unknown)
+        self.by_id.get_mut(id).ok_or_else(unknown)
+    }
+
+    pub(super) fn add_message(&mut self, id: &[u8], address: &Address, publish: Publish) -> Result<(), Error> {
+        let bytes: usize = size_of::<Publish>() + publish.properties.as_bytes().len() + publish.body.len();
+        self.find(id)?.add_message(address, publish, bytes);
+        self.bytes += bytes;
+        Ok(())
     }
 
     pub(super) fn take(&mut self, id: &[u8]) -> Result<Transaction, Error> {
-        self.0.remove(id).ok_or_else(unknown)
+        self.by_id.remove(id).inspect(|it| self.bytes -= it.bytes).ok_or_else(unknown)
     }
 
-    pub(super) fn roll_back_link(&mut self, coordinator: u32, settlements: &mut Settlements) {
-        self.0.extract_if(.., |_, it| it.coordinator == coordinator).for_each(|(_, it)| it.roll_back(settlements));
+    pub(super) fn take_of(&mut self, coordinator: (u16, u32)) -> Vec<Transaction> {
+        let taken = self.by_id.extract_if(.., |_, it| it.coordinator == coordinator).map(|(_, it)| it);
+        taken.inspect(|it| self.bytes -= it.bytes).collect()
     }
 
-    /// The shared channel has failed, so the broker has requeued its deliveries.
-    pub(super) fn forget_deliveries(&mut self, cause: &Error) {
-        for transaction in self.0.values_mut().filter(|transaction| !transaction.verdicts.is_empty()) {
-            transaction.verdicts.clear();
+    /// The session's shared channel has ended, so the broker has requeued its deliveries.
+    pub(super) fn forget_deliveries(&mut self, session: u16, cause: &Error) {
+        for transaction in self.by_id.values_mut().filter(|it| it.receiver == Some(session)) {
+            (transaction.receiver, transaction.verdicts) = (None, BTreeMap::new());
             transaction.fail(cause);
         }
     }
@@ -86,15 +100,30 @@ impl Transaction {
         self.failure.clone()
     }
 
-    pub(super) fn add_message(&mut self, address: &Address, publish: Publish) {
+    pub(super) fn receiver(&self) -> Option<u16> {
+        self.receiver
+    }
+
+    /// The requester of a reply may have gone with its temporary queue. That must not fail the worker's every attempt.
+    fn add_message(&mut self, address: &Address, publish: Publish, bytes: usize) {
+        let is_needed: bool = !address.is_temporary_queue();
         self.targets.insert(match address {
-            Address::Queue { name, .. } => Address::Queue { name: name.clone(), creates: None },
+            Address::Queue { name, .. } if is_needed => Address::Queue { name: name.clone(), creates: None },
             _ => Address::Exchange { name: publish.exchange.clone(), key: None },
         });
-        self.bytes += size_of::<Publish>() + publish.properties.as_bytes().len() + publish.body.len();
+        self.bytes += bytes;
         // A slice would keep the whole read buffer in memory.
         let body = bytes::Bytes::copy_from_slice(&publish.body.to_contiguous()).into();
-        self.messages.push(Publish { mandatory: publish.exchange.is_empty(), body, ..publish });
+        self.messages.push(Publish { mandatory: publish.exchange.is_empty() && is_needed, body, ..publish });
+    }
+
+    /// Returns `false`, and fails the transaction, if it has the deliveries of another session.
+    pub(super) fn admits(&mut self, session: u16) -> bool {
+        let is_own: bool = *self.receiver.get_or_insert(session) == session;
+        if !is_own {
+            self.fail(&over_limit("a transaction can settle the deliveries of only one session"));
+        }
+        is_own
     }
 
     pub(super) fn add_verdict(&mut self, delivery: Unsettled, verdict: Verdict, is_settled: bool) {
@@ -112,7 +141,7 @@ impl Transaction {
     pub(super) fn commit(
         self,
         channel: ChannelId,
-        discharge: Option<u32>,
+        discharge: Option<Discharge>,
         settlements: &mut Settlements,
         broker: &mut Broker,
     ) {
@@ -132,5 +161,5 @@ impl Transaction {
 }
 
 fn unknown() -> Error {
-    error(TransactionError::UnknownId, "this session has no such transaction; a transaction cannot span sessions")
+    error(TransactionError::UnknownId, "this connection has no such transaction")
 }

@@ -12,7 +12,7 @@ use understudy_record::Body;
 use super::download::{Download, StoredBody};
 use super::settlements::{Settlements, Verdict};
 use crate::codec::frame::{FrameWriter, TransferHead};
-use crate::limits::MAX_SESSION_LINKS;
+use crate::limits::MAX_HANDLES;
 
 /// The server's windows, which every flow renews. Link credit and the socket limit the client instead.
 const OWN_WINDOW: u32 = i32::MAX.cast_unsigned();
@@ -62,7 +62,7 @@ impl Window {
             next_outgoing_id: 0,
             incoming_window: OWN_WINDOW,
             outgoing_window: OWN_WINDOW,
-            handle_max: Handle(begin.handle_max.0.min(MAX_SESSION_LINKS - 1)),
+            handle_max: Handle(begin.handle_max.0.min(MAX_HANDLES - 1)),
             offered_capabilities: None,
             desired_capabilities: None,
             properties: None,
@@ -79,6 +79,11 @@ impl Window {
 
     pub(super) fn channel(&self) -> u16 {
         self.channel
+    }
+
+    /// The transfer frames that the client can still take.
+    pub(super) fn room(&self) -> u32 {
+        self.remote_room
     }
 
     pub(super) fn is_open(&self) -> bool {

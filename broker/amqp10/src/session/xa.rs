@@ -3,9 +3,11 @@
 //! An answer is the outcome of a delivery. It thus needs no receiver, which JMS would not serve on a stopped connection.
 
 use fe2o3_amqp_types::definitions::ErrorCondition;
+use fe2o3_amqp_types::messaging::DeliveryState;
 use understudy_protocol::xa::{XaAnswer, XaCode, XaRequest, Xid};
 
 use super::inlet::Incoming;
+use super::publishing::rejected;
 use super::settlements::{Ending, Verdict};
 use super::{Context, Session};
 use crate::error::{Error, error, invalid, over_limit};
@@ -22,7 +24,7 @@ impl Session {
     pub(super) fn handle_xa_request(&mut self, incoming: &Incoming, text: &str, cx: &mut Context) -> Result<(), Error> {
         let words: Vec<&str> = text.splitn(4, ' ').collect();
         if let Some(id) = &incoming.transaction {
-            let transaction = self.transactions.find(id)?;
+            let transaction = cx.transactions.find(id)?;
             match words[..] {
                 ["abort"] => transaction.fail(&invalid("the client has aborted it")),
                 _ => transaction.end_as(parse_branch(&words).ok_or_else(not_a_request)?)?,
@@ -35,7 +37,7 @@ impl Session {
             return Err(over_limit(format!("a session may have {MAX_XA_REQUESTS} unanswered XA requests")));
         }
         let channel = self.settlements.open(self.window.channel(), &mut cx.broker)?;
-        self.settlements.ask(channel, request, incoming.id, &mut cx.broker);
+        self.settlements.ask(channel, request, self.discharge(incoming.id), &mut cx.broker);
         Ok(())
     }
 
@@ -45,13 +47,14 @@ impl Session {
             commit.receipts.iter_mut().for_each(|(_, verdict)| *verdict = Verdict::Requeue);
         }
         self.send_receipts(&commit.receipts, cx);
-        match (answer.code, commit.request) {
+        let state: DeliveryState = match (answer.code, commit.request) {
             (XaCode::Ok, Some(XaRequest::Recover { .. })) => {
-                self.reject(commit.discharge, page(&answer.recovered, cx.frames.max_frame_bytes()), cx);
+                rejected(page(&answer.recovered, cx.frames.max_frame_bytes()))
             }
-            (XaCode::Ok, _) => self.answer(commit.discharge, &Verdict::Accept.state(), cx),
-            (code, _) => self.reject(commit.discharge, error(condition(code), answer.text), cx),
-        }
+            (XaCode::Ok, _) => Verdict::Accept.state(),
+            (code, _) => rejected(error(condition(code), answer.text)),
+        };
+        self.answer_discharge(commit.discharge, state, cx);
     }
 }
 

@@ -8,7 +8,7 @@ use fe2o3_amqp_types::performatives::{ChannelMax, MaxFrameSize, Open};
 use fe2o3_amqp_types::primitives::{Symbol, Value};
 use fe2o3_amqp_types::sasl::{SaslChallenge, SaslCode, SaslInit, SaslMechanisms, SaslOutcome, SaslResponse};
 use understudy_protocol::envelope::TRANSLATOR_PROPERTY;
-use understudy_protocol::extension::Extension;
+use understudy_protocol::extension::{Extension, ROLLBACKS_PROPERTY};
 use understudy_protocol::{End, Event, FieldTable, ServerConfig, sasl};
 use understudy_record::ShortStr;
 
@@ -174,8 +174,10 @@ impl Translator {
         if response.len() > sasl::MAX_TOKEN_BYTES + 1024 {
             return self.refuse_authentication();
         }
-        let (mechanism, client_properties) =
-            (ShortStr::from_static(mechanism), FieldTable::new().with(TRANSLATOR_PROPERTY, true));
+        let (mechanism, client_properties) = (
+            ShortStr::from_static(mechanism),
+            FieldTable::new().with(TRANSLATOR_PROPERTY, true).with(ROLLBACKS_PROPERTY, true),
+        );
         self.cx.broker.push(Event::Authenticate { mechanism, response, client_properties, locale: ShortStr::EMPTY });
         self.phase = Phase::Authenticating;
     }

@@ -114,7 +114,7 @@ impl Translator {
 
     /// The memory of incomplete messages and open transactions.
     pub fn assembling_bytes(&self) -> usize {
-        self.connection.held().incoming
+        self.connection.held().incoming + self.cx.transactions.bytes()
     }
 
     /// The memory of deliveries that are not in the output yet.
@@ -251,6 +251,10 @@ impl Translator {
             self.input = input;
         }
         self.connection.flush(&mut self.cx);
+        // Otherwise one closed session window would keep the broker's answers from all sessions.
+        if !self.wants_deliveries() && self.connection.shed_backlog(&mut self.cx) {
+            self.connection.run_jobs(&mut self.cx);
+        }
         // A job may fail, and its channel would then drop these.
         while self.phase == Phase::Open
             && !self.awaits_answer()
@@ -267,7 +271,7 @@ impl Translator {
             let text = format!("incomplete messages, open transactions and unsent deliveries use over {max} bytes");
             self.fail(ReplyCode::ResourceError, over_limit(text));
         } else if self.has_input_ended && self.phase < Phase::PeerClosing && !self.is_waiting() {
-            self.begin_ending(End::SocketEnded);
+            self.begin_ending(End::SocketEnded, false);
             self.consume(&mut BytesMut::new());
         }
     }
@@ -297,8 +301,9 @@ impl Translator {
         match (self.phase, frame::decode_performative(&mut body)?) {
             (Phase::AwaitingOpen, Performative::Open(open)) => self.handle_open(&open)?,
             (Phase::AwaitingOpen, _) => return Err(error(AmqpError::IllegalState, "the first frame must be open")),
-            (_, Performative::Close(_)) => {
-                self.begin_ending(End::ByPeer { code: ReplyCode::ReplySuccess.number(), text: ShortStr::EMPTY });
+            (_, Performative::Close(close)) => {
+                let end: End = End::ByPeer { code: ReplyCode::ReplySuccess.number(), text: ShortStr::EMPTY };
+                self.begin_ending(end, close.error.is_none());
             }
             (_, performative) => self.connection.handle_frame(channel, performative, body, &mut self.cx)?,
         }
@@ -320,8 +325,8 @@ impl Translator {
         self.cx.frames.send(0, &Close { error });
     }
 
-    fn begin_ending(&mut self, end: End) {
-        self.connection.stop_consumers(&mut self.cx);
+    fn begin_ending(&mut self, end: End, is_clean: bool) {
+        self.connection.stop_consumers(is_clean, &mut self.cx);
         self.ending = Some(end);
     }
 

@@ -111,6 +111,9 @@ impl Answer {
                     .with("main", main as i64)
             }
             Self::Refused { code, text } => kind("refused").with("code", code.number()).with("text", text.as_str()),
+            Self::RolledBack { code, text } => {
+                kind("rolled-back").with("code", code.number()).with("text", text.as_str())
+            }
             Self::Drained { consumer_tag, drain } => {
                 kind("drained").with("consumer", consumer_tag).with("drain", drain.cast_signed())
             }
@@ -126,6 +129,8 @@ impl Answer {
     fn from_bytes(bytes: &Bytes) -> Option<Self> {
         let table = &FieldTable::from_bytes(bytes).ok()?;
         let flag = |name| table.get(name)?.as_bool();
+        let code = || ReplyCode::from_number(number(table, "code")?.try_into().ok()?);
+        let text = || Some(table.get("text")?.as_str()?.to_owned());
         Some(match table.get("kind")?.as_str()? {
             "found" => Self::Found { wall_ms: number(table, "time")? },
             "bindings" => {
@@ -150,10 +155,8 @@ impl Answer {
                 let steps = table.get("steps")?.as_array()?.iter().map(step).collect::<Option<_>>()?;
                 Self::Route { steps, main: number(table, "main")?.try_into().ok()?, prefixes: prefixes(table)? }
             }
-            "refused" => Self::Refused {
-                code: ReplyCode::from_number(number(table, "code")?.try_into().ok()?)?,
-                text: table.get("text")?.as_str()?.to_owned(),
-            },
+            "refused" => Self::Refused { code: code()?, text: text()? },
+            "rolled-back" => Self::RolledBack { code: code()?, text: text()? },
             "drained" => Self::Drained { consumer_tag: name(table, "consumer")?, drain: number(table, "drain")? },
             _ => return None,
         })

@@ -88,6 +88,8 @@ impl Session {
                 credit.end_drain();
             }
             _ if channel.call.take().is_none() => return self.fail_on_violation("an answer without a question"),
+            // It has had no effect, so a resume may repeat the commit if this answer is lost.
+            Answer::RolledBack { .. } if ends_transaction => self.undo_transaction(id),
             _ if ends_transaction => _ = self.take_transaction(id),
             _ => {}
         }

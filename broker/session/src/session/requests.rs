@@ -269,12 +269,16 @@ impl Session {
         }
     }
 
-    /// Needs no answer and no repetition: a new link starts without the transaction.
-    fn roll_back(&mut self, id: ChannelId) {
+    pub(super) fn undo_transaction(&mut self, id: ChannelId) {
         let commands = self.take_transaction(id);
         if let Some(channel) = self.channels.get_mut(&id) {
             channel.deliveries.undo(commands);
         }
+    }
+
+    /// Needs no answer and no repetition: a new link starts without the transaction.
+    fn roll_back(&mut self, id: ChannelId) {
+        self.undo_transaction(id);
         self.send_uncounted(id, tx::Rollback {});
         self.send(id, Command::Other, false);
         self.events.push_back(SessionEvent::Method(id, tx::RollbackOk {}.into()));

@@ -56,6 +56,8 @@ pub(crate) struct Pair {
     /// A client reads everything that has been sent at once, instead of frame by frame.
     pub(crate) joins_frames: bool,
     pub(crate) has_extensions: bool,
+    /// 0 for a primary of release 0.2.0.
+    pub(crate) rollbacks: ConnectionId,
     /// The number of slices that long commands took, excluding the last slice of each.
     pub(crate) slices: usize,
     replica: Core,
@@ -77,6 +79,7 @@ impl Pair {
             blocks_publishers: false,
             joins_frames: false,
             has_extensions: true,
+            rollbacks: ConnectionId::FIRST_WITH_ROLLBACKS,
             slices: 0,
             replica: Core::new(0),
             out: Outputs::default(),
@@ -110,7 +113,11 @@ impl Pair {
 
     /// [`Self::say`] for an AMQP 1.0 client.
     pub(crate) fn tell(&mut self, client: usize, frames: impl IntoIterator<Item = Frame>) -> String {
-        frames.into_iter().for_each(|frame| self.clients[client].peer.as_mut().unwrap().send(frame));
+        self.tell_on(client, 0, frames)
+    }
+
+    pub(crate) fn tell_on(&mut self, client: usize, session: u8, frames: impl IntoIterator<Item = Frame>) -> String {
+        frames.into_iter().for_each(|frame| self.clients[client].peer.as_mut().unwrap().send(session, frame));
         self.say(client, 0, [])
     }
 
@@ -333,7 +340,8 @@ impl Pair {
 
     fn connect(&mut self, at: usize) {
         self.connections += 1;
-        let offset = if self.clients[at].peer.is_some() { ConnectionId::FIRST_TRANSLATOR.0 } else { 0 };
+        let offset =
+            if self.clients[at].peer.is_some() { ConnectionId::FIRST_TRANSLATOR.0 + self.rollbacks.0 } else { 0 };
         let (id, now, mut config) = (ConnectionId(offset + self.connections), self.now, ServerConfig::default());
         if self.has_extensions {
             config.server_properties =

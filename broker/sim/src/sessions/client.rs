@@ -148,7 +148,10 @@ impl World {
         let link = self.sessions.links.len();
         self.tell(|_| format!("client {id} opens link {link} to machine {} of epoch {epoch}", place.machine));
         self.sessions.links.push(Link::new(id, place, epoch, now));
-        let range = self.sessions.clients[id].translated.as_ref().map_or(0, |_| ConnectionId::FIRST_TRANSLATOR.0);
+        let range = self.sessions.clients[id]
+            .translated
+            .as_ref()
+            .map_or(0, |_| ConnectionId::FIRST_TRANSLATOR.0 + ConnectionId::FIRST_WITH_ROLLBACKS.0);
         self.sessions.servers.insert(link, Server::new(ConnectionId(range + self.network.number())));
         let client = &mut self.sessions.clients[id];
         client.link = Some(link);

@@ -8,12 +8,13 @@ use tokio::sync::oneshot;
 use understudy_core::{ConnectionId, ConnectionInfo};
 use understudy_link::LINK_CAPABILITY;
 use understudy_node::ClientEvent;
-use understudy_protocol::extension::Extension;
+use understudy_protocol::extension::{Extension, ROLLBACKS_PROPERTY};
 use understudy_protocol::{ChannelId, Method, ReplyCode, connection, discovery, envelope, sasl};
 use understudy_record::ShortStr;
 use understudy_sockets::SocketAccount;
 
 use super::{Connection, Declaring};
+use crate::amqp::transit::Transit;
 use crate::auth::{Admitted, Refused};
 use understudy_node::wire;
 
@@ -100,6 +101,10 @@ impl Connection {
         let is_translator = envelope::is_translator(self.protocol.client_properties());
         if is_translator {
             self.id.0 += ConnectionId::FIRST_TRANSLATOR.0;
+            if self.protocol.client_properties().contains(ROLLBACKS_PROPERTY) {
+                self.id.0 += ConnectionId::FIRST_WITH_ROLLBACKS.0;
+            }
+            self.flow_control.block_by_credit(Transit::new(self.amqp.in_transit.clone()));
         }
         let info = ConnectionInfo {
             user: self.user.clone(),

@@ -1,3 +1,4 @@
+import jakarta.jms.JMSContext;
 import jakarta.jms.JMSException;
 import jakarta.jms.Message;
 import jakarta.jms.MessageConsumer;
@@ -20,6 +21,15 @@ final class AcknowledgementTests extends JmsFixture {
     for (String expected : List.of("a", "b", "c", "none")) {
       try (Session own = connection.createSession(); MessageConsumer consumer = own.createConsumer(queue)) {
         expect(consumer, expected);
+      }
+    }
+  }
+
+  @Test
+  void aCleanCloseFailsNoPrefetchedMessage() throws JMSException {
+    for (String expected : fill("m", 12)) {
+      try (JMSContext context = factory.createContext()) {
+        equal(expected, describe(context.createConsumer(queue).receive(TIMEOUT_MS)));
       }
     }
   }

@@ -90,6 +90,8 @@ pub(crate) struct Transaction {
     pub(super) copies: usize,
     /// The routing steps of the messages that the commit routes again.
     pub(super) rerouting_steps: usize,
+    /// Why one of its publishes was refused, if that has left the channel open.
+    pub(crate) refusal: Option<Failure>,
     pub(crate) branch: Option<OpenBranch>,
 }
 
@@ -233,6 +235,13 @@ impl Connection {
 impl Channel {
     pub(crate) fn transaction(&self) -> Option<&Transaction> {
         self.transaction.as_deref()
+    }
+
+    /// Its transaction can then only be rolled back.
+    pub(crate) fn note_refusal(&mut self, failure: Failure) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.refusal.get_or_insert(failure);
+        }
     }
 
     /// The units of work for closing it.

@@ -64,6 +64,8 @@ pub(crate) struct Deliveries {
     last_claimed: u64,
     /// Deliveries from this tag on were made at this time or later. One entry per second of the timeout at most.
     times: VecDeque<(u64, Duration)>,
+    /// The oldest delivery at the last check, and the first check at which it was.
+    oldest: (u64, Duration),
 }
 
 impl Deliveries {
@@ -174,12 +176,16 @@ impl Deliveries {
     pub(crate) fn check_timeout(
         &mut self,
         now: Duration,
+        times_oldest: bool,
         timeout_of: impl Fn(QueueId) -> Option<Duration>,
     ) -> Option<Duration> {
         let Some((oldest, unacked)) = self.unacked.iter().next() else {
             self.times.clear();
             return None;
         };
+        if self.oldest.0 != oldest {
+            self.oldest = (oldest, now);
+        }
         while self.times.get(1).is_some_and(|(next, _)| *next <= oldest) {
             self.times.pop_front();
         }
@@ -188,7 +194,7 @@ impl Deliveries {
             return None;
         };
         let age = self.times.front().map_or(Duration::ZERO, |(_, time)| now.saturating_sub(*time + TIME_RESOLUTION));
-        (age >= timeout).then_some(timeout)
+        (age >= timeout && (!times_oldest || now.saturating_sub(self.oldest.1) >= timeout)).then_some(timeout)
     }
 }
 
@@ -201,7 +207,7 @@ mod tests {
         let mut deliveries = Deliveries::default();
         for second in 1..=seconds {
             let now = Duration::from_secs(second);
-            assert_eq!(deliveries.check_timeout(now, |_| None), None);
+            assert_eq!(deliveries.check_timeout(now, false, |_| None), None);
             deliveries.add(Some(Unacked { queue: QueueId(Index(1)), index: Index(second), consumer: None }), now);
             if second > 1 + u64::from(hold_first) {
                 deliveries.take_one(DeliveryTag(second - 1)).unwrap();

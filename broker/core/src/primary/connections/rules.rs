@@ -32,6 +32,12 @@ pub(crate) struct ClientRules {
     pub(crate) gets_replies_returned: bool,
     /// A commit can return messages to it. Otherwise a commit fails if the queue of a mandatory message is gone.
     pub(crate) gets_returns_at_commit: bool,
+    /// A refused transaction is rolled back instead of closing its channel, which its consumers share.
+    pub(crate) gets_rollbacks: bool,
+    /// It prefetches many messages by default, so a delivery's consumer timeout begins when it is the channel's oldest.
+    pub(crate) times_oldest_delivery: bool,
+    /// A block withdraws its senders' credit, so its publishes were in transit, and may use the workers' margin.
+    pub(crate) stops_by_credit: bool,
     /// It can abandon a large message after some of its parts.
     pub(crate) abandons_uploads: bool,
     /// Its session is one of the two of a link, and logs receipts instead of numbered commands.
@@ -61,6 +67,9 @@ impl ConnectionId {
             resends_returns: is_link || is_translator,
             gets_replies_returned: !is_translator,
             gets_returns_at_commit: !is_translator,
+            gets_rollbacks: self.0 & Self::FIRST_WITH_ROLLBACKS.0 != 0,
+            times_oldest_delivery: is_translator,
+            stops_by_credit: is_translator,
             abandons_uploads: is_translator,
             uses_receipts: self.0 & Self::FIRST_LINK.0 != 0,
         }
@@ -87,6 +96,9 @@ mod tests {
         resends_returns: false,
         gets_replies_returned: true,
         gets_returns_at_commit: true,
+        gets_rollbacks: false,
+        times_oldest_delivery: false,
+        stops_by_credit: false,
         abandons_uploads: false,
         uses_receipts: false,
     };
@@ -102,6 +114,8 @@ mod tests {
             resends_returns: true,
             gets_replies_returned: false,
             gets_returns_at_commit: false,
+            times_oldest_delivery: true,
+            stops_by_credit: true,
             abandons_uploads: true,
             ..DIRECT
         };
@@ -122,6 +136,7 @@ mod tests {
             (vec![Id::FIRST_MOVABLE, Id::FIRST_RESUMING], DIRECT),
             (vec![Id::FIRST_GATEWAY], ClientRules { is_indirect: true, ..DIRECT }),
             (vec![Id::FIRST_TRANSLATOR], amqp10),
+            (vec![Id::FIRST_TRANSLATOR, Id::FIRST_WITH_ROLLBACKS], ClientRules { gets_rollbacks: true, ..amqp10 }),
             (vec![Id::FIRST_TRANSLATOR, Id::FIRST_GATEWAY], ClientRules { is_indirect: true, ..amqp10 }),
             (vec![Id::FIRST_TRANSLATOR, Id::FIRST_LINK_SESSION], amqp10_link),
             (vec![Id::FIRST_LINK], ClientRules { uses_receipts: true, ..link }),

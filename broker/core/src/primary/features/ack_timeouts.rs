@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::primary::connections::connection::Channel;
 use crate::primary::connections::deliveries::TIME_RESOLUTION;
 use crate::primary::connections::origin::Origin;
+use crate::primary::connections::rules::ClientRules;
 use crate::primary::connections::table::Connections;
 use crate::state::State;
 
@@ -40,8 +41,9 @@ impl AckTimeouts {
         };
         let check = |(origin, channel): (Origin, &mut Channel)| {
             // Also for a link, because the check drops the delivery times that are no longer needed.
-            let applies = origin.connection.rules().processes_messages;
-            Some((origin, channel.deliveries.check_timeout(now, |id| timeout_of(id).filter(|_| applies))?))
+            let ClientRules { processes_messages, times_oldest_delivery, .. } = origin.connection.rules();
+            let timeout_of = |id| timeout_of(id).filter(|_| processes_messages);
+            Some((origin, channel.deliveries.check_timeout(now, times_oldest_delivery, timeout_of)?))
         };
         let mut overdue: Vec<_> = connections.attached_channels_mut().filter_map(check).collect();
         overdue.sort_unstable();

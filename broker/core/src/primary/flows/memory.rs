@@ -26,7 +26,8 @@ impl Primary {
     fn lacks_room(&self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get(id).filter(|it| !it.failed) else { return false };
         self.shares.is_full(connection.vhost, &self.cx)
-            || self.shares.blocks().contains_key(&connection.vhost) && !(id.is_internal() || connection.is_worker())
+            || self.shares.blocks().contains_key(&connection.vhost)
+                && !(id.is_internal() || id.rules().stops_by_credit || connection.is_worker())
     }
 
     pub(crate) fn delivery_bytes(&self) -> u64 {

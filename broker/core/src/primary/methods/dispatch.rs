@@ -49,6 +49,9 @@ impl Primary {
                 }
                 match outcome {
                     Some(Err(failure)) if attaches_link => self.refuse_link(origin, failure, out),
+                    Some(Err(failure)) if self.survives_refusal(origin, method, &failure) => {
+                        self.refuse_transaction(origin, method, failure, out);
+                    }
                     Some(Err(failure)) => self.fail(origin, failure.of(method), out),
                     _ => {}
                 }

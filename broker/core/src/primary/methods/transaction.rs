@@ -10,6 +10,8 @@
 
 use std::collections::BTreeMap;
 
+use understudy_protocol::extension::Answer as ExtensionAnswer;
+use understudy_protocol::{MethodId, basic, tx};
 use understudy_record::stream::StreamRecord;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason as Reason, Index, Message, OutcomeKind, QueueId, Record, Rejection, VhostId};
@@ -60,6 +62,7 @@ impl Primary {
     }
 
     pub(super) fn commit_transaction(&mut self, caller: Caller, out: &mut Outputs) -> Result<(), Failure> {
+        self.connections.channel(caller.origin).transaction().and_then(|it| it.refusal.clone()).map_or(Ok(()), Err)?;
         self.refuse_missing_queues(caller)?;
         self.check_offsets_storable(caller.origin)?;
         let open = self
@@ -154,11 +157,40 @@ impl Primary {
     }
 
     pub(super) fn roll_back_transaction(&mut self, origin: Origin, out: &mut Outputs) -> Result<(), Failure> {
+        self.undo_transaction(origin, out)?;
+        self.reply_after(Index(0), origin, EffectKind::TxRollbackOk, out);
+        Ok(())
+    }
+
+    /// Whether the failure ends only the channel's transaction. The commit that requeues its deliveries has no publish, so it
+    /// cannot be rolled back in turn.
+    pub(super) fn survives_refusal(&mut self, origin: Origin, method: MethodId, failure: &Failure) -> bool {
+        let is_refusable = |it: &Transaction| {
+            method == basic::Publish::ID
+                || method == tx::Commit::ID && it.branch.is_none() && (it.refusal.is_some() || !it.published.is_empty())
+        };
+        origin.connection.rules().gets_rollbacks
+            && !failure.clone().of(method).code.is_hard()
+            && self.connections.channel(origin).transaction().is_some_and(is_refusable)
+    }
+
+    /// A refused publish is reported at the commit. Nothing is logged, so a resumed session may repeat the transaction.
+    pub(super) fn refuse_transaction(&mut self, origin: Origin, method: MethodId, failure: Failure, out: &mut Outputs) {
+        if method == basic::Publish::ID {
+            return self.connections.channel(origin).note_refusal(failure);
+        }
+        let error = failure.of(method);
+        let answer =
+            ExtensionAnswer::RolledBack { code: error.code, text: error.code.without_name(&error.text).to_owned() };
+        _ = self.undo_transaction(origin, out);
+        self.reply_after(Index(0), origin, EffectKind::answer(answer), out);
+    }
+
+    fn undo_transaction(&mut self, origin: Origin, out: &mut Outputs) -> Result<(), Failure> {
         let channel = self.connections.channel(origin);
         let Transaction { published, settled, .. } = self.transactions.take(channel)?;
         settled.into_iter().for_each(|(tag, unacked, _)| channel.deliveries.put_back(tag, unacked));
         published.iter().for_each(|held| self.state.write_discard(held.routed.message.parts.as_ref(), out));
-        self.reply_after(Index(0), origin, EffectKind::TxRollbackOk, out);
         Ok(())
     }
 

@@ -88,7 +88,11 @@ impl Primary {
                 XaCode::TimedOut,
                 "the branch was not prepared within its timeout; finish sooner, or raise the timeout",
             )
-        } else if prepares && transaction.published.is_empty() && transaction.settled.is_empty() {
+        } else if prepares
+            && transaction.published.is_empty()
+            && transaction.settled.is_empty()
+            && transaction.refusal.is_none()
+        {
             XaAnswer::new(XaCode::ReadOnly, "")
         } else if let Some(cause) = obstacle() {
             // Transaction managers often hide the cause.
@@ -156,6 +160,8 @@ impl Primary {
     fn check_content(&self, vhost: VhostId, transaction: &Transaction) -> Result<(), String> {
         if self.cx.cluster_version < BRANCHES_SINCE {
             return Err(format!("XA needs cluster version {BRANCHES_SINCE}; upgrade all replicas first"));
+        } else if let Some(refusal) = &transaction.refusal {
+            return Err(refusal.text());
         } else if self.state.vhost(vhost).is_spread() {
             return Err("a spread virtual host does not support XA; use one that a single set serves".to_owned());
         } else if transaction.settled.len() > MAX_TRANSACTION_MESSAGES {

@@ -1,5 +1,6 @@
 //! AMQP 1.0 conversations. Each must stay the same under the faults of [`crate::conversations::check`].
 
+mod independence;
 mod jms;
 pub(crate) mod peer;
 mod streams;
@@ -130,24 +131,24 @@ fn only_a_failed_delivery_is_counted() {
     let expected = expect![[r#"
         0 is a; 1 is b; 2 is c; 3 is d; 4 is e; attached 0
         detached 0
-        5 is a; 6 is b after 1; 7 is e after 1; attached 0
+        5 is a; 6 is b after 1; 7 is e; attached 0
         queues: q 0/3
     "#]];
     check(&queue_with("a b c d e"), conversation, &expected);
 }
 
 #[test]
-fn a_jms_client_can_release_for_a_second_after_its_detach() {
+fn a_jms_client_can_settle_for_a_second_after_its_detach() {
     let pair = &mut start(&queue_with("a b"));
     let failed = Modified { delivery_failed: Some(true), undeliverable_here: None, message_annotations: None };
-    let source = Source::builder().address("q").default_outcome(Outcome::Modified(failed)).build();
+    let source = Source::builder().address("q").default_outcome(Outcome::Modified(failed.clone())).build();
     pair.tell(1, [attach(0, Role::Receiver, Some(source), None), allow(0, 5)]);
     assert_eq!(pair.tell(1, [detach(0)]), "detached 0");
-    pair.tell(1, [dispose(1, RELEASED, true)]);
+    pair.tell(1, [dispose(1, DeliveryState::Modified(failed), true)]);
     assert_eq!(pair.queues(), "q 1/1");
     pair.wait(std::time::Duration::from_secs(1));
     assert_eq!(pair.queues(), "q 2/0");
-    assert_eq!(pair.tell(1, [receiver(0, "q"), allow(0, 5)]), "2 is a after 1; 3 is b; attached 0");
+    assert_eq!(pair.tell(1, [receiver(0, "q"), allow(0, 5)]), "2 is a; 3 is b after 1; attached 0");
 }
 
 #[test]
@@ -370,7 +371,7 @@ fn misuse_gets_the_specified_error() {
     let cases = [
         (allow(7, 1), "ended amqp:session:unattached-handle"),
         (sender(0, "q"), "closed amqp:session:handle-in-use"),
-        (sender(256, "q"), "closed amqp:connection:framing-error"),
+        (sender(8192, "q"), "closed amqp:connection:framing-error"),
         (sender(1, "/queues/"), "detached 1 amqp:invalid-field"),
         (send(0, 0, &"x".repeat(5000)), "detached 0 amqp:link:message-size-exceeded"),
         (transfer(0, 0, None, vec![0, 0x53]), "0 rejected amqp:decode-error"),

@@ -1,4 +1,4 @@
-//! An AMQP 1.0 client with one session, connected to a translator. It describes the frames that it receives.
+//! An AMQP 1.0 client whose session 0 has begun, connected to a translator. It describes the frames that it receives.
 
 use std::time::Duration;
 
@@ -43,8 +43,9 @@ impl Peer {
         Self { translator, message: Vec::new() }
     }
 
-    pub(crate) fn send(&mut self, (performative, payload): Frame) {
-        let frame = framed(0, &[serde_amqp::to_vec(&performative).unwrap(), payload].concat());
+    pub(crate) fn send(&mut self, session: u8, (performative, payload): Frame) {
+        let mut frame = framed(0, &[serde_amqp::to_vec(&performative).unwrap(), payload].concat());
+        frame[7] = session;
         self.translator.handle_bytes(Duration::ZERO, &mut BytesMut::from(&frame[..]));
     }
 
