@@ -205,7 +205,7 @@ class Understudy:
         return self.primary
 
     def freeze(self, name: str) -> None:
-        """Sends SIGSTOP while holding the lock of the Lease file: a broker that froze with it would block every election."""
+        """Sends SIGSTOP while holding the lock of the Lease file: in 0.2.0, a broker that froze with it blocks every election."""
         pid = self.pids[name]
         with Path(self.directory_of(name), "lease", "lease.lock").open("rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)

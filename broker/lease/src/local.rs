@@ -3,8 +3,12 @@
 //! ```text
 //! lease.json   the Lease and its version; replaced by a rename, so it is always complete
 //! lease.lock   empty; locked exclusively during a compare-and-swap, and released if the process dies
-//! lease.new-*  the next Lease before its rename; a later writer removes one that a crash left behind
+//! lease.new-*  the next Lease before its rename
 //! ```
+//!
+//! A writer creates its new file, removes all others, compares the version, and renames. Of two writers, at least one thus
+//! removes the other's file or sees its result. The lock only keeps them from defeating each other, so a writer does not wait
+//! long for a frozen holder.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -25,14 +29,11 @@ use crate::{LeaseError, LeaseStore, SwapError, addresses, continuity};
 /// from the page cache 200 times a second costs almost nothing.
 const POLL: Duration = Duration::from_millis(5);
 
-/// The timeout for taking the lock. It is held for microseconds, but a frozen holder must not block the others forever.
-const LOCK_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a writer waits for the lock before it continues without it. A running writer holds it for microseconds.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The pause between two attempts to take the lock.
 const LOCK_RETRY: Duration = Duration::from_millis(1);
-
-/// The age at which a temporary file counts as abandoned. A running writer renames it within milliseconds.
-const ABANDONED: Duration = Duration::from_secs(60);
 
 /// The largest valid file: enough for the largest in-sync set with long names. A larger file is damaged.
 const MAX_FILE_BYTES: usize = MAX_MEMBERS * 1_024 + 1_024;
@@ -143,14 +144,18 @@ fn compare_and_swap(dir: &Path, expected: Option<&Version>, next: &OnDisk) -> Re
     let version = next.version();
     // Write and sync first, so that the lock is held only for a read and a rename.
     let new = NewFile::write(dir, next).map_err(|error| refused("cannot write the new Lease", error))?;
-    let lock = lock(&dir.join(LOCK))?;
-    let current = read(dir).map_err(|error| SwapError::Refused { why: error.to_string() })?;
-    if current.version() != expected {
-        return Err(SwapError::Conflict);
-    }
+    let lock: Option<File> = lock(&dir.join(LOCK))?;
+    let compare = || match read(dir) {
+        Ok(current) if current.version() == expected => Ok(()),
+        Ok(_) => Err(SwapError::Conflict),
+        Err(error) => Err(SwapError::Refused { why: error.to_string() }),
+    };
+    // A writer that cannot succeed must not defeat the others.
+    compare()?;
+    new.remove_others(dir).map_err(|error| refused("cannot remove another writer's file", error))?;
+    compare()?;
     new.rename_to(&dir.join(FILE)).map_err(|error| refused("cannot replace the Lease file", error))?;
     drop(lock);
-    remove_abandoned(dir);
     // Other processes already see the rename, but it may not survive a power failure until the directory is synced. If
     // that fails, the outcome is unknown (rule 3).
     let synced = File::open(dir).and_then(|dir| dir.sync_all());
@@ -213,31 +218,18 @@ fn decode(bytes: &[u8]) -> Result<Stored, LeaseError> {
     Ok(Stored::Held(continuity::decode(lease, continuity.as_deref(), "continuity")?, version))
 }
 
-fn lock(path: &Path) -> Result<File, SwapError> {
+/// `None` if another writer keeps the lock.
+fn lock(path: &Path) -> Result<Option<File>, SwapError> {
     let refused = |why: String| SwapError::Refused { why: format!("cannot lock {}: {why}", path.display()) };
     let file = File::options().create(true).truncate(false).write(true).open(path);
     let file = file.map_err(|error| refused(error.to_string()))?;
-    let deadline = Instant::now() + LOCK_PATIENCE;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
-            Ok(()) => return Ok(file),
+            Ok(()) => return Ok(Some(file)),
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => std::thread::sleep(LOCK_RETRY),
-            Err(TryLockError::WouldBlock) => {
-                return Err(refused(format!("another process has held the lock for {} ms", LOCK_PATIENCE.as_millis())));
-            }
+            Err(TryLockError::WouldBlock) => return Ok(None),
             Err(TryLockError::Error(error)) => return Err(refused(error.to_string())),
-        }
-    }
-}
-
-/// Removes old temporary files. Errors are ignored, because such a file is small and harmless.
-fn remove_abandoned(dir: &Path) {
-    let Ok(entries) = fs::read_dir(dir) else { return };
-    for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(NEW)) {
-        let modified = entry.metadata().and_then(|metadata| metadata.modified());
-        let age = modified.ok().and_then(|modified| modified.elapsed().ok());
-        if age.is_some_and(|age| age > ABANDONED) {
-            _ = fs::remove_file(entry.path());
         }
     }
 }
@@ -255,6 +247,21 @@ impl NewFile {
         file.write_all(&serde_json::to_vec_pretty(next)?)?;
         file.sync_all()?;
         Ok(new)
+    }
+
+    /// Their writers have crashed, or will fail to rename them.
+    fn remove_others(&self, dir: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(dir)? {
+            let entry: fs::DirEntry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(NEW)
+                && entry.path() != self.path
+                && let Err(error) = fs::remove_file(entry.path())
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     fn rename_to(&self, path: &Path) -> io::Result<()> {

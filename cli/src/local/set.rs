@@ -64,15 +64,7 @@ impl LocalSet {
 
     /// See [`Supervisor::signal`].
     pub(super) async fn signal(&self, name: &str, signal: Signal) -> Option<Instant> {
-        // A broker that was frozen while it held the local Lease's lock would prevent its own replacement.
-        let _lock = if signal == Signal::STOP { self.lock_lease().await } else { None };
         self.supervisor.signal(name, signal).await
-    }
-
-    /// `None` if no Lease has been written yet.
-    async fn lock_lease(&self) -> Option<std::fs::File> {
-        let file = std::fs::File::open(self.config.dir.lease().join("lease.lock")).ok()?;
-        tokio::task::spawn_blocking(move || file.lock().map(|()| file)).await.ok()?.ok()
     }
 
     /// Stops elections and then the brokers.

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use futures::StreamExt;
 use tempfile::TempDir;
@@ -53,28 +52,39 @@ async fn a_crash_leaves_the_current_lease_intact() {
     let version = begin(&store, &first_lease()).await;
     let torn = dir.path().join("lease.new-1-0");
     fs::write(&torn, "{\"incarnation\": 1, \"cou").unwrap();
-    let fresh = dir.path().join("lease.new-2-0");
-    fs::write(&fresh, "").unwrap();
-    let old = SystemTime::now() - Duration::from_secs(3_600);
-    File::options().write(true).open(&torn).unwrap().set_modified(old).unwrap();
 
     assert_eq!(held(&store).await.1, version);
     store.swap(&version, &elected(&first_lease(), "b")).await.unwrap();
     assert!(!torn.exists(), "what a dead writer left is removed");
-    assert!(fresh.exists(), "what may belong to a living writer is not");
 }
 
 #[tokio::test]
-async fn waiting_for_the_lock_times_out() {
+async fn a_writer_that_froze_with_the_lock_blocks_nobody_and_cannot_finish() {
     let dir = tempfile::tempdir().unwrap();
     let store = LocalLease::new(dir.path());
     let version = begin(&store, &first_lease()).await;
+    let (lock, frozen) = (File::open(dir.path().join("lease.lock")).unwrap(), dir.path().join("lease.new-1-0"));
+    fs::copy(dir.path().join("lease.json"), &frozen).unwrap();
+    lock.lock().unwrap();
+    let next = within(store.swap(&version, &elected(&first_lease(), "b"))).await.unwrap();
+    fs::rename(frozen, dir.path().join("lease.json")).unwrap_err();
+    assert_eq!(held(&store).await.1, next);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_version_has_at_most_one_successor_without_the_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LocalLease::new(dir.path());
+    let (first, lease) = (begin(&store, &first_lease()).await, first_lease());
     let lock = File::open(dir.path().join("lease.lock")).unwrap();
     lock.lock().unwrap();
-    let refused = within(store.swap(&version, &first_lease())).await.unwrap_err();
-    assert!(matches!(&refused, SwapError::Refused { why } if why.contains("lease.lock")), "{refused}");
-    drop(lock);
-    store.swap(&version, &first_lease()).await.unwrap();
+    for _ in 0..10 {
+        let version = held(&store).await.1;
+        let outcomes = futures::future::join_all((0..8).map(|_| store.swap(&version, &lease))).await;
+        let winners = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
+        assert_eq!(winners, usize::from(held(&store).await.1 != version), "{outcomes:?}");
+    }
+    assert_ne!(held(&store).await.1, first);
 }
 
 #[tokio::test]

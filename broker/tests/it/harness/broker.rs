@@ -261,9 +261,6 @@ impl Broker {
 
     /// Sends SIGSTOP, and returns when every thread has stopped.
     pub(crate) fn freeze(&self) {
-        // A broker that froze with the lock of the Lease file would block every election.
-        let lock = std::fs::File::open(self.settings.lease.join("lease.lock")).ok();
-        lock.iter().for_each(|lock| lock.lock().unwrap());
         self.signal(Signal::STOP);
     }
 
