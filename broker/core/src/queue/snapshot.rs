@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use understudy_record::{HeldMessage, Index, MessageKey};
+use understudy_record::{DeathReason, HeldMessage, Index, MessageKey};
 
 use crate::queue::Queue;
 use crate::queue::entry::Entry;
@@ -62,7 +62,8 @@ impl Queue {
             None => lane.push_front(index, entry, NonZeroU64::new(expires_ms)),
         };
         if added {
-            if let (Some(keys), Some(key)) = (&mut self.keys, key) {
+            if let (Some(keys), Some(key)) = (&mut self.keys, key.filter(|_| retained != Some(DeathReason::MaxLength)))
+            {
                 keys.arrive(index, key);
             }
             Arrival::Added(bytes)

@@ -242,6 +242,11 @@ impl Keys {
         }
     }
 
+    /// Called when the queue turns out to hold the message only for its dead letter. The publisher may send it again.
+    pub(crate) fn refused(&mut self, index: Index) {
+        self.forget(index.0);
+    }
+
     pub(crate) fn clear(&mut self) {
         *self = Self::new(self.rules.clone());
     }

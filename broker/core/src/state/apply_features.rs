@@ -67,6 +67,11 @@ impl State {
         let queue = self.queues.get_mut(&id).ok_or(ApplyError::UnknownQueue { index, queue: id })?;
         for (message, reason) in messages.iter().copied() {
             queue.rejected.remove(&message);
+            if let Some(keys) = queue.keys.as_mut().filter(|_| reason == Reason::MaxLength) {
+                let before: usize = keys.len();
+                keys.refused(message);
+                self.remembered -= before - keys.len();
+            }
             let property_bytes = queue.property_size(message);
             let Some(mut entry) = queue.remove_from_lane(message) else {
                 queue.retain_on_arrival(message, reason);

@@ -178,6 +178,24 @@ fn a_large_refused_message_is_dead_lettered_by_every_full_queue_beside_those_tha
 }
 
 #[test]
+fn a_deduplicating_queue_dead_letters_a_large_refused_message_and_takes_its_next_attempt() {
+    for cache in [&remembering()[..1], &remembering()] {
+        let limit = vec![number("x-max-length", 1), ("x-overflow", text_value("reject-publish-dlx"))];
+        let mut story = marked_story();
+        story.core.set_cluster_version(6);
+        story.say(1, 1, [queue("q", &[dies_to("", "dead"), limit, cache.to_vec()].concat())]);
+        story.say(1, 1, [queue("audit", &[]), queue("dead", &[]), publish("q", "first")]);
+        story.say(1, 1, ["q", "audit"].map(|name| bind(name, "amq.fanout", "")));
+        story.say(1, 1, [part("one"), message("amq.fanout", "")]);
+        assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
+        assert_eq!(lengths(&rest(&mut story).core), [1, 1, 1]);
+        assert_eq!(drain(&mut story, "q"), ["first"]);
+        story.say(1, 1, [part("one"), message("amq.fanout", "")]);
+        assert_eq!(lengths(&rest(&mut story).core), [1, 2, 1]);
+    }
+}
+
+#[test]
 fn an_exchange_with_delayed_messages_is_in_use_until_they_are_released_or_purged() {
     for is_purged in [false, true] {
         let mut story = marked_story();
