@@ -192,6 +192,9 @@ pub(crate) struct ListOptions {
     /// List only this virtual host (default: all)
     #[arg(long, value_name = "VHOST", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) vhost: Option<String>,
+    /// In a group, omit the sets that do not answer within 2 seconds, and then exit with status 1
+    #[arg(long)]
+    pub(crate) partial: bool,
     /// Print JSON instead of a table
     #[arg(long)]
     pub(crate) json: bool,

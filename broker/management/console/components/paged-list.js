@@ -64,13 +64,13 @@ export function PagedList({
   const filter = params.get("filter") ?? "";
   const page = params.get("page") ?? "1";
   const order = { field: params.get("sort") ?? (named ? sort : ""), descending: params.has("descending") };
-  const query = new URLSearchParams({ page, page_size: String(PAGE_SIZE) });
+  const query = new URLSearchParams({ page, page_size: String(PAGE_SIZE), partial: "true" });
   if (filter) query.set("name", filter);
   if (order.field) query.set("sort", order.field);
   if (order.descending) query.set("sort_reverse", "true");
 
   /** @type {import("../lib/poll.js").Polled<Page<T>>} */
-  const { data, error, cause } = usePoll(`${target}${target.includes("?") ? "&" : "?"}${query}`);
+  const { data, warning, error, cause } = usePoll(`${target}${target.includes("?") ? "&" : "?"}${query}`);
   // The list can shrink below the current page.
   const pastEnd = page !== "1" && (hasStatus(cause, 400) || data?.items.length === 0);
   useEffect(() => {
@@ -82,6 +82,7 @@ export function PagedList({
   const table = html`<${Table} label=${noun} columns=${columns} rows=${data?.items} rowKey=${rowKey} order=${order}
     onSort=${onSort} empty=${filter ? `No ${noun} match the filter.` : `There are no ${noun}.`} />`;
   return html`<div class="card">
+    ${warning && html`<p class="callout warn" role="status"><strong>Incomplete</strong><span>${warning}</span></p>`}
     <div class="toolbar">
       ${named && html`<${Filter} value=${filter} noun=${noun} by=${nameLabel} />`}
       ${children}

@@ -17,7 +17,7 @@ export const selectedVhost = createSavedStore("sessionStorage", "virtual host", 
 
 function useVhosts() {
   /** @type {import("../lib/poll.js").Polled<{name: string}[]>} */
-  const { data } = usePoll("vhosts?columns=name", 30_000);
+  const { data } = usePoll("vhosts?columns=name&partial=true", 30_000);
   return data?.map(({ name }) => name).sort();
 }
 

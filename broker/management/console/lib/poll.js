@@ -30,8 +30,9 @@ document.addEventListener("visibilitychange", () => {
 
 /**
  * `data` is the last answer, and `error` the reason if the API refused the request. Both are absent while loading.
+ * `warning` came with the answer.
  * @template T
- * @typedef {{data?: T, error?: string, cause?: unknown}} Polled
+ * @typedef {{data?: T, warning?: string, error?: string, cause?: unknown}} Polled
  */
 
 /**
@@ -52,9 +53,10 @@ export function usePoll(target, intervalMs = INTERVAL_MS) {
     let timer = 0;
     async function load() {
       timer = setTimeout(() => report(poll, true), LATE_MS);
+      let warning = "";
       /** @type {Polled<T>} */
-      const result = await request("GET", target).then(
-        (data) => ({ data }),
+      const result = await request("GET", target, { onWarning: (text) => (warning = text) }).then(
+        (data) => ({ data, warning }),
         (cause) => ({ error: errorText(cause), cause }),
       );
       if (!active) return;

@@ -5,7 +5,7 @@ use http::Method;
 use crate::request::call::Call;
 
 /// A read applies those of these that suit its answer.
-const OF_READS: [&str; 21] = [
+const OF_READS: [&str; 22] = [
     "after",
     "columns",
     "count",
@@ -21,6 +21,7 @@ const OF_READS: [&str; 21] = [
     "page",
     "page_size",
     "pagination",
+    "partial",
     "set",
     "sort",
     "sort_reverse",

@@ -94,14 +94,30 @@ impl Routed<'_> {
 
     async fn list(&self, kind: Kind) -> Result<Response> {
         let (query, deadline) = (Query::parse(self.call.parsed_query())?, Instant::now() + SET_TIMEOUT);
+        let may_omit: bool = self.call.flag("partial");
         loop {
-            let mut parts = Vec::new();
-            for (set, answer) in self.ask_all(Asked::ForPart, SET_TIMEOUT).await {
-                match answer.map_err(ApiError::unavailable)? {
-                    response if response.status().is_success() => parts.push(Part::open(set, response).await?),
-                    response if response.status().is_client_error() => return Ok(response),
-                    response => return Err(ApiError::unavailable(failure(set, response).await)),
+            let (mut parts, mut omitted) = (Vec::new(), Vec::new());
+            for (set, answer) in
+                self.ask_all(Asked::ForPart, if may_omit { OPTIONAL_SET_TIMEOUT } else { SET_TIMEOUT }).await
+            {
+                let problem: String = match answer {
+                    Ok(response) if response.status().is_success() => {
+                        parts.push(Part::open(set, response).await?);
+                        continue;
+                    }
+                    Ok(response) if response.status().is_client_error() => return Ok(response),
+                    Ok(response) => failure(set, response).await,
+                    Err(problem) => problem,
+                };
+                if !may_omit || set == self.members.own {
+                    let remedy: &str = if may_omit { "" } else { "; partial=true, or --partial, lists the other sets" };
+                    return Err(ApiError::unavailable(format!("{problem}{remedy}")));
                 }
+                omitted.push(format!("the list omits set '{set}': {problem}"));
+            }
+            if !omitted.is_empty() {
+                omitted.iter().for_each(|warning| self.call.warn(warning));
+                return lists::merge(kind, query, parts).await;
             }
             let user = self.call.user();
             let is_visible = |vhost: &str| user.is_monitor() || user.sees(vhost.as_bytes());

@@ -290,6 +290,12 @@ fn an_unreachable_set_is_named_and_a_repeated_deletion_reaches_it() {
             scope.spawn(move || assert_reason(&first.expect(503, method, path, NONE), reason));
         }
         assert_eq!(first.get("/api/queues/%2F/near")["messages"], 1);
+        assert_eq!(column(&first.get("/api/queues?partial=true&name=ar"), "name"), json!(["near"]));
+        let settings = &group.sets[0].primary().settings;
+        let [brokers, tls] =
+            [format!("--brokers={}", loopback(settings.grpc)), format!("--tls-dir={}", settings.tls.display())];
+        let warning = crate::harness::understudy(&["queue", "list", "--partial", &brokers, &tls]).unwrap_err();
+        assert!(warning.contains("the list omits set 'shop-1'"), "{warning}");
         let overview = first.get("/api/overview");
         assert_eq!(column(&overview["missing_sets"], "name"), json!(["shop-1"]));
         assert_eq!(overview["queue_totals"]["messages"], 1);

@@ -14,6 +14,7 @@ mod grpc;
 pub(crate) mod health;
 mod listing;
 mod object;
+mod partial;
 pub(super) mod preview;
 mod publishing;
 mod removal;
@@ -37,6 +38,7 @@ use crate::progress::Progress;
 use api::{Api, QueueName};
 use grpc::Grpc;
 pub(crate) use listing::Kind;
+use partial::Partial;
 use removal::Removal;
 use transfer::Transfer;
 
@@ -85,17 +87,18 @@ pub(crate) async fn list(kind: Kind, options: ListOnlyOptions) -> anyhow::Result
 }
 
 pub(crate) async fn node(NodeCommand::List { json, target }: NodeCommand) -> anyhow::Result<ExitCode> {
-    print_list(Kind::Nodes, ListOptions { filter: None, vhost: None, json, target }, None).await
+    print_list(Kind::Nodes, ListOptions { filter: None, vhost: None, partial: false, json, target }, None).await
 }
 
 pub(super) async fn print_list(kind: Kind, options: ListOptions, sort: Option<QueueSort>) -> anyhow::Result<ExitCode> {
-    let api = Api(Grpc::new(options.target.try_into()?));
+    let api = Api(Partial::new(Grpc::new(options.target.try_into()?), options.partial));
     let mut items = kind.fetch(&api, options.vhost.as_deref(), options.filter.as_deref()).await?;
     if let Some(sort) = sort {
         listing::sort_queues(&mut items, sort);
     }
     let items = Value::Array(items);
-    print(options.json, &items, || kind.table(format::items(&items)))
+    print(options.json, &items, || kind.table(format::items(&items)))?;
+    Ok(if api.0.has_omitted() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 async fn move_messages(queue: OneQueue, transfer: Transfer) -> anyhow::Result<ExitCode> {
