@@ -116,10 +116,10 @@ impl Stored {
     }
 }
 
-/// Receipts outlive a release, so this is a stored format.
+/// Receipts outlive a release, so this is a stored format. In a stream, `requeues` is the generation of the stored offset.
 fn checksum(id: DeliveryId, delivery: &Delivery) -> u32 {
-    let mut sum: u32 =
-        crc32c::crc32c_append(crc32c::crc32c(&id.queue.0.0.to_be_bytes()), delivery.properties.as_bytes());
+    let origin: u32 = crc32c::crc32c_append(crc32c::crc32c(&id.queue.0.0.to_be_bytes()), &id.requeues.to_be_bytes());
+    let mut sum: u32 = crc32c::crc32c_append(origin, delivery.properties.as_bytes());
     let mut left: usize = CHECKED_BYTES;
     for piece in delivery.body.pieces() {
         let checked: usize = piece.len().min(left);
@@ -167,7 +167,10 @@ mod tests {
     fn only_the_same_message_of_the_same_stream_is_skipped() {
         let receipt = Stored::default().take(offset(5), &delivery(1, "a")).unwrap();
         let recreated = DeliveryId { queue: QueueId(Index(8)), ..offset(5) };
-        for (id, body, is_skipped) in [(offset(5), "a", true), (offset(5), "b", false), (recreated, "a", false)] {
+        let reset = DeliveryId { requeues: 1, ..offset(5) };
+        for (id, body, is_skipped) in
+            [(offset(5), "a", true), (offset(5), "b", false), (recreated, "a", false), (reset, "a", false)]
+        {
             let mut stored = Stored::default();
             stored.add_earlier(DeliveryId { queue: QueueId(Index(0)), ..receipt });
             assert_eq!((stored.claims().count(), stored.note_claimed()), (0, 0));

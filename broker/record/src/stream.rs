@@ -49,11 +49,19 @@ pub struct StoredOffset {
     pub next: u64,
     /// The first offset that the current subscription has requeued, or `u64::MAX`. `next` does not pass it.
     pub limit: u64,
+    /// Tells this offset from a deleted one of the same name. It is 0 if the offset was created below cluster version 6, or in
+    /// another set.
+    pub generation: u32,
 }
 
 impl StoredOffset {
     pub fn at(next: u64) -> Self {
-        Self { next, limit: u64::MAX }
+        Self { next, limit: u64::MAX, generation: 0 }
+    }
+
+    #[must_use]
+    pub fn in_generation(self, generation: u32) -> Self {
+        Self { generation, ..self }
     }
 }
 
@@ -89,10 +97,14 @@ impl StreamRecord {
                 w.u8(1).list(blocks, |w, it| _ = w.u64(it.index.0).u64(it.offset).u32(it.count).u64(it.time_ms))
             }
             StreamChange::Bounds { first, next } => w.u8(2).u64(*first).u64(*next),
-            StreamChange::Offsets(offsets) => w.u8(3).list(offsets, |w, (name, stored)| {
-                w.short(name.as_bytes()).bool(stored.is_some());
-                stored.iter().for_each(|it| _ = w.u64(it.next).u64(it.limit));
-            }),
+            StreamChange::Offsets(offsets) => {
+                let has_generations: bool = offsets.iter().any(|(_, it)| it.is_some_and(|it| it.generation != 0));
+                w.u8(if has_generations { 4 } else { 3 }).list(offsets, |w, (name, stored)| {
+                    w.short(name.as_bytes()).bool(stored.is_some());
+                    stored.iter().for_each(|it| _ = w.u64(it.next).u64(it.limit));
+                    stored.iter().filter(|_| has_generations).for_each(|it| _ = w.u32(it.generation));
+                })
+            }
         };
     }
 
@@ -101,7 +113,9 @@ impl StreamRecord {
         let change = match r.u8()? {
             1 => StreamChange::Blocks((0..r.count(28)?).map(|_| read_block(r)).collect::<Result<_, _>>()?),
             2 => StreamChange::Bounds { first: r.u64()?, next: r.u64()? },
-            3 => StreamChange::Offsets((0..r.count(2)?).map(|_| read_offset(r)).collect::<Result<_, _>>()?),
+            kind @ (3 | 4) => {
+                StreamChange::Offsets((0..r.count(2)?).map(|_| read_offset(r, kind == 4)).collect::<Result<_, _>>()?)
+            }
             other => return Err(RecordError::Malformed { what: "kind of stream record", value: other.into() }),
         };
         Ok(Self { queue, is_staged, change })
@@ -115,8 +129,13 @@ fn read_block(r: &mut Reader) -> Result<StreamBlock, RecordError> {
     }
 }
 
-fn read_offset(r: &mut Reader) -> Result<(ShortStr, Option<StoredOffset>), RecordError> {
-    Ok((r.short()?, if r.bool()? { Some(StoredOffset { next: r.u64()?, limit: r.u64()? }) } else { None }))
+fn read_offset(r: &mut Reader, has_generation: bool) -> Result<(ShortStr, Option<StoredOffset>), RecordError> {
+    let name: ShortStr = r.short()?;
+    if !r.bool()? {
+        return Ok((name, None));
+    }
+    let (next, limit): (u64, u64) = (r.u64()?, r.u64()?);
+    Ok((name, Some(StoredOffset { next, limit, generation: if has_generation { r.u32()? } else { 0 } })))
 }
 
 /// The chunk that joins these blocks, each with its stored message. None of them may have parts.

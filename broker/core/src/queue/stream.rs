@@ -14,7 +14,7 @@ use understudy_record::{Index, ShortStr};
 use crate::memory::{OFFSET_BYTES, TREE_ENTRY_BYTES};
 use crate::queue::Queue;
 
-/// Blocks or stored offsets in one record: at most 273 KiB.
+/// Blocks or stored offsets in one record: at most 277 KiB.
 const ENTRIES_PER_RECORD: usize = 1024;
 
 #[derive(Debug, Default)]
@@ -78,7 +78,16 @@ impl Stream {
     }
 
     pub(crate) fn offset_changes(&self) -> Vec<StreamChange> {
-        let all: Vec<_> = self.offsets.iter().map(|(name, stored)| (name.clone(), Some(*stored))).collect();
+        self.offsets_as(|stored| stored)
+    }
+
+    /// The same for the target of a move, which may not know generations. The stream gets another ID there, so it needs none.
+    pub(crate) fn moved_offsets(&self) -> Vec<StreamChange> {
+        self.offsets_as(|stored| stored.in_generation(0))
+    }
+
+    fn offsets_as(&self, convert: impl Fn(StoredOffset) -> StoredOffset) -> Vec<StreamChange> {
+        let all: Vec<_> = self.offsets.iter().map(|(name, stored)| (name.clone(), Some(convert(*stored)))).collect();
         all.chunks(ENTRIES_PER_RECORD).map(|offsets| StreamChange::Offsets(offsets.to_vec())).collect()
     }
 

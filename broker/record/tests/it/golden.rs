@@ -844,6 +844,11 @@ fn streams() {
         &Record::Stream(StreamRecord::new(queue(5), StreamChange::Offsets(offsets))),
         &expect!["78050000000000000000030200000001\n61010600000000000000ffffffffffff\nffff016200\n"],
     );
+    let offsets = vec![(ShortStr::from_static("a"), Some(StoredOffset::at(6).in_generation(7)))];
+    check_record(
+        &Record::Stream(StreamRecord::new(queue(5), StreamChange::Offsets(offsets))),
+        &expect!["78050000000000000000040100000001\n61010600000000000000ffffffffffff\nffff07000000\n"],
+    );
 }
 
 #[test]

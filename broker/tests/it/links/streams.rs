@@ -51,6 +51,41 @@ fn each_shovel_copies_a_whole_stream_once_through_a_pause_and_a_failover() {
 }
 
 #[test]
+fn an_offset_that_is_reset_while_its_shovel_is_away_makes_it_copy_everything_again() {
+    let (mut cluster, remote) = (Cluster::start(), Single::start());
+    let (mut client, mut there) = (cluster.client(), confirming(remote.client()));
+    declare_stream(&mut there, "log");
+    bind(&mut there, "log", "amq.direct", "unbound");
+    publish_numbers(&mut there, "", "log", 0..50);
+    publish_numbers(&mut there, "amq.direct", "unbound", 50..51);
+    publish_numbers(&mut there, "", "log", 51..100);
+    client.declare("out").unwrap();
+    bind(&mut client, "out", "amq.topic", "log");
+    // One message has no route, so the offset stays there, and the later ones keep their receipts.
+    let value = json!({
+        "src-uri": uri(&remote), "src-queue": "log", "src-consumer-args": {"x-stream-offset-name": "mine"},
+        "dest-uri": "amqp://", "dest-exchange": "amq.topic",
+    });
+    set(&cluster, "shovel", "s", value);
+    await_ready(&mut client, "out", 99);
+    client.call(queue::Purge { queue: short("out"), ..Default::default() }).unwrap();
+
+    cluster.brokers.iter_mut().for_each(|broker| broker.kill());
+    let arguments =
+        FieldTable::new().with("x-stream-offset-name", "mine").with("x-stream-automatic-offset-tracking", false);
+    await_true("the offset is deleted", || {
+        let mut admin = remote.client();
+        admin.call(basic::Qos { prefetch_count: 1, ..Default::default() }).unwrap();
+        admin.call(basic::Consume { queue: short("log"), arguments: arguments.clone(), ..Default::default() }).is_ok()
+    });
+    cluster.brokers.iter_mut().for_each(|broker| broker.restart());
+    let mut client = cluster.client();
+    bind(&mut client, "out", "amq.topic", "unbound");
+    await_ready(&mut client, "out", 100);
+    assert_eq!(take_numbers(&mut client, "out"), Vec::from_iter(0..100));
+}
+
+#[test]
 fn links_that_cannot_keep_their_place_in_a_stream_say_so() {
     let (cluster, remote) = (Cluster::start(), Single::start());
     let (mut client, mut there) = (cluster.client(), confirming(remote.client()));

@@ -129,7 +129,7 @@ impl Export {
         let streams =
             self.queues(state).filter_map(|queue| Some((queue.id, queue.stream()?))).flat_map(|(id, stream)| {
                 let bounds = Some(stream.bounds()).filter(|_| !ExtraVariant::MoveWithoutNextOffset.is_enabled());
-                stream_items(id, bounds.into_iter().chain(stream.offset_changes()))
+                stream_items(id, bounds.into_iter().chain(stream.moved_offsets()))
             });
         let (parameters, component) = (state.parameters(), ShortStr::from_static(SHOVEL_RUN));
         let runs = parameters.run_names(self.vhost, state.vhost(self.vhost).name()).filter_map(|name| {

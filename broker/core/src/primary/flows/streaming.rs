@@ -150,7 +150,9 @@ impl Primary {
         let delivery_tag =
             channel.deliveries.add(Some(Unacked { queue, index, consumer: Some(consumer) }), self.cx.time.steady);
         if in_session {
-            let id = DeliveryId { queue, index, requeues: 0 };
+            // A link's receipts include the generation, so that they do not outlast a reset of its offset.
+            let is_link: bool = origin.connection.rules().forwards_messages;
+            let id = DeliveryId { queue, index, requeues: if is_link { self.offsets.generation(consumer) } else { 0 } };
             origin.emit(EffectKind::Session(SessionEffect::Delivery { id, is_get: false }), out);
         }
         let (consumer_tag, bytes) = (tag.clone(), message_bytes(&message));

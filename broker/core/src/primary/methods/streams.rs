@@ -10,7 +10,7 @@ use understudy_record::variant::ExtraVariant;
 use understudy_record::{QueueId, QueueSpec, ShortStr};
 
 use crate::arguments;
-use crate::bounds::{MAX_STORED_OFFSETS, STREAMS_SINCE};
+use crate::bounds::{EXTENDED_RECORDS_SINCE, MAX_STORED_OFFSETS, STREAMS_SINCE};
 use crate::effect::Outputs;
 use crate::error::{self, Failure, not_implemented, precondition_failed};
 use crate::primary::Primary;
@@ -117,15 +117,26 @@ impl Primary {
         self.connections.channel(origin).consumers.insert(tag, consumer);
         self.consumers.set_reader(consumer, reader);
         credit.into_iter().for_each(|credit| self.consumers.set_credit(consumer, credit, self.state.last_index()));
+        let generation: u32 = stored.map_or_else(|| self.new_generation(), |it| it.generation);
         let stored =
             if is_restored { stored.unwrap_or(StoredOffset::at(0)) } else { StoredOffset::at(position.offset) };
         match name {
-            Some(name) if is_tracked => self.offsets.track(id, name, consumer, stored, position.offset),
+            Some(name) if is_tracked => {
+                self.offsets.track(id, name, consumer, stored.in_generation(generation), position.offset)
+            }
             Some(name) => self.offsets.delete(id, name),
             None => {}
         }
         self.offsets.write(&mut self.state, out);
         Ok(consumer)
+    }
+
+    /// For a stored offset that is created now. It is never `u32::MAX`, which marks the announcement of a reader's position.
+    fn new_generation(&self) -> u32 {
+        match self.cx.cluster_version >= EXTENDED_RECORDS_SINCE {
+            true => 1 + (self.state.last_index().0 % u64::from(u32::MAX - 1)) as u32,
+            false => 0,
+        }
     }
 }
 

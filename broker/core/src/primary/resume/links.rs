@@ -67,7 +67,7 @@ impl Primary {
             }
             (_, SessionRequest::Received { number }) => {
                 attachment.received = attachment.received.saturating_add(*number).min(attachment.announced);
-                // A stream's obsolete receipt would make the next link skip that message, if its offset is reset.
+                // A stream's obsolete receipt would make the next link skip that message, if an offset without a generation is reset.
                 let ends_stream: bool = attachment.received == attachment.announced
                     && stored.outcomes.back().is_some_and(|last| offset_of_index(Index(last.sequence)).is_some());
                 let is_urgent: bool = ends_stream || !attachment.has_receipts;

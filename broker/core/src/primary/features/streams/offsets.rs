@@ -63,6 +63,11 @@ impl StoredOffsets {
         self.trackers.get_mut(&consumer).map(|tracker| tracker.unsettled.insert(offset)).is_some()
     }
 
+    /// The generation of the consumer's stored offset, or 0.
+    pub(crate) fn generation(&self, consumer: ConsumerId) -> u32 {
+        self.trackers.get(&consumer).map_or(0, |tracker| tracker.stored.generation)
+    }
+
     /// The consumer has received or skipped everything up to this offset.
     pub(crate) fn note_examined(&mut self, id: QueueId, consumer: ConsumerId, offset: u64) {
         self.update(id, consumer, |tracker| tracker.position = offset + 1);
