@@ -68,7 +68,7 @@ pub use event::{Event, Events, Failure};
 pub use locator::{Locator, LocatorConfig, Primary};
 pub use message::{Message, Returned};
 pub use options::{ConsumeOptions, ExchangeKind, ExchangeOptions, Queue, QueueDeleteOptions, QueueOptions};
-pub use router::{Router, SetAddresses};
+pub use router::{Router, SetAddresses, SetSearch};
 pub use transport::{Stream, Tls, TlsError};
 pub use understudy_protocol::xa::{XaCode, Xid};
 pub use understudy_protocol::{BasicProperties, FieldTable, FieldValue, ReplyCode};

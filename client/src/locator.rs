@@ -126,7 +126,7 @@ impl Locator {
         let supports = |properties: &FieldTable| {
             let is_primary = properties.get("role")?.as_str()? == "primary"
                 && u64::try_from(properties.get("epoch")?.as_int()?) == Ok(epoch);
-            Some(is_primary && properties.get("capabilities")?.as_table()?.get(capability)?.as_bool()?)
+            Some(is_primary && properties.has_capability(capability))
         };
         self.0.outputs.server_properties.borrow().as_ref().and_then(supports) == Some(true)
     }

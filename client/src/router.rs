@@ -6,6 +6,7 @@
 mod discovered;
 mod membership;
 mod placements;
+mod search;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -22,6 +23,7 @@ use discovered::Discovered;
 pub(crate) use discovered::SET_PLACEHOLDER;
 use membership::Membership;
 use placements::Placements;
+pub use search::SetSearch;
 
 /// The limit of a group's spec. Each set costs one socket for each of its brokers.
 const MAX_SETS: usize = 256;
@@ -130,6 +132,11 @@ impl Router {
     /// The last known server properties of the first set or, if there are none, of another.
     pub fn server_properties(&self) -> Option<FieldTable> {
         self.0.first.server_properties().or_else(|| self.state().others.values().find_map(Locator::server_properties))
+    }
+
+    /// Whether every set that has answered had this capability.
+    pub fn all_support(&self, capability: &str) -> bool {
+        self.locators().iter().filter_map(Locator::server_properties).all(|it| it.has_capability(capability))
     }
 
     pub(crate) fn is_routing(&self) -> bool {

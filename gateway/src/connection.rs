@@ -29,7 +29,7 @@ use understudy_net::socket::{Written, await_hang_up, part, write_some};
 use understudy_net::timer::Timer;
 use understudy_protocol::discovery::{NUMBERED_DECLARATIONS_CAPABILITY, SESSIONS_CAPABILITY};
 use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
-use understudy_protocol::pull::{LINK_RECEIPTS_CAPABILITY, LINK_RELAY_CAPABILITY};
+use understudy_protocol::pull::LINK_RECEIPTS_CAPABILITY;
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{ChannelId, FieldTable, FieldValue, MethodId, ReplyCode, ServerConfig};
 use understudy_session::Fault;
@@ -164,8 +164,8 @@ async fn server_properties(shared: &Shared, peer: SocketAddr) -> Result<FieldTab
             }
         }
     }
-    let mut properties = router.server_properties().unwrap_or_default();
-    let offers_relay: bool = relay::is_offered(shared, &properties, peer);
+    let of_brokers: FieldTable = router.server_properties().unwrap_or_default();
+    let mut properties: FieldTable = of_brokers.clone();
     HIDDEN_PROPERTIES.iter().for_each(|name| _ = properties.remove(name));
     let mut capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
     capabilities.remove(SESSIONS_CAPABILITY);
@@ -173,10 +173,7 @@ async fn server_properties(shared: &Shared, peer: SocketAddr) -> Result<FieldTab
     capabilities.remove(EXTENSIONS_CAPABILITY);
     capabilities.remove(LINK_RECEIPTS_CAPABILITY);
     capabilities.remove(NUMBERED_DECLARATIONS_CAPABILITY);
-    if offers_relay {
-        capabilities = capabilities.with(LINK_RELAY_CAPABILITY, true);
-    }
-    Ok(properties.with("capabilities", FieldValue::Table(capabilities)))
+    Ok(relay::offer(shared, &of_brokers, peer, properties.with("capabilities", FieldValue::Table(capabilities))))
 }
 
 fn fault(code: ReplyCode, text: impl Into<String>) -> Fault {

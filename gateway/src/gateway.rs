@@ -138,7 +138,6 @@ fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
         limits,
         proxies,
         description,
-        is_of_group: !sets.is_empty(),
         router: Router::start(brokers, if sets.is_empty() { None } else { Some(Box::new(sets)) }),
         buffers: MemoryAccount::new(limits.max_buffer_bytes),
         // The operator gives the buffers a quarter of the pod. With this, three eighths remain for turns and sockets.

@@ -1,26 +1,26 @@
 //! Relays the connection of a shovel or a federation link to the primary. Such a link has a session of its own, which also outlasts
 //! a failover of the link's cluster, and reconnects by itself.
 //!
-//! The gateway repeats the login, so that the link cannot use the gateway's certificate. The rest passes unchanged.
+//! After the [`handshake`], all bytes pass unchanged.
 
-use std::future::poll_fn;
+mod handshake;
+
 use std::io;
 use std::net::SocketAddr;
-use std::task::Poll;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::OwnedSemaphorePermit;
-use understudy_client::{Primary, Stream};
+use understudy_client::Stream;
 use understudy_net::memory::{Objects, Weights};
-use understudy_net::pump::Socket;
-use understudy_net::read_buffer::ReadBuffer;
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
-use understudy_protocol::pull::{LINK_RECEIPTS_CAPABILITY, LINK_RELAY_CAPABILITY};
-use understudy_protocol::{ClientConfig, ClientConnection, FieldTable};
+use understudy_protocol::pull::{GROUP_NAME_PROPERTY, LINK_RECEIPTS_CAPABILITY, LINK_RELAY_CAPABILITY};
+use understudy_protocol::{ClientConfig, FieldTable};
 
-use crate::logins::{Admission, exposes_open_guest};
+use crate::logins::exposes_open_guest;
 use crate::shared::Shared;
+
+const NEEDED_CAPABILITIES: [&str; 2] = [SESSIONS_CAPABILITY, LINK_RECEIPTS_CAPABILITY];
 
 /// For each direction.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -35,20 +35,22 @@ pub(crate) struct Relay {
     _memory: Objects,
 }
 
-/// Whether this gateway relays to brokers with these properties. In a group, only the gateway's own sessions follow a move.
-pub(crate) fn is_offered(shared: &Shared, server_properties: &FieldTable, peer: SocketAddr) -> bool {
-    !shared.is_of_group
-        && !exposes_open_guest(server_properties, peer.ip())
-        && [SESSIONS_CAPABILITY, LINK_RECEIPTS_CAPABILITY].iter().all(|name| has_capability(server_properties, name))
+/// Adds the offer of a relay to the gateway's server properties, if every set can take one. `of_brokers` are unfiltered.
+pub(crate) fn offer(shared: &Shared, of_brokers: &FieldTable, peer: SocketAddr, own: FieldTable) -> FieldTable {
+    if exposes_open_guest(of_brokers, peer.ip()) || !NEEDED_CAPABILITIES.iter().all(|it| shared.router.all_support(it))
+    {
+        return own;
+    }
+    let own: FieldTable = own.with_capability(LINK_RELAY_CAPABILITY);
+    match of_brokers.get("group").and_then(|group| group.as_table()?.get("name")) {
+        Some(name) => own.with(GROUP_NAME_PROPERTY, name.clone()),
+        None => own,
+    }
 }
 
 /// Whether the gateway's properties offer a relay, or the client's ask for one.
 pub(crate) fn is_named(properties: &FieldTable) -> bool {
-    has_capability(properties, LINK_RELAY_CAPABILITY)
-}
-
-fn has_capability(properties: &FieldTable, name: &str) -> bool {
-    properties.get("capabilities").and_then(|it| it.as_table()?.get(name)?.as_bool()) == Some(true)
+    properties.has_capability(LINK_RELAY_CAPABILITY)
 }
 
 impl Relay {
@@ -67,10 +69,10 @@ impl Relay {
     /// link without this address for longer than its sessions last. A shutdown must not wait for it.
     pub(crate) async fn run<S: AsyncRead + AsyncWrite + Unpin>(self, shared: &Shared, mut link: S, peer: SocketAddr) {
         let relayed = async {
-            match tokio::time::timeout(LOGIN_TIMEOUT, self.log_in(shared, &mut link, peer)).await {
-                Ok(Ok((broker, epoch))) => tokio::select! {
+            match tokio::time::timeout(LOGIN_TIMEOUT, handshake::open(shared, &self.login, &mut link, peer)).await {
+                Ok(Ok((broker, term))) => tokio::select! {
                     end = pass_bytes(link, broker) => end,
-                    end = successor(shared, epoch) => end,
+                    end = term.ended() => end,
                 },
                 Ok(Err(error)) => error,
                 Err(elapsed) => elapsed.into(),
@@ -81,51 +83,6 @@ impl Relay {
             () = shared.tasks.wait() => {}
         }
     }
-
-    /// Returns once the link has the start of the broker's answer.
-    async fn log_in<S: AsyncWrite + Unpin>(
-        &self,
-        shared: &Shared,
-        link: &mut S,
-        peer: SocketAddr,
-    ) -> io::Result<(Stream, u64)> {
-        let mut admission: Admission = shared.logins.queue(&self.login.user, &self.login.password);
-        poll_fn(|context| if admission.poll_admitted(context) { Poll::Ready(()) } else { Poll::Pending }).await;
-        let (stream, epoch): (Stream, u64) = shared.router.first().connect().await?;
-        let answered = async {
-            let (mut broker, properties): (Stream, FieldTable) = send_login(stream, self.login.clone()).await?;
-            // The brokers may have been restarted with that flag since the offer.
-            if exposes_open_guest(&properties, peer.ip()) {
-                return Err(io::Error::other("the brokers run with --open-guest"));
-            }
-            link.write_all(&[broker.read_u8().await?]).await?;
-            Ok((broker, epoch))
-        };
-        tokio::select! {
-            answered = answered => answered,
-            error = successor(shared, epoch) => Err(error),
-        }
-    }
-}
-
-/// Answers `connection.start`, and reads nothing after it. Also returns the broker's properties.
-async fn send_login(stream: Stream, login: ClientConfig) -> io::Result<(Stream, FieldTable)> {
-    let mut connection: ClientConnection = ClientConnection::new(Duration::ZERO, login);
-    let mut socket: Socket<Stream> = Socket::unboxed(stream, ReadBuffer::default());
-    poll_fn(|context| {
-        loop {
-            let has_started: bool = !connection.server_properties().is_empty();
-            if connection.is_closed() || socket.error().is_some() {
-                return Poll::Ready(Err(io::Error::other("the broker has closed the connection")));
-            } else if has_started && !socket.has_output(&mut connection) {
-                return Poll::Ready(Ok(()));
-            } else if !socket.transfer(context, Duration::ZERO, &mut connection, !has_started) {
-                return Poll::Pending;
-            }
-        }
-    })
-    .await?;
-    Ok((socket.into_stream(), connection.server_properties().clone()))
 }
 
 /// Completes when either direction ends. The broker's heartbeat timeout covers a link that has gone silent.
@@ -138,11 +95,4 @@ async fn pass_bytes<S: AsyncRead + AsyncWrite + Unpin>(link: S, broker: Stream) 
         end = tokio::io::copy(&mut from_broker, &mut to_link) => end,
     };
     end.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into())
-}
-
-/// Completes when there is a later primary, because a frozen one closes nothing.
-async fn successor(shared: &Shared, epoch: u64) -> io::Error {
-    let is_later = |primary: &Option<Primary>| primary.as_ref().is_some_and(|it| it.epoch > epoch);
-    _ = shared.router.first().primary().wait_for(is_later).await;
-    io::Error::other("the cluster has a new primary")
 }

@@ -20,8 +20,6 @@ pub(crate) struct Shared {
     /// The value of [`crate::description::PROPERTY`].
     pub(crate) description: String,
     pub(crate) router: Router,
-    /// It knows the addresses of several sets.
-    pub(crate) is_of_group: bool,
     /// Messages and requests, which `--max-buffer-bytes` limits.
     pub(crate) buffers: Arc<MemoryAccount>,
     /// Connections, channels and consumers.

@@ -8,18 +8,22 @@
 
 mod consuming;
 mod ending;
+mod leaving;
 mod pause;
 mod sessions;
 
 use std::time::Duration;
 
+use understudy_protocol::extension::Extension;
+use understudy_protocol::pull::LINK_RECEIPTS_CAPABILITY;
 use understudy_protocol::{ChannelId, ClientConfig, ClientConnection, ClientEvent, Delivery, Method, queue};
 
 use self::consuming::REBIND_INTERVAL;
+use self::leaving::Leaving;
 pub use self::pause::Pause;
 use self::sessions::Sessions;
 use crate::destination::Publisher;
-use crate::peer::{Event, Failure, Peer};
+use crate::peer::{Event, Failure, Peer, with_capability};
 use crate::position::Position;
 use crate::progress::{Count, Progress};
 use crate::receipts::{Need, Receipts};
@@ -127,6 +131,7 @@ pub struct Link {
     /// The source may drop a message that was requeued too often.
     source_counts_requeues: bool,
     pause: Pause,
+    leaving: Leaving,
     remover: Option<Remover>,
     stop: Option<Stop>,
 }
@@ -140,6 +145,7 @@ impl Link {
             receipts: None,
             count: Count::new(&spec),
             pause: Pause::None,
+            leaving: Leaving::default(),
             remover: None,
             allowance: 0,
             prefetch: spec.prefetch,
@@ -233,6 +239,9 @@ impl Link {
                 if end == End::Source { Some(self.spec.source.objects()) } else { self.spec.destination.objects() };
             if let Some(objects) = objects {
                 config.client_properties = config.client_properties.with(OBJECTS_PROPERTY, objects);
+            }
+            if self.sessions.is_some() && self.spec.kind != Kind::Fragment {
+                config = with_capability(config, LINK_RECEIPTS_CAPABILITY);
             }
             let mut peer: Peer =
                 if wants_relay { Peer::relayed(now, config, uri) } else { Peer::new(now, config, uri) };
@@ -333,8 +342,9 @@ impl Link {
             Side::Dialling | Side::Ended => None,
         });
         let of_remover = self.remover.as_ref().and_then(Remover::poll_timeout);
-        let of_publisher: Option<Duration> = self.publisher.poll_timeout().filter(|_| self.pause == Pause::None);
-        let own = [of_publisher, self.stop.map(|stop| stop.deadline), of_remover, self.rebind_at];
+        let of_publisher: Option<Duration> = self.publisher.poll_timeout().filter(|_| self.may_publish());
+        let own =
+            [of_publisher, self.stop.map(|stop| stop.deadline), of_remover, self.rebind_at, self.leaving.deadline()];
         of_sides.chain(own.into_iter().flatten()).min().filter(|_| !self.has_ended())
     }
 
@@ -356,8 +366,9 @@ impl Link {
         if self.stop.is_some() || self.discards() {
             self.window.drop_copies();
         }
+        let may_publish: bool = self.may_publish();
         if let Some(peer) = peer_of(&mut self.sides, End::Destination)
-            && self.pause == Pause::None
+            && may_publish
             && !self.receipts.as_ref().is_some_and(Receipts::is_full)
             && let Err(failure) = self.publisher.publish(now, peer, &self.spec, &mut self.window)
         {
@@ -368,6 +379,7 @@ impl Link {
             self.stop(now, true);
         }
         self.tend_source();
+        self.tend_leaving(now);
         self.rebind(now);
         self.tend_removal(now);
         self.wind_down(now);
@@ -408,6 +420,11 @@ impl Link {
                     let is_stream: bool = peer.reveals_stream(&queue);
                     self.handle_declared(now, end, &queue, is_stream);
                 }
+            }
+            (_, Event::Other(ClientEvent::Method(_, Method::SessionRestoreConsumer(carrier))))
+                if Extension::decode(&carrier.arguments) == Some(Extension::Leave) =>
+            {
+                self.leaving.begin(now, end);
             }
             (_, Event::Other(ClientEvent::Method(channel, method)))
                 if channel == ChannelId::CONNECTION || matches!(method, Method::SessionDelivery(_)) =>
@@ -510,6 +527,11 @@ impl Link {
             self.prefetch = u16::try_from(self.window.unacknowledged() / 2).unwrap_or(u16::MAX).max(1);
         }
         let retry: Option<Duration> = self.retry_after(now, end, failure);
+        self.drop_end(now, end, failure, retry);
+    }
+
+    /// Also drops the other end's connection if it is of no use alone.
+    fn drop_end(&mut self, now: Duration, end: End, failure: &Failure, retry: Option<Duration>) {
         if self.end_pair() {
             self.disconnect(now, end.other(), failure, retry);
         }
@@ -518,6 +540,7 @@ impl Link {
 
     /// Drops the connection, which leaves its session to the next attempt.
     fn disconnect(&mut self, now: Duration, end: End, failure: &Failure, retry: Option<Duration>) {
+        self.leaving.forget(end);
         match end {
             End::Source => {
                 let has_session: bool = peer_of(&mut self.sides, end).is_some_and(|peer| peer.has_session());

@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use understudy_protocol::discovery::LINK_CAPABILITY;
-use understudy_protocol::pull::LINK_RELAY_CAPABILITY;
+use understudy_protocol::pull::{GROUP_NAME_PROPERTY, LINK_RELAY_CAPABILITY};
 use understudy_protocol::{
-    ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, DeliveryTag, FieldTable, FieldValue, Method,
-    ReplyCode, queue,
+    ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, DeliveryTag, FieldTable, Method, ReplyCode,
+    queue,
 };
 
 use crate::compat;
@@ -204,6 +204,11 @@ impl Peer {
         self.property("cluster_id").unwrap_or_else(|| self.cluster_name())
     }
 
+    /// Identifies this end in the names of the link's sessions.
+    pub(crate) fn session_place(&self) -> &str {
+        self.property(GROUP_NAME_PROPERTY).unwrap_or_else(|| self.cluster_id())
+    }
+
     pub(crate) fn is_understudy(&self) -> bool {
         self.property("cluster_id").is_some()
     }
@@ -221,8 +226,7 @@ impl Peer {
     }
 
     pub(crate) fn has_capability(&self, name: &str) -> bool {
-        let capabilities = self.connection.server_properties().get("capabilities").and_then(FieldValue::as_table);
-        capabilities.and_then(|table| table.get(name)?.as_bool()).unwrap_or(false)
+        self.connection.server_properties().has_capability(name)
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -377,8 +381,6 @@ impl Peer {
     }
 }
 
-fn with_capability(config: ClientConfig, name: &'static str) -> ClientConfig {
-    let capabilities = config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned();
-    let capabilities: FieldTable = capabilities.unwrap_or_default().with(name, true);
-    ClientConfig { client_properties: config.client_properties.with("capabilities", capabilities), ..config }
+pub(crate) fn with_capability(config: ClientConfig, name: &'static str) -> ClientConfig {
+    ClientConfig { client_properties: config.client_properties.with_capability(name), ..config }
 }

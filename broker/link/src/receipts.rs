@@ -76,7 +76,7 @@ impl Receipts {
                 PullSession::new(true, into.name.clone(), source.cluster_id()),
             ],
             _ => {
-                let ends = [source.cluster_id(), source.vhost(), destination.cluster_id(), destination.vhost()];
+                let ends = [source.session_place(), source.vhost(), destination.session_place(), destination.vhost()];
                 let link: String =
                     [&ends[..], &[name, spec.source.offset_name().unwrap_or_default()]].concat().join("\0");
                 [false, true].map(|is_destination| PullSession::new(is_destination, queue.clone(), &link))

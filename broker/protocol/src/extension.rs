@@ -64,6 +64,8 @@ pub enum Extension {
     MaxMessageSize(u64),
     /// From the broker, in place of `attach-ok`: the upstream has no sessions, and the connection continues without one.
     NoSession,
+    /// From the broker to a link: the virtual host is about to move. The link finishes its messages and disconnects.
+    Leave,
     /// Asks which broker has the method's queue or exchange. Answered by [`Answer::Route`] or [`Answer::Refused`].
     Route(Box<Method>),
     /// Replaces a `Route` within the broker, so that the answer takes its place among the session's commands.
@@ -198,8 +200,7 @@ impl Credit {
 
 /// Whether the server with these properties has [`EXTENSIONS_CAPABILITY`].
 pub fn are_supported(server_properties: &FieldTable) -> bool {
-    let capabilities = server_properties.get("capabilities").and_then(FieldValue::as_table);
-    capabilities.is_some_and(|table| table.contains(EXTENSIONS_CAPABILITY))
+    server_properties.has_capability(EXTENSIONS_CAPABILITY)
 }
 
 /// The arguments of the exchange with [`DELAY_EXCHANGE_PREFIX`] whose messages go to `target`.

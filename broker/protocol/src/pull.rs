@@ -4,22 +4,25 @@ use bytes::{BufMut, Bytes};
 use understudy_record::{Index, Outcome, OutcomeKind, QueueId, ShortStr};
 
 use crate::claim::DeliveryId;
-use crate::table::{FieldTable, FieldValue};
+use crate::table::FieldTable;
 
 /// The server capability of a pull connection that can carry a [`PullSession`].
 pub const RECEIPTS_CAPABILITY: &str = "understudy.pull-receipts";
 
-/// The server capability of a broker that lets a shovel or a federation link attach a [`PullSession`].
+/// The server capability of a broker that lets a shovel or a federation link attach a [`PullSession`]. A link that has it as a
+/// client capability may get [`Extension::Leave`](crate::extension::Extension::Leave).
 pub const LINK_RECEIPTS_CAPABILITY: &str = "understudy.link-receipts";
 
 /// The capability with which a gateway offers, and a link asks, to have its connection relayed to the primary. The link then has
 /// a session of its own, instead of the gateway's.
 pub const LINK_RELAY_CAPABILITY: &str = "understudy.link-relay";
 
+/// The server property in which a group's gateway names its group. Its `cluster_id` is that of whichever set it has reached.
+pub const GROUP_NAME_PROPERTY: &str = "understudy.group-name";
+
 /// Adds [`RECEIPTS_CAPABILITY`] to a server's properties.
 pub fn offer_receipts(properties: FieldTable) -> FieldTable {
-    let capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
-    properties.with("capabilities", capabilities.with(RECEIPTS_CAPABILITY, true))
+    properties.with_capability(RECEIPTS_CAPABILITY)
 }
 
 /// Names one of the two sessions of a link, in place of a secret. A later link finds it by the same name.

@@ -257,8 +257,7 @@ impl ServerConnection {
 
     /// Whether the client declared a capability, like `consumer_cancel_notify`.
     pub fn client_capability(&self, name: &str) -> bool {
-        let capabilities = self.client_properties.get("capabilities").and_then(|value| value.as_table());
-        capabilities.and_then(|table| table.get(name)?.as_bool()).unwrap_or(false)
+        self.client_properties.has_capability(name)
     }
 
     /// The negotiated highest channel number. 0 means no limit.

@@ -13,6 +13,8 @@ use crate::wire::{DecodeError, Field, Reader, Writer};
 /// The limit keeps a hostile table from overflowing the stack.
 pub const MAX_TABLE_DEPTH: usize = 32;
 
+const CAPABILITIES: &str = "capabilities";
+
 /// Named values in their original order. If a name occurs twice, lookups find the first.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FieldTable(Vec<(ShortStr, FieldValue)>);
@@ -98,6 +100,18 @@ impl FieldTable {
     pub fn with(mut self, name: &'static str, value: impl Into<FieldValue>) -> Self {
         self.insert(ShortStr::from_static(name), value);
         self
+    }
+
+    /// Whether these server or client properties have the capability.
+    pub fn has_capability(&self, name: &str) -> bool {
+        self.get(CAPABILITIES).and_then(|it| it.as_table()?.get(name)?.as_bool()) == Some(true)
+    }
+
+    /// Adds a capability to these server or client properties.
+    #[must_use]
+    pub fn with_capability(self, name: &'static str) -> Self {
+        let capabilities: Self = self.get(CAPABILITIES).and_then(FieldValue::as_table).cloned().unwrap_or_default();
+        self.with(CAPABILITIES, capabilities.with(name, true))
     }
 
     pub fn remove(&mut self, name: &str) -> Option<FieldValue> {

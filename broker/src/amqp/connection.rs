@@ -27,6 +27,7 @@ use understudy_amqp10::Protocol;
 use understudy_core::{Account, AdminCommand, Command, ConnectionId, SessionCommand};
 use understudy_management::Registration;
 use understudy_net::timer::Timer;
+use understudy_protocol::extension::Extension;
 use understudy_protocol::{ChannelId, DeliveryTag, End, Event, ReplyCode, ServerConfig, ServerConnection, channel};
 use understudy_record::ShortStr;
 
@@ -44,6 +45,7 @@ use super::traffic::Traffic;
 use super::{Amqp, Peer};
 use crate::auth::Proof;
 use crate::config::Mechanism;
+use crate::group::RemoteLink;
 use crate::links::Socket;
 use crate::metrics::amqp10::CountedConnection;
 use crate::tunnel::RELAY_LOST;
@@ -97,6 +99,8 @@ pub(super) struct Connection {
     listing: Option<Registration>,
     /// Set for an AMQP 1.0 client.
     translated: Option<CountedConnection>,
+    /// Set for a link that runs elsewhere, and can be asked to leave before a move.
+    remote_link: Option<Box<RemoteLink>>,
     /// Used when the connection opens.
     relocation: Option<Relocation>,
     /// The client has sent `connection.close`, and the reply waits for a commit.
@@ -148,6 +152,7 @@ impl Connection {
             proxied: None,
             listing: None,
             translated: None,
+            remote_link: None,
             relocation: None,
             closing: false,
             ended: false,
@@ -190,6 +195,7 @@ impl Connection {
                 self.declaring.start(&self.amqp.runtimes.listeners);
             }
             let (streams, declares) = (self.streaming.is_some(), self.declaring.is_waiting());
+            let is_remote_link: bool = self.remote_link.is_some();
             let wanted = self.protocol.wanted_bytes(buffer.bytes());
             let has_output = unflushed || !self.protocol.output().is_empty();
             let send_deadline = untaken.since(has_output && expects_client_to_read);
@@ -223,6 +229,9 @@ impl Connection {
                 finished = self.declaring.finish(), if declares => {
                     self.finish_declaration(finished);
                     self.drain_events().await;
+                }
+                () = must_leave(&mut self.remote_link), if is_remote_link => {
+                    self.protocol.send_method(ChannelId::CONNECTION, &Extension::Leave.into());
                 }
                 () = upload.shrunk(), if is_upload_full => {}
                 () = poll_fn(|context| self.memory.poll_turn(context)), if !allowance.may_read => {}
@@ -477,7 +486,7 @@ impl Connection {
     }
 
     async fn deregister(&mut self) {
-        (self.listing, self.translated) = (None, None);
+        (self.listing, self.translated, self.remote_link) = (None, None, None);
         if std::mem::take(&mut self.registered) {
             _ = self.amqp.clients.send(ClientEvent::Closed { id: self.id }).await;
         }
@@ -494,6 +503,13 @@ impl Connection {
         if !std::mem::replace(&mut self.ended, true) {
             self.amqp.metrics.connections.dec();
         }
+    }
+}
+
+async fn must_leave(link: &mut Option<Box<RemoteLink>>) {
+    match link {
+        Some(link) => Box::pin(link.must_leave()).await,
+        None => std::future::pending().await,
     }
 }
 

@@ -40,6 +40,7 @@ use understudy_journal::LogReader;
 use self::board::Board;
 use self::channels::Channels;
 use self::link_hold::LinkHold;
+pub(crate) use self::link_hold::RemoteLink;
 pub(crate) use self::metrics::GroupMetrics;
 pub(crate) use self::room::OfferService;
 pub(crate) use self::service::CatalogService;

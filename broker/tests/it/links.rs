@@ -2,7 +2,7 @@
 
 mod destinations;
 mod federation;
-mod once;
+pub(crate) mod once;
 mod pages;
 mod proxies;
 mod shovels;

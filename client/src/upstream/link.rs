@@ -55,9 +55,7 @@ impl Upstream {
         let mut client_properties = self.config.client_properties.clone();
         if let Some(capabilities) = defaults.client_properties.get("capabilities").and_then(|it| it.as_table()) {
             let mut capabilities = capabilities.clone().with(SESSIONS_CAPABILITY, true);
-            if client_properties.get("capabilities").and_then(|it| it.as_table()?.get(LINK_CAPABILITY)?.as_bool())
-                == Some(true)
-            {
+            if client_properties.has_capability(LINK_CAPABILITY) {
                 capabilities = capabilities.with(LINK_CAPABILITY, true);
             }
             if self.can_follow_moves() {

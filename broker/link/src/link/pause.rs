@@ -19,6 +19,10 @@ impl Link {
         self.pause = pause;
     }
 
+    pub(super) fn may_publish(&self) -> bool {
+        self.pause == Pause::None && self.leaving.deadline().is_none()
+    }
+
     /// Whether a message may be at two Understudy ends at once. Without sessions, the source does not report that it has taken an
     /// acknowledgement.
     pub fn has_messages_at_both_ends(&self) -> bool {

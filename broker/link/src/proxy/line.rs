@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
-use understudy_protocol::{ChannelId, ClientConfig, ClientConnection, ClientEvent, FieldValue, MethodId, ReplyCode};
+use understudy_protocol::{ChannelId, ClientConfig, ClientConnection, ClientEvent, MethodId, ReplyCode};
 use understudy_session::{Fault, Request, Session, SessionConfig, SessionEvent};
 
 /// How long a serving upstream keeps the session. It is short, because nobody resumes it if the proxy's own broker has failed,
@@ -140,8 +140,7 @@ impl Line {
             match (event, &mut self.outage) {
                 (ClientEvent::Connected { server_properties }, outage) => {
                     outage.iter_mut().for_each(|it| it.dials_at = None);
-                    let capabilities = server_properties.get("capabilities").and_then(FieldValue::as_table);
-                    let offers: bool = capabilities.and_then(|it| it.get(SESSIONS_CAPABILITY)?.as_bool()) == Some(true);
+                    let offers: bool = server_properties.has_capability(SESSIONS_CAPABILITY);
                     let link: ClientConnection = std::mem::replace(&mut self.login, closed(now));
                     match *self.offers_sessions.get_or_insert(offers) && self.wants_session {
                         true => self.session.connect(link),

@@ -61,8 +61,7 @@ impl ClientConnection {
     pub(super) fn handle_start(&mut self, start: &connection::Start) -> Result<(), String> {
         self.server_properties = start.server_properties.detached();
         self.phase = Phase::AwaitingTune;
-        let capabilities = self.server_properties.get("capabilities").and_then(|value| value.as_table());
-        let is_supported = capabilities.is_some_and(|table| table.contains(sasl::SESSION_LOGIN_CAPABILITY));
+        let is_supported: bool = self.server_properties.has_capability(sasl::SESSION_LOGIN_CAPABILITY);
         if self.expected_offer.is_some() {
             return if is_supported { Ok(()) } else { Err("it no longer supports session logins".to_owned()) };
         }

@@ -39,6 +39,7 @@ impl Extension {
             "has-proxies" => Self::HasProxies(prefixes(table)?),
             "max-message-size" => Self::MaxMessageSize(number(table, "bytes")?),
             "no-session" => Self::NoSession,
+            "leave" => Self::Leave,
             "route" => Self::Route(Box::new(method(table)?)),
             "routed" => Self::Routed(Box::new(Answer::from_bytes(table.get("answer")?.as_bytes()?)?)),
             _ => return None,
@@ -73,6 +74,7 @@ impl From<Extension> for Method {
             Extension::HasProxies(prefixes) => with_prefixes(kind("has-proxies"), prefixes),
             Extension::MaxMessageSize(bytes) => kind("max-message-size").with("bytes", bytes.cast_signed()),
             Extension::NoSession => kind("no-session"),
+            Extension::Leave => kind("leave"),
             Extension::Route(method) => with_method(kind("route"), &method),
             Extension::Routed(answer) => kind("routed").with("answer", answer.encode()),
         };

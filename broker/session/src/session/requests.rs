@@ -305,6 +305,5 @@ impl Session {
 }
 
 fn takes_numbered_declarations(link: &ClientConnection) -> bool {
-    let capabilities = link.server_properties().get("capabilities").and_then(|value| value.as_table());
-    capabilities.is_some_and(|table| table.contains(discovery::NUMBERED_DECLARATIONS_CAPABILITY))
+    link.server_properties().has_capability(discovery::NUMBERED_DECLARATIONS_CAPABILITY)
 }

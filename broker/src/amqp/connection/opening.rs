@@ -9,6 +9,7 @@ use understudy_core::{ConnectionId, ConnectionInfo};
 use understudy_link::LINK_CAPABILITY;
 use understudy_node::ClientEvent;
 use understudy_protocol::extension::{Extension, ROLLBACKS_PROPERTY};
+use understudy_protocol::pull::LINK_RECEIPTS_CAPABILITY;
 use understudy_protocol::{ChannelId, Method, ReplyCode, connection, discovery, envelope, sasl};
 use understudy_record::ShortStr;
 use understudy_sockets::SocketAccount;
@@ -124,6 +125,9 @@ impl Connection {
                 self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.open));
                 self.listing = (!self.is_pull()).then(|| self.amqp.connections.register(self.id, self.describe()));
                 self.translated = is_translator.then(|| self.amqp.metrics.amqp10.count_connection());
+                if self.protocol.client_capability(LINK_RECEIPTS_CAPABILITY) && !self.is_in_process {
+                    self.remote_link = Some(Box::new(self.amqp.group.link_hold().add_remote(self.vhost.clone())));
+                }
                 let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);
                 if let Some(prefixes) = prefixes {

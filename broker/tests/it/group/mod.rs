@@ -5,6 +5,7 @@ mod backups;
 mod branches;
 mod catalog;
 mod fragments;
+mod links;
 mod message_ids;
 mod moves;
 mod pauses;

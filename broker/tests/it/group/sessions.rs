@@ -13,7 +13,7 @@ use crate::harness::{Broker, Client, PATIENCE, await_true, short};
 
 const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
-fn gateway_of(group: &Group) -> Gateway {
+pub(super) fn gateway_of(group: &Group) -> Gateway {
     let addresses = |at: usize| group.sets[at].brokers().iter().map(Broker::amqp);
     let flags = Vec::from_iter(addresses(1).map(|address| format!("--set=shop-1={address}")));
     Gateway::start(&Vec::from_iter(addresses(0)), &Vec::from_iter(flags.iter().map(String::as_str)))
@@ -29,7 +29,7 @@ fn guest(gateway: &Gateway) -> Client {
 }
 
 /// The virtual host `app` starts on the second set.
-fn group_of(replicas: usize) -> Group {
+pub(super) fn group_of(replicas: usize) -> Group {
     let group = Group::start_with(&[replicas; 2], json!([{"pattern": "^app$", "set": "shop-1"}]), |_| {});
     group.add_vhost("app");
     group

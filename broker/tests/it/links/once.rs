@@ -4,13 +4,13 @@ use super::*;
 use crate::gateway::Gateway;
 
 /// Many windows, so that a link is still busy at each event.
-const MESSAGES: u32 = 6000;
+pub(crate) const MESSAGES: u32 = 6000;
 
 pub(super) fn uris(cluster: &Cluster) -> Vec<String> {
     cluster.addresses().iter().map(|address| format!("amqp://guest:guest@{address}")).collect()
 }
 
-fn filled(cluster: &Cluster, queue: &str, arguments: FieldTable) {
+pub(crate) fn filled(cluster: &Cluster, queue: &str, arguments: FieldTable) {
     let mut client = confirming(cluster.client());
     client.declare_with(queue, arguments).unwrap();
     publish_numbers(&mut client, "", queue, 0..MESSAGES);
@@ -28,7 +28,7 @@ fn depth(cluster: &Cluster, queue: &str) -> u64 {
 
 /// Returns while the link is busy, once this many messages have reached the queue.
 #[track_caller]
-fn await_busy(cluster: &Cluster, queue: &str, least: u32) {
+pub(crate) fn await_busy(cluster: &Cluster, queue: &str, least: u32) {
     let mut client = cluster.client();
     client.declare(queue).unwrap();
     let arrived = await_some("messages arrive", || Some(ready(&mut client, queue)).filter(|count| *count >= least));
@@ -36,7 +36,7 @@ fn await_busy(cluster: &Cluster, queue: &str, least: u32) {
 }
 
 #[track_caller]
-fn assert_arrived_once(cluster: &Cluster, queue: &str, count: u32) {
+pub(crate) fn assert_arrived_once(cluster: &Cluster, queue: &str, count: u32) {
     await_true("the messages have arrived", || depth(cluster, queue) >= count.into());
     await_true("the links are idle", || links(cluster).iter().all(|it| it["unacknowledged"] == 0));
     let mut client = cluster.client();
@@ -47,7 +47,7 @@ fn assert_arrived_once(cluster: &Cluster, queue: &str, count: u32) {
     assert_eq!(numbers, Vec::from_iter(0..count));
 }
 
-fn shovel(cluster: &Cluster, [from, to]: [(Value, &str); 2], limit: Value) {
+pub(crate) fn shovel(cluster: &Cluster, [from, to]: [(Value, &str); 2], limit: Value) {
     let value = json!({
         "src-uri": from.0, "src-queue": from.1, "dest-uri": to.0, "dest-queue": to.1,
         "src-prefetch-count": 20, "src-delete-after": limit,
@@ -55,7 +55,7 @@ fn shovel(cluster: &Cluster, [from, to]: [(Value, &str); 2], limit: Value) {
     set(cluster, "shovel", to.1, value);
 }
 
-fn here(queue: &str) -> (Value, &str) {
+pub(crate) fn here(queue: &str) -> (Value, &str) {
     (json!("amqp://"), queue)
 }
 
