@@ -46,11 +46,15 @@ abstract class XaFixture extends JmsFixture {
     if (xaConnection != null) {
       xaConnection.close();
     }
-    xaConnection = xaFactory(url).createXAConnection();
+    xaConnection = openXaConnection(url);
     xaConnection.start();
     xa = xaConnection.createXASession();
     resource = xa.getXAResource();
     input = xa.createConsumer(queue);
+  }
+
+  XAConnection openXaConnection(String url) throws JMSException {
+    return xaFactory(url).createXAConnection();
   }
 
   @Override

@@ -87,8 +87,8 @@ final class XaResourceTests extends XaFixture {
     resource.start(xid, TMRESUME);
     resource.end(xid, TMSUCCESS);
     XAResource other = xaConnection.createXASession().getXAResource();
-    check(resource.isSameRM(resource) && !resource.isSameRM(other), "sessions cannot share a branch");
-    fails(XAER_NOTA, "", () -> other.start(xid, TMJOIN));
+    check(resource.isSameRM(resource) && !resource.isSameRM(other), "a manager that asks gives each session a branch");
+    fails(XAER_NOTA, "", () -> other.start(xid(1), TMJOIN));
     resource.start(xid, TMJOIN);
     send(xa, target, "c");
     prepare();

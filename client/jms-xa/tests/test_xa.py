@@ -8,7 +8,7 @@ from pathlib import Path
 import brokers
 from lib import junit
 
-SUBJECTS = {"XaResourceTests", "XaReconnectTests", "XaPoolTests"}
+SUBJECTS = {"XaResourceTests", "XaReconnectTests", "XaPoolTests", "XaJoinTests", "XaAtomikosTests"}
 cluster = brokers.Understudy(lambda _, replicas: replicas[0], gateway=True)
 
 
@@ -20,7 +20,7 @@ def setUpModule():
 
 class Xa(unittest.TestCase):
     def java(self, *arguments):
-        # Narayana writes its log to the working directory.
+        # Narayana and Atomikos write their logs to the working directory.
         command = ["java", "-XX:TieredStopAtLevel=1", *arguments]
         done = subprocess.run(command, cwd=cluster.directory.name, capture_output=True, text=True, timeout=120)
         self.assertEqual((done.returncode, cluster.complaints()), (0, []), done.stdout + done.stderr)

@@ -24,6 +24,10 @@ final class Failures {
     return (XAException) of(code, text + ": " + cause.getMessage()).initCause(cause);
   }
 
+  static XAException noUnpreparedBranch(BranchId id) {
+    return of(XAException.XAER_NOTA, "this session has no unprepared branch " + id);
+  }
+
   /** The exception's class proves nothing: the failover transport reports a lost answer as a rollback. */
   static XAException answerIn(JMSException error) {
     Matcher answer = ANSWER.matcher(String.valueOf(error.getMessage()));

@@ -1,28 +1,25 @@
 package io.understudy.jms;
 
-import jakarta.jms.IllegalStateException;
 import jakarta.jms.JMSException;
-import java.util.EnumSet;
-import java.util.Set;
-import java.util.concurrent.Executor;
-import java.util.concurrent.TimeUnit;
 import javax.transaction.xa.XAException;
 import javax.transaction.xa.XAResource;
 import javax.transaction.xa.Xid;
 
-/** The XA states of a session's one unprepared branch. The broker learns of a branch when it is prepared. */
+/** Ties a session to at most one unprepared {@link Branch}, and passes the decisions about prepared ones to the broker. */
 final class SessionResource implements XAResource {
   /** As in the broker. */
   private static final int DEFAULT_TIMEOUT_SECONDS = 300;
+  /** For work outside a transaction. The broker does not keep the XID of a commit in one phase. */
+  private static final BranchId ALONE = new BranchId("0:00:");
 
   private final UnderstudyXAConnection connection;
   private final UnderstudyXASession session;
   private volatile int timeoutSeconds = DEFAULT_TIMEOUT_SECONDS;
-  /** Changed under the lock. */
+  /** Changed under the branch's lock. */
   private volatile Branch branch;
   /** Another thread has rolled back the last branch, so the application may believe that it is still in it. */
-  private boolean wasReaped;
-  private boolean isClosed;
+  private volatile boolean wasReaped;
+  private volatile boolean isClosed;
 
   SessionResource(UnderstudyXAConnection connection, UnderstudyXASession session) {
     this.connection = connection;
@@ -33,53 +30,44 @@ final class SessionResource implements XAResource {
   public synchronized void start(Xid xid, int flags) throws XAException {
     BranchId id = BranchId.of(xid);
     switch (flags) {
-      case TMNOFLAGS -> begin(id);
-      case TMJOIN, TMRESUME -> {
-        require(id, flags == TMJOIN ? EnumSet.of(State.ENDED, State.ACTIVE) : EnumSet.of(State.SUSPENDED));
-        if (branch.failure != null) {
-          throw branch.failure;
-        }
-        branch.state = State.ACTIVE;
-        branch.thread = Thread.currentThread();
-      }
+      case TMNOFLAGS -> connection.branches().add(begin(id));
+      case TMJOIN -> join(require(id));
+      case TMRESUME -> require(id).resume(this);
       default -> throw invalidFlags(flags);
     }
   }
 
   @Override
-  public synchronized void end(Xid xid, int flags) throws XAException {
+  public void end(Xid xid, int flags) throws XAException {
     if (flags != TMSUCCESS && flags != TMFAIL && flags != TMSUSPEND) {
       throw invalidFlags(flags);
     }
-    require(BranchId.of(xid), flags == TMSUSPEND ? EnumSet.of(State.ACTIVE) : EnumSet.of(State.ACTIVE, State.SUSPENDED));
-    branch.state = flags == TMSUSPEND ? State.SUSPENDED : State.ENDED;
-    if (flags == TMFAIL) {
-      branch.fail(XAException.XA_RBROLLBACK, "the branch was ended with TMFAIL");
-    }
+    require(BranchId.of(xid)).end(this, flags);
   }
 
   @Override
   public int prepare(Xid xid) throws XAException {
-    return finish("prepare", BranchId.of(xid));
+    return require(BranchId.of(xid)).finish("prepare");
   }
 
   @Override
   public void commit(Xid xid, boolean onePhase) throws XAException {
     BranchId id = BranchId.of(xid);
     if (onePhase) {
-      finish("commit-one-phase", id);
-    } else if (has(id)) {
+      require(id).finish("commit-one-phase");
+    } else if (own(id) != null) {
       throw Failures.of(XAException.XAER_PROTO, "the branch is not prepared");
     } else {
       connection.requests().decide("commit", id);
     }
   }
 
+  /** Takes no lock but that of the branch in question, because a blocked send holds those of its session and branch. */
   @Override
   public void rollback(Xid xid) throws XAException {
     BranchId id = BranchId.of(xid);
-    // A decision about another branch must not wait for the lock, which a blocked send holds.
-    if (!has(id) || !rollBackUnprepared(id)) {
+    Branch unprepared = find(id);
+    if (unprepared == null || !unprepared.rollBack()) {
       connection.requests().decide("rollback", id);
     }
   }
@@ -98,7 +86,7 @@ final class SessionResource implements XAResource {
     return (flags & TMSTARTRSCAN) == 0 ? new Xid[0] : connection.requests().recover();
   }
 
-  /** Sessions cannot share a branch, so the manager has to give each its own. */
+  /** A manager that asks then gives each session its own branch, so that all of them can receive. */
   @Override
   public boolean isSameRM(XAResource other) {
     return other == this;
@@ -118,63 +106,107 @@ final class SessionResource implements XAResource {
     return true;
   }
 
-  /** Adds the work to the branch. Without a branch, it is committed at once. */
-  synchronized void perform(Work work, boolean isSynchronous) throws JMSException {
-    checkConnection();
-    if (isClosed) {
-      throw new Refusal("the session is closed");
-    } else if (branch == null && wasReaped) {
-      throw new Refusal("the transaction manager has rolled back the session's transaction; begin another");
-    } else if (branch == null && !isSynchronous) {
-      throw new Refusal("on an XA session, a send with a CompletionListener needs a transaction");
-    } else if (branch == null) {
-      performAlone(work);
-    } else if (branch.failure != null) {
-      throw new Refusal(branch.failure.getMessage());
-    } else if (branch.state != State.ACTIVE) {
-      throw new Refusal("the session's branch is " + branch.state + "; use another session");
+  /** Adds a send to the branch. Without a branch, it is committed at once. */
+  synchronized void send(Work work, boolean isSynchronous) throws JMSException {
+    Branch current = branchForWork();
+    if (current != null) {
+      current.perform(this, work, false);
+    } else if (isSynchronous) {
+      performAlone(work, false);
     } else {
-      branch.hasWork = true;
-      branch.thread = Thread.currentThread();
-      work.run();
+      throw new Refusal("on an XA session, a send with a CompletionListener needs a transaction");
     }
   }
 
-  /** Returns whether the session has to stay open until its branch is prepared or rolled back. */
+  /** Adds an acknowledgement to the branch. Without a branch, it is committed at once. */
+  synchronized void acknowledge(Work work) throws JMSException {
+    Branch current = branchForWork();
+    if (current != null) {
+      current.perform(this, work, true);
+    } else {
+      performAlone(work, true);
+    }
+  }
+
+  /** See {@link Branch#transfer}. The work of {@link #send} calls this. */
+  boolean transfer(EncodedMessage message, Work own) throws JMSException {
+    return branch.transfer(session, message, own);
+  }
+
+  /** Returns whether the session has to stay open, because it holds the work of a branch. */
   synchronized boolean deferClose() {
     isClosed = true;
-    return branch != null && branch.hasWork;
+    Branch current = branch;
+    return current != null && current.isHeldBy(this);
   }
 
-  /** Releases an overdue branch's messages. The branch stays until the manager has learnt of that. */
-  void checkTimeout(Executor executor) {
-    Branch seen = branch;
-    if (seen != null && !seen.isExpiring && seen.remainingSeconds() <= 0) {
-      seen.isExpiring = true;
-      executor.execute(() -> expire(seen));
+  UnderstudyXASession session() {
+    return session;
+  }
+
+  long interruptions() {
+    return connection.interruptions();
+  }
+
+  void enter(Branch entered) {
+    branch = entered;
+    wasReaped = false;
+    connection.watchTimeout(entered);
+  }
+
+  void leave(Branch left, boolean isReaped) {
+    cancelTimeout(left);
+    if (branch == left) {
+      // In this order, work that finds no branch knows why.
+      wasReaped = isReaped;
+      branch = null;
     }
   }
 
-  private synchronized void expire(Branch overdue) {
-    if (branch == overdue) {
-      branch.timeOut();
-      discardWork();
-      release();
+  void cancelTimeout(Branch watched) {
+    connection.cancelTimeout(watched);
+  }
+
+  /** The session no longer holds a branch's work. */
+  void releaseSession() {
+    session.closeRelays();
+    if (isClosed) {
+      session.closeNow();
     }
   }
 
-  /** Qpid silently drops the work of a transaction that it calls in doubt. */
-  private void checkConnection() {
-    if (branch != null && (branch.interruptions != connection.interruptions() || session.getTransactionContext().isInDoubt())) {
-      branch.fail(XAException.XA_RBCOMMFAIL, "the connection was lost during the branch");
+  /** Returns null outside a transaction. */
+  private Branch branchForWork() throws Refusal {
+    Branch current = branch;
+    if (isClosed) {
+      throw new Refusal("the session is closed");
+    } else if (current == null && wasReaped) {
+      throw new Refusal("the transaction manager has rolled back the session's transaction; begin another");
     }
+    return current;
   }
 
-  private void begin(BranchId id) throws XAException {
-    if (has(id)) {
+  private Branch begin(BranchId id) throws XAException {
+    if (own(id) != null) {
       throw Failures.of(XAException.XAER_DUPID, "the branch has been started already");
-    } else if (branch != null && (branch.failure == null || branch.hasWork)) {
-      throw Failures.of(XAException.XAER_PROTO, "the session has the unprepared branch " + branch.id + "; use another session");
+    }
+    makeAvailable();
+    Branch begun = new Branch(connection.branches(), connection.keyOf(id), timeoutSeconds);
+    begun.begin(this);
+    return begun;
+  }
+
+  private void join(Branch joined) throws XAException {
+    if (joined != branch) {
+      makeAvailable();
+    }
+    joined.join(this);
+  }
+
+  private void makeAvailable() throws XAException {
+    Branch current = branch;
+    if (current != null && !current.abandon(this)) {
+      throw Failures.of(XAException.XAER_PROTO, "the session has the unprepared branch " + current.id() + "; use another session");
     }
     if (session.getTransactionContext().isInDoubt()) {
       session.discard();
@@ -182,159 +214,43 @@ final class SessionResource implements XAResource {
     if (isClosed || session.isClosed() || connection.isFailed()) {
       throw Failures.of(XAException.XAER_RMFAIL, "the session is closed");
     }
-    branch = new Branch(id, timeoutSeconds, connection.interruptions());
-    wasReaped = false;
-    connection.watchTimeout(this);
   }
 
-  private void performAlone(Work work) throws JMSException {
-    // The broker does not keep the XID of a commit in one phase.
-    BranchId id = new BranchId("0:00:");
+  private void performAlone(Work work, boolean isReceive) throws JMSException {
     try {
-      begin(id);
-      perform(work, true);
-      end(id, TMSUCCESS);
-      commit(id, true);
+      Branch alone = begin(ALONE);
+      try {
+        alone.perform(this, work, isReceive);
+        alone.end(this, TMSUCCESS);
+        alone.finish("commit-one-phase");
+      } finally {
+        alone.rollBack();
+      }
     } catch (XAException error) {
       throw new JMSException(error.getMessage(), Integer.toString(error.errorCode), error);
-    } finally {
-      rollBackUnprepared(id);
     }
   }
 
-  private synchronized int finish(String verb, BranchId id) throws XAException {
-    require(id, EnumSet.of(State.ENDED));
-    long seconds = branch.remainingSeconds();
-    if (seconds <= 0) {
-      branch.timeOut();
-    } else if (branch.hasWork) {
-      checkConnection();
-    }
-    try {
-      if (branch.failure != null) {
-        discardWork();
-        throw branch.failure;
-      }
-      return branch.hasWork ? submit(verb + " " + id + " " + seconds) : XA_RDONLY;
-    } finally {
-      branch = null;
-      release();
-    }
+  private Branch own(BranchId id) {
+    Branch current = branch;
+    return current != null && current.id().equals(id) ? current : null;
   }
 
-  private int submit(String request) throws XAException {
-    int vote = XA_OK;
-    try {
-      session.finish(request);
-    } catch (XAException answer) {
-      if (answer.errorCode != XA_RDONLY) {
-        throw answer;
-      }
-      vote = XA_RDONLY;
-    }
-    // The answer might be about a transaction on the new connection, which lacks the work.
-    if (branch.interruptions != connection.interruptions()) {
-      throw Failures.of(XAException.XAER_RMFAIL, "the connection was lost during the request");
-    }
-    return vote;
+  /** Atomikos rolls a branch back through the last resource that it has tried to join, even if that has failed. */
+  private Branch find(BranchId id) {
+    Branch current = own(id);
+    return current != null ? current : connection.branches().find(connection.keyOf(id));
   }
 
-  private synchronized boolean rollBackUnprepared(BranchId id) {
-    if (!has(id)) {
-      return false;
+  private Branch require(BranchId id) throws XAException {
+    Branch found = find(id);
+    if (found == null) {
+      throw Failures.noUnpreparedBranch(id);
     }
-    wasReaped = branch.thread != Thread.currentThread();
-    discardWork();
-    branch = null;
-    release();
-    return true;
-  }
-
-  private void discardWork() {
-    // Qpid fails the requests of an interrupted thread, such as a cancelled task or a slow reaper.
-    boolean wasInterrupted = Thread.interrupted();
-    if (branch.hasWork && branch.thread == Thread.currentThread()) {
-      session.discard();
-    } else if (branch.hasWork) {
-      session.abort();
-    }
-    branch.hasWork = false;
-    if (wasInterrupted) {
-      Thread.currentThread().interrupt();
-    }
-  }
-
-  private void release() {
-    connection.cancelTimeout(this);
-    if (isClosed) {
-      session.closeNow();
-    }
-  }
-
-  private boolean has(BranchId id) {
-    Branch seen = branch;
-    return seen != null && seen.id.equals(id);
-  }
-
-  private void require(BranchId id, Set<State> allowed) throws XAException {
-    if (!has(id)) {
-      throw Failures.of(XAException.XAER_NOTA, "this session has no unprepared branch " + id);
-    } else if (!allowed.contains(branch.state)) {
-      throw Failures.of(XAException.XAER_PROTO, "the branch is " + branch.state + ", but must be one of " + allowed);
-    }
+    return found;
   }
 
   private static XAException invalidFlags(int flags) {
     return Failures.of(XAException.XAER_INVAL, "invalid flags 0x" + Integer.toHexString(flags));
-  }
-
-  /** A send or an acknowledgement. */
-  interface Work {
-    void run() throws JMSException;
-  }
-
-  /** The work has not been started. */
-  static final class Refusal extends IllegalStateException {
-    private static final long serialVersionUID = 1;
-
-    Refusal(String reason) {
-      super(reason);
-    }
-  }
-
-  private enum State { ACTIVE, SUSPENDED, ENDED }
-
-  private static final class Branch {
-    private final BranchId id;
-    private final int timeoutSeconds;
-    /** The connection's count at the start. */
-    private final long interruptions;
-    private final long startedNanos = System.nanoTime();
-    private State state = State.ACTIVE;
-    /** The application's thread that used it last. */
-    private Thread thread = Thread.currentThread();
-    private boolean hasWork;
-    /** Only the timer's thread uses this. */
-    private boolean isExpiring;
-    /** Why it can only be rolled back. */
-    private XAException failure;
-
-    Branch(BranchId id, int timeoutSeconds, long interruptions) {
-      this.id = id;
-      this.timeoutSeconds = timeoutSeconds;
-      this.interruptions = interruptions;
-    }
-
-    long remainingSeconds() {
-      return timeoutSeconds - TimeUnit.NANOSECONDS.toSeconds(System.nanoTime() - startedNanos);
-    }
-
-    void timeOut() {
-      fail(XAException.XA_RBTIMEOUT, "the branch was not prepared within " + timeoutSeconds + " s");
-    }
-
-    void fail(int code, String text) {
-      failure = failure == null ? Failures.of(code, text) : failure;
-    }
   }
 }

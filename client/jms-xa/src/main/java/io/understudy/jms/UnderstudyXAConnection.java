@@ -24,16 +24,18 @@ final class UnderstudyXAConnection extends RequestConnection implements XAConnec
   /** Never publishes. An alarm blocks a connection that does, and may last until prepared branches are decided. */
   private final RequestConnection decisions;
   private final Requests requests;
-  private final Set<SessionResource> unprepared = ConcurrentHashMap.newKeySet();
+  private final Branches branches;
+  private final Set<Branch> unprepared = ConcurrentHashMap.newKeySet();
   private final ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor(THREADS);
   private volatile boolean isOpen;
   private XASession contextSession;
 
-  UnderstudyXAConnection(JmsConnectionInfo info, Provider provider, RequestConnection decisions, boolean forContext)
-      throws JMSException {
+  UnderstudyXAConnection(JmsConnectionInfo info, Provider provider, RequestConnection decisions, Branches branches,
+      boolean forContext) throws JMSException {
     super(info, provider);
     this.forContext = forContext;
     this.decisions = decisions;
+    this.branches = branches;
     requests = new Requests(decisions);
     decisions.setExceptionListener(this::onDecisionsError);
     timer.scheduleWithFixedDelay(this::checkTimeouts, 1, 1, TimeUnit.SECONDS);
@@ -92,12 +94,20 @@ final class UnderstudyXAConnection extends RequestConnection implements XAConnec
     return requests;
   }
 
-  void watchTimeout(SessionResource resource) {
-    unprepared.add(resource);
+  Branches branches() {
+    return branches;
   }
 
-  void cancelTimeout(SessionResource resource) {
-    unprepared.remove(resource);
+  Branches.Key keyOf(BranchId id) {
+    return new Branches.Key(getConfiguredURI(), getUsername(), id);
+  }
+
+  void watchTimeout(Branch branch) {
+    unprepared.add(branch);
+  }
+
+  void cancelTimeout(Branch branch) {
+    unprepared.remove(branch);
   }
 
   private void release() {
@@ -114,6 +124,6 @@ final class UnderstudyXAConnection extends RequestConnection implements XAConnec
 
   /** Each rollback gets a thread, because it may have to wait for its session. */
   private void checkTimeouts() {
-    unprepared.forEach(resource -> resource.checkTimeout(rollback -> THREADS.newThread(rollback).start()));
+    unprepared.forEach(branch -> branch.checkTimeout(rollback -> THREADS.newThread(rollback).start()));
   }
 }

@@ -17,6 +17,9 @@ import org.apache.qpid.jms.provider.Provider;
 public class UnderstudyXAConnectionFactory extends JmsConnectionFactory implements XAConnectionFactory {
   private static final long serialVersionUID = 1;
 
+  /** Created on first use, which also covers a deserialized factory. */
+  private transient Branches branches;
+
   public UnderstudyXAConnectionFactory() {}
 
   public UnderstudyXAConnectionFactory(String uri) {
@@ -57,7 +60,7 @@ public class UnderstudyXAConnectionFactory extends JmsConnectionFactory implemen
     try {
       JmsConnectionInfo info = configureConnectionInfo(username, password);
       Provider provider = createProvider(URI.create(getRemoteURI()));
-      connection = new UnderstudyXAConnection(info, provider, decisions, forContext);
+      connection = new UnderstudyXAConnection(info, provider, decisions, branches(), forContext);
       connection.setExceptionListener(getExceptionListener());
       provider.connect(info);
       if (info.isExplicitClientID() || !info.isAwaitClientID()) {
@@ -68,6 +71,13 @@ public class UnderstudyXAConnectionFactory extends JmsConnectionFactory implemen
       Failures.close(connection == null ? decisions : connection);
       throw JmsExceptionSupport.create(error);
     }
+  }
+
+  private synchronized Branches branches() {
+    if (branches == null) {
+      branches = new Branches();
+    }
+    return branches;
   }
 
   /** Connects at once, so that a connection limit or an expired password cannot refuse it after a prepare. */

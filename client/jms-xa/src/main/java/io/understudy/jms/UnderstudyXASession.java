@@ -10,29 +10,36 @@ import jakarta.jms.MessageProducer;
 import jakarta.jms.Session;
 import jakarta.jms.TransactionInProgressException;
 import jakarta.jms.XASession;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import javax.transaction.xa.XAException;
 import javax.transaction.xa.XAResource;
 import org.apache.qpid.jms.JmsConnection;
+import org.apache.qpid.jms.JmsDestination;
 import org.apache.qpid.jms.JmsLocalTransactionContext;
 import org.apache.qpid.jms.JmsMessageProducer;
 import org.apache.qpid.jms.JmsSession;
 import org.apache.qpid.jms.JmsTransactionContext;
 import org.apache.qpid.jms.message.JmsInboundMessageDispatch;
+import org.apache.qpid.jms.message.JmsOutboundMessageDispatch;
 import org.apache.qpid.jms.meta.JmsResourceId;
 import org.apache.qpid.jms.meta.JmsSessionId;
 import org.apache.qpid.jms.provider.Provider;
 import org.apache.qpid.jms.provider.ProviderConstants.ACK_TYPE;
+import org.apache.qpid.jms.provider.ProviderSynchronization;
 
 /**
  * A transacted session whose local transaction holds a branch's work. Every send and acknowledgement passes its
- * {@link SessionResource}, whose lock is held during the methods that end the transaction.
+ * {@link SessionResource} and its {@link Branch}, whose lock is held during the methods that end the transaction.
  */
 final class UnderstudyXASession extends JmsSession implements XASession {
   private final SessionResource resource;
   /** While the session has this link, also after a reconnect, the broker commits no transaction without an XID. */
   private final MessageProducer marker;
+  /** Open while the session holds a branch's work. */
+  private final Map<JmsDestination, Relay> relays = new HashMap<>();
 
   UnderstudyXASession(UnderstudyXAConnection connection, JmsSessionId id) throws JMSException {
     super(connection, id, SESSION_TRANSACTED);
@@ -87,26 +94,41 @@ final class UnderstudyXASession extends JmsSession implements XASession {
   /** Qpid's constructor calls this before it begins the first transaction. */
   @Override
   public void setTransactionContext(JmsTransactionContext ignored) {
-    super.setTransactionContext(new Acknowledgements());
+    super.setTransactionContext(new BranchWork());
   }
 
   @Override
   protected void send(JmsMessageProducer producer, Destination to, Message message, int mode, int priority, long ttl,
       boolean noId, boolean noTimestamp, long delay, CompletionListener listener) throws JMSException {
-    SessionResource.Work work = () -> super.send(producer, to, message, mode, priority, ttl, noId, noTimestamp, delay, listener);
+    Work work = () -> super.send(producer, to, message, mode, priority, ttl, noId, noTimestamp, delay, listener);
     if (producer == marker) {
       work.run();
     } else {
-      resource.perform(work, listener == null);
+      resource.send(work, listener == null);
     }
   }
 
   /** Pools close a connection whose exception listener is called, but a refusal leaves it usable. */
   @Override
   protected void onException(Exception error) {
-    if (!(error instanceof SessionResource.Refusal)) {
+    if (!(error instanceof Refusal)) {
       super.onException(error);
     }
+  }
+
+  /** Adds another session's message to the transaction. */
+  void relay(EncodedMessage message) throws JMSException {
+    Relay relay = relays.get(message.destination());
+    if (relay == null) {
+      relay = new Relay(getNextProducerId(), this, message.destination());
+      relays.put(message.destination(), relay);
+    }
+    ((BranchWork) getTransactionContext()).sendHere(relay.envelope(message));
+  }
+
+  void closeRelays() {
+    relays.values().forEach(Failures::close);
+    relays.clear();
   }
 
   /** Ends the transaction with this request, in one round trip. The next transaction is empty, whatever the result. */
@@ -160,11 +182,11 @@ final class UnderstudyXASession extends JmsSession implements XASession {
     return new IllegalStateException("an XA session cannot have a MessageListener; call receive within the transaction");
   }
 
-  private final class Acknowledgements extends JmsLocalTransactionContext {
+  private final class BranchWork extends JmsLocalTransactionContext {
     /** The transaction's consumers since the last reconnect. */
     private final Set<JmsResourceId> consumers = ConcurrentHashMap.newKeySet();
 
-    Acknowledgements() {
+    BranchWork() {
       super(UnderstudyXASession.this);
     }
 
@@ -192,6 +214,30 @@ final class UnderstudyXASession extends JmsSession implements XASession {
       super.rollback();
     }
 
+    @Override
+    public void send(JmsConnection connection, JmsOutboundMessageDispatch envelope, ProviderSynchronization outcome)
+        throws JMSException {
+      Work own = () -> super.send(connection, envelope, outcome);
+      if (Requests.ADDRESS.equals(envelope.getDestination())) {
+        own.run();
+      } else if (!resource.transfer(EncodedMessage.of(envelope), own)) {
+        completeRelayed(envelope, outcome);
+      }
+    }
+
+    void sendHere(JmsOutboundMessageDispatch envelope) throws JMSException {
+      super.send(getConnection(), envelope, null);
+    }
+
+    /** Does what Qpid does when it has transferred the envelope itself. */
+    private void completeRelayed(JmsOutboundMessageDispatch envelope, ProviderSynchronization outcome) {
+      envelope.getMessage().onSendComplete();
+      if (envelope.isCompletionRequired()) {
+        outcome.onPendingSuccess();
+        onCompletedMessageSend(envelope);
+      }
+    }
+
     /** Qpid accepts a message just before the application gets it. */
     @Override
     public void acknowledge(JmsConnection connection, JmsInboundMessageDispatch envelope, ACK_TYPE type) throws JMSException {
@@ -203,14 +249,14 @@ final class UnderstudyXASession extends JmsSession implements XASession {
         throw noListeners();
       } else {
         try {
-          resource.perform(() -> {
+          resource.acknowledge(() -> {
             try {
               super.acknowledge(connection, envelope, type);
             } finally {
               consumers.add(envelope.getConsumerId());
             }
-          }, true);
-        } catch (SessionResource.Refusal refusal) {
+          });
+        } catch (Refusal refusal) {
           super.acknowledge(connection, envelope, ACK_TYPE.RELEASED);
           throw refusal;
         }
