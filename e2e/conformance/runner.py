@@ -22,13 +22,16 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(os.path.join(HERE, ".."))
 import brokers  # noqa: E402, since it lies beside this directory.
 import gateway_mode  # noqa: E402
+import isolated  # noqa: E402
 import rabbitmq_go  # noqa: E402
+import rabbitmq_python  # noqa: E402
 
 # What stands on the list for a test: it fails; it may fail; the suite skips it by itself; it is not even started; it does not come,
 # since one before it hangs; it ends at once, and counts as passed, without having tried anything on this broker.
 # "retry" marks a timing-dependent test that is run a second time and must pass then.
 OUTCOMES = {"fails", "may-fail", "retry", "skips", "not-run", "not-reached", "empty"}
 BOTH = ("ours", "oracle")
+SETUPS = (rabbitmq_go.SETUP, rabbitmq_python.SETUP)
 
 
 class Expected:
@@ -112,13 +115,13 @@ def say(text):
 
 def table(chosen, played, outcomes):
     """The counts, and the reasons for what did not pass."""
-    header = f"{'suite':<12} {'tests':>5}"
+    header = f"{'suite':<17} {'tests':>5}"
     for broker in played:
         header += f"   {broker.title + ':':<16} passed failed skipped"
     say("\n" + header)
     for suite in chosen:
         every = set().union(*(outcomes.get((suite.name, broker.name), {}) for broker in played))
-        row = f"{suite.name:<12} {len(every):>5}"
+        row = f"{suite.name:<17} {len(every):>5}"
         for broker in played:
             counts = count(outcomes.get((suite.name, broker.name), {}))
             row += f"   {'':<16} {counts[PASSED]:>6} {counts[FAILED]:>6} {counts[SKIPPED]:>7}"
@@ -133,37 +136,48 @@ def reasons(chosen, entries):
     for suite in chosen:
         for entry in entries.get(suite.name, []):
             where = "both" if len(entry["on"]) == 2 else titles[entry["on"][0]]
-            say(f"{suite.name:<12} {len(entry['tests']):>3} {words[entry['outcome']]:<11} {where:<11} {entry['reason']}")
+            say(f"{suite.name:<17} {len(entry['tests']):>3} {words[entry['outcome']]:<11} {where:<11} {entry['reason']}")
+
+
+def run_isolated(wanted, only):
+    """Runs the wanted suites that need a network namespace, and returns the names of those whose run failed."""
+    failed = []
+    for setup in SETUPS:
+        chosen = [suite for suite in setup.suites if suite.name in wanted]
+        try:
+            if chosen and isolated.run_in_namespace(chosen, sys.argv[1:], only != "ours"):
+                failed.append(" and ".join(suite.name for suite in chosen))
+        except sources.SourceError as error:
+            sys.exit(str(error))
+    return failed
 
 
 def main():
     # So that an end from outside takes the brokers along.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
-    names = [suite.name for suite in (*suites.SUITES, rabbitmq_go.SUITE)]
+    apart = [suite for setup in SETUPS for suite in setup.suites]
+    names = [suite.name for suite in (*suites.SUITES, *apart)]
     parser = argparse.ArgumentParser(prog="run", description="Suites of AMQP clients, against Understudy and RabbitMQ.")
     parser.add_argument("--suite", action="append", choices=names, help="this one; may be given several times")
     parser.add_argument("--only", choices=BOTH, help="one of the brokers")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="of the choice of the suites' brokers")
-    parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--in-namespace", action="append", help=argparse.SUPPRESS)
     gateway_mode.add_options(parser)
     arguments = parser.parse_args()
     mode = gateway_mode.GatewayMode(parser, arguments)
     chosen = [suite for suite in suites.SUITES if suite.name in (arguments.suite or names)]
     outcomes, surprises = {}, {}
     if arguments.in_namespace:
-        chosen = [rabbitmq_go.SUITE]
+        chosen = [suite for suite in apart if suite.name in arguments.in_namespace]
     elif arguments.kill_every:
-        if rabbitmq_go.NAME in (arguments.suite or []):
-            parser.error(f"--kill-every does not apply to {rabbitmq_go.NAME}, whose TLS and HTTP connections bypass the gateway")
-    elif rabbitmq_go.NAME in (arguments.suite or names):
-        try:
-            status = rabbitmq_go.run_in_namespace(sys.argv[1:], arguments.only != "ours")
-        except sources.SourceError as error:
-            sys.exit(str(error))
+        for suite in apart:
+            if suite.name in (arguments.suite or []):
+                parser.error(f"--kill-every does not apply to {suite.name}, whose TLS and HTTP connections bypass the gateway")
+    else:
+        for name in run_isolated(arguments.suite or names, arguments.only):
+            surprises[(name, "its own brokers", "(all)")] = "see its report above"
         if not chosen:
-            sys.exit(status)
-        if status:
-            surprises[(rabbitmq_go.NAME, "its own brokers", "(all)")] = "see its report above"
+            sys.exit(1 if surprises else 0)
     with open(os.path.join(HERE, "expected.toml"), "rb") as file:
         entries = tomllib.load(file)
     say(f"seed {arguments.seed}")
@@ -173,7 +187,9 @@ def main():
 
     # The oracle first: what it shows to exist must come on ours too.
     ours = brokers.Understudy(choose, (), arguments.gateway, arguments.kill_every)
-    both = rabbitmq_go.isolated_brokers(arguments.gateway) if arguments.in_namespace else (brokers.RabbitMq(), ours)
+    both = (brokers.RabbitMq(), ours)
+    if arguments.in_namespace:
+        both = isolated.brokers_for(next(setup for setup in SETUPS if chosen[0] in setup.suites), arguments.gateway)
     played = [broker for broker in both if arguments.only in (None, broker.name)]
     with tempfile.TemporaryDirectory(prefix="understudy-conformance-") as directory:
         try:
