@@ -147,7 +147,7 @@ STEPS_clients = "behaviours BEHAVIOURS='--only ours --seed $$seed'" "conformance
 	"transparent TRANSPARENT='--faults 100 --seed $$seed'" "amqp10 TRANSPARENT='--faults 100 --seed $$seed'" \
 	"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 	"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
-	"programs PROGRAMS='--seed $$seed'" jms-comparison jms-xa "xa XA='--seed $$seed'" links
+	"programs PROGRAMS='--seed $$seed'" jms-comparison jms-xa frameworks "xa XA='--seed $$seed'" links
 STEPS_management = "management-suites MANAGEMENT_SUITES='--only ours'" \
 	"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" console bench-routes
 STEPS_combination = "combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'"
@@ -246,7 +246,7 @@ fuzz: need ## Fuzz the network and disk decoders with coverage guidance; FUZZ=10
 
 ##@ Suites with local brokers (e2e/README.md)
 .PHONY: clients transparent amqp10 jms-comparison xa jms-xa behaviours conformance programs links combination chaos
-.PHONY: overload overload-quick management-suites management-fuzz console
+.PHONY: frameworks overload overload-quick management-suites management-fuzz console
 
 clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before and after a failover
 	e2e/clients/run
@@ -265,6 +265,9 @@ xa: release ## Test XA transfers with PostgreSQL and Narayana while processes ar
 
 jms-xa: release ## Build and test the XA connection factory for JMS
 	client/jms-xa/tests/run
+
+frameworks: release ## Test Spring JMS, Camel, Atomikos and SmallRye through faults, beside Artemis: FRAMEWORKS="--frameworks atomikos --scenarios alarm"
+	e2e/frameworks/run $(FRAMEWORKS)
 
 behaviours: release ## Run the AMQP behaviour tests against Understudy and RabbitMQ: BEHAVIOURS="--only ours x_death"
 	e2e/behaviours/run $(BEHAVIOURS)

@@ -206,7 +206,8 @@ final class SessionResource implements XAResource {
   private void makeAvailable() throws XAException {
     Branch current = branch;
     if (current != null && !current.abandon(this)) {
-      throw Failures.of(XAException.XAER_PROTO, "the session has the unprepared branch " + current.id() + "; use another session");
+      String text = "the session has the unprepared branch " + current.id() + "; use another session";
+      throw Failures.of(XAException.XAER_PROTO, text);
     }
     if (session.getTransactionContext().isInDoubt()) {
       session.discard();
