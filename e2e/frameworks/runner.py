@@ -59,7 +59,7 @@ def main() -> None:
     # The brokers are stopped on the way out.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     logs = Path(tempfile.mkdtemp(prefix="understudy-frameworks-"))
-    results = []
+    results: list[bool] = []
     for broker in options.brokers:
         scenarios = [each for each in options.scenarios if (broker, each) != ("artemis", "failover")]
         with contextlib.ExitStack() as stack:

@@ -27,7 +27,7 @@ class Volume:
     def __init__(self, stack: contextlib.ExitStack) -> None:
         self.path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="understudy-volume-")))
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={VOLUME_MIB}m", "none", self.path], check=True)
-        stack.callback(subprocess.run, ["umount", "--lazy", self.path], check=True)
+        stack.callback(lambda: subprocess.run(["umount", "--lazy", self.path], check=True))
         self._ballast = self.path / "ballast"
 
     def crowd(self, free_mib: int) -> None:
