@@ -59,6 +59,8 @@ struct State {
     /// Known once the first set has reported it.
     first_name: Option<String>,
     others: BTreeMap<String, Locator>,
+    /// Only primaries report it, so it is kept.
+    group_name: Option<String>,
     /// The latest report of any set.
     membership: Option<Membership>,
     /// Selects among the candidates for a login in turn.
@@ -132,6 +134,15 @@ impl Router {
     /// The last known server properties of the first set or, if there are none, of another.
     pub fn server_properties(&self) -> Option<FieldTable> {
         self.0.first.server_properties().or_else(|| self.state().others.values().find_map(Locator::server_properties))
+    }
+
+    /// `None` until a primary has reported that its set is in a group.
+    pub fn group_name(&self) -> Option<String> {
+        let name_in = |it: FieldTable| Some(it.get("group")?.as_table()?.get("name")?.as_str()?.to_owned());
+        let reported: Option<String> = self.locators().iter().filter_map(Locator::server_properties).find_map(name_in);
+        let state = &mut *self.state();
+        state.group_name = reported.or(state.group_name.take());
+        state.group_name.clone()
     }
 
     /// Whether every set that has answered had this capability.

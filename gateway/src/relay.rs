@@ -42,8 +42,8 @@ pub(crate) fn offer(shared: &Shared, of_brokers: &FieldTable, peer: SocketAddr, 
         return own;
     }
     let own: FieldTable = own.with_capability(LINK_RELAY_CAPABILITY);
-    match of_brokers.get("group").and_then(|group| group.as_table()?.get("name")) {
-        Some(name) => own.with(GROUP_NAME_PROPERTY, name.clone()),
+    match shared.router.group_name() {
+        Some(name) => own.with(GROUP_NAME_PROPERTY, name.as_str()),
         None => own,
     }
 }

@@ -32,6 +32,12 @@ impl SetSearch {
         !self.router.is_routing() || self.state != SetState::Outside
     }
 
+    /// Continues at another set, because this one does not answer. Returns `false` if no other has a primary.
+    pub fn skip(&mut self) -> bool {
+        let next: Option<Set> = self.router.is_routing().then(|| self.router.next_for_login(Some(&self.set))).flatten();
+        next.map(|next| self.set = next).is_some()
+    }
+
     /// Continues at the set that a refusal has named. Returns `false` if it has no address.
     pub fn follow(&mut self, virtual_host: &ShortStr, to: &str) -> bool {
         let next = self.router.is_routing().then(|| self.router.handle_redirect(virtual_host, self.state, to));

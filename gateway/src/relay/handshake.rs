@@ -25,6 +25,9 @@ use crate::shared::Shared;
 /// Before each further attempt but the first. Two sets may name each other until both know of a move.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a set that may not be the owner has for `connection.start`. A source keeps a link's messages for 2 s if others wait.
+const SILENCE: Duration = Duration::from_millis(500);
+
 const HEADER_BYTES: usize = FRAME_OVERHEAD_BYTES - 1;
 
 /// The term of the primary that a connection leads to.
@@ -56,10 +59,22 @@ pub(super) async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     loop {
         let mut admission: Admission = shared.logins.queue(&login.user, &login.password);
         poll_fn(|context| if admission.poll_admitted(context) { Poll::Ready(()) } else { Poll::Pending }).await;
-        let (stream, epoch): (Stream, u64) = search.locator().connect().await?;
-        let term: Term = Term { locator: search.locator().clone(), epoch };
+        let locator: Locator = search.locator().clone();
+        let greeted = async {
+            let (stream, epoch): (Stream, u64) = locator.connect().await?;
+            let term: Term = Term { locator: locator.clone(), epoch };
+            let answered: (Stream, FieldTable) = tokio::select! {
+                answered = send_login(stream, login.clone()) => answered?,
+                error = term.ended() => return Err(error),
+            };
+            Ok((answered, term))
+        };
+        let is_named: bool = opening.is_some();
+        let ((mut broker, properties), term) = tokio::select! {
+            greeted = greeted => greeted?,
+            () = leave_silent_set(&mut search), if !is_named => continue,
+        };
         let attempt = async {
-            let (mut broker, properties): (Stream, FieldTable) = send_login(stream, login.clone()).await?;
             // The brokers may have been replaced since the offer.
             let is_capable: bool = NEEDED_CAPABILITIES.iter().all(|name| properties.has_capability(name));
             if !search.handle_login(&properties) || !is_capable || exposes_open_guest(&properties, peer.ip()) {
@@ -94,6 +109,16 @@ pub(super) async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         }
         drop(broker);
         tokio::time::sleep(std::mem::replace(&mut pause, RETRY_PAUSE)).await;
+    }
+}
+
+/// Completes once the search has turned to another set. A locator needs several seconds to notice that a whole set is frozen.
+async fn leave_silent_set(search: &mut SetSearch) {
+    loop {
+        tokio::time::sleep(SILENCE).await;
+        if search.skip() {
+            return;
+        }
     }
 }
 

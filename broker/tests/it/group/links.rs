@@ -46,4 +46,17 @@ fn shovels_repeat_nothing_when_their_remote_end_moves() {
         group.move_vhost("app", set);
         assert_returned_once(&cluster, &group, queues);
     }
+    assert!(!cluster.brokers[cluster.primary()].log().contains("attached by a later attempt"));
+}
+
+#[test]
+fn shovels_repeat_nothing_at_a_failover_while_another_set_is_frozen() {
+    let (mut cluster, group) = (Cluster::start(), group_of(3));
+    let gateway = gateway_of(&group);
+    start_round_trip(&cluster, &gateway, ["a", "b", "c"]);
+    group.sets[0].brokers().iter().for_each(|broker| broker.freeze());
+    cluster.fail_over();
+    await_true("the source is empty", || cluster.client().declare("a").unwrap().message_count == 0);
+    await_true("the group has no message", || group.sets[1].client("app").declare("b").unwrap().message_count == 0);
+    assert_arrived_once(&cluster, "c", MESSAGES);
 }

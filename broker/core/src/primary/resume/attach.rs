@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use understudy_protocol::{ChannelId, MethodId};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Record, SessionChange, SessionId, SessionKey, VhostId};
+use understudy_record::{Index, Record, SessionChange, SessionId, SessionKey, VhostId};
 
 use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS, SESSIONS_SINCE};
 use crate::command::{Attach, ConnectionId, ConnectionInfo};
@@ -16,12 +16,16 @@ use crate::primary::connections::attachment::Attachment;
 use crate::primary::connections::connection::Connection;
 use crate::primary::connections::origin::Origin;
 use crate::primary::connections::rules::ClientRules;
+use crate::primary::resume::commands::MAX_NUMBER;
 use crate::primary::resume::commands::UNKNOWN_CHANNELS;
 use crate::primary::sessions::keys::{PortableKey, Provenance, native_key};
 use crate::primary::sessions::passports::Passport;
 use crate::state::sessions::StoredSession;
 
 const SECRET_BYTES: usize = 32;
+
+/// The part of a link's generation that is a log index.
+const INDEX_BITS: u32 = 44;
 
 impl Primary {
     pub(super) fn attach(&mut self, id: ConnectionId, attach: &Attach, out: &mut Outputs) -> Result<(), Failure> {
@@ -94,7 +98,14 @@ impl Primary {
         };
         let announced = if is_broken(Variant::NoOutcomes) { stored.outcome_count() } else { received };
         // A link uses its destination's answer as the generation of its session at the source.
-        let (sequence, gate) = (if id.rules().uses_receipts { attached_at.0 } else { stored.sequence }, attached_at);
+        let placement: u64 = self.state.vhost(vhost).placement.as_ref().map_or(0, |it| it.generation);
+        let sequence: u64 = match id.rules() {
+            ClientRules { uses_receipts: false, .. } => stored.sequence,
+            ClientRules { bypasses_routing: true, .. } => attached_at.0,
+            // It must also rise when the virtual host moves to a set with a shorter log.
+            _ => (placement.min((MAX_NUMBER >> INDEX_BITS) - 1) << INDEX_BITS) | attached_at.0,
+        };
+        let gate: Index = attached_at;
         connection.attachment = Some(Box::new(Attachment {
             session,
             native_key: key,
