@@ -3,6 +3,7 @@
 use fe2o3_amqp_types::primitives::{Array, Symbol};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use understudy_protocol::FieldTable;
+use understudy_protocol::extension::{DECLARED_ON_USE_ARGUMENT, NAME_SEPARATOR, NameInfo};
 use understudy_record::ShortStr;
 
 use crate::error::{Error, invalid};
@@ -34,6 +35,41 @@ pub(crate) enum Hint {
     Topic,
 }
 
+/// A plain name whose meaning depends on the virtual host's queues, subscriptions and policies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Name {
+    pub(crate) text: ShortStr,
+    hint: Hint,
+}
+
+impl Name {
+    /// `None` if the address has only one meaning.
+    pub(crate) fn of(address: &str, hint: Hint) -> Option<Self> {
+        let is_open: bool = !address.starts_with('/') && (hint == Hint::None || address.contains(NAME_SEPARATOR));
+        is_open.then(|| ShortStr::try_from(address).ok().filter(is_name).map(|text| Self { text, hint }))?
+    }
+
+    /// Also returns the topic that the queue subscribes to, for `TOPIC::QUEUE`. `info` is `None` from an older primary.
+    pub(crate) fn resolve(&self, info: Option<NameInfo>) -> (Address, Option<ShortStr>) {
+        let creates: Option<Hint> = Some(if info.is_some() { Hint::Queue } else { self.hint });
+        let queue = |name: ShortStr| Address::Queue { name, creates };
+        let whole =
+            |is_topic: bool| if is_topic { Address::Topic(self.text.clone()) } else { queue(self.text.clone()) };
+        let Some(info) = info else { return (whole(self.hint == Hint::Topic), None) };
+        let is_queue: bool = info.is_queue && self.hint != Hint::Topic;
+        let is_topic: bool = self.hint != Hint::Queue && (info.is_declared_topic || info.has_subscribers && !is_queue);
+        let part = |text: &str| ShortStr::try_from(text).ok().filter(is_name);
+        let parts = self.text.to_text().split_once(NAME_SEPARATOR).and_then(|(it, name)| part(it).zip(part(name)));
+        match parts.filter(|_| !is_queue && !is_topic) {
+            Some((address, name)) => {
+                let is_of_topic: bool = self.hint == Hint::Topic || self.hint == Hint::None && info.starts_with_topic;
+                (queue(name), is_of_topic.then_some(address))
+            }
+            None => (whole(is_topic || self.hint == Hint::Topic), None),
+        }
+    }
+}
+
 impl Hint {
     pub(crate) fn of_capabilities(capabilities: &Option<Array<Symbol>>) -> Self {
         let known = [
@@ -56,6 +92,11 @@ impl Hint {
 
     pub(crate) fn queue_arguments(self) -> FieldTable {
         if self == Self::None { FieldTable::new() } else { jms_queue_arguments() }
+    }
+
+    /// For a missing queue that a link names.
+    pub(crate) fn arguments_on_use(self) -> FieldTable {
+        if self == Self::None { FieldTable::new() } else { jms_queue_arguments().with(DECLARED_ON_USE_ARGUMENT, true) }
     }
 }
 

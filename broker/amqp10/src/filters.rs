@@ -40,6 +40,10 @@ impl Filters {
         Ok(filters)
     }
 
+    pub(crate) fn check_for_binding(&self) -> Result<(), Error> {
+        Filter::of_binding(&self.to_arguments(0)).map(drop).map_err(|cause| invalid(cause.to_string()))
+    }
+
     pub(crate) fn to_set(&self) -> FilterSet {
         let selector =
             (!self.selector.is_empty()).then(|| ("jms-selector", SELECTOR, Value::String(self.selector.clone())));

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use fe2o3_amqp_types::definitions::AmqpError;
-use understudy_protocol::extension::{Answer, Extension, QueueInfo};
+use understudy_protocol::extension::{Answer, Extension, NameInfo, QueueInfo};
 use understudy_protocol::{ChannelId, Event, FieldTable, FieldValue, Method, basic, exchange, queue};
 use understudy_record::ShortStr;
 
-use crate::address::{Address, Hint};
+use crate::address::{Address, Hint, Name};
 use crate::broker::{Broker, CONTROL};
 use crate::error::{Error, error, of_reply};
 use crate::management::bindings::fingerprint;
@@ -35,6 +35,7 @@ pub(crate) struct Report {
     pub(crate) error: Option<Error>,
     pub(crate) declared: Option<ShortStr>,
     pub(crate) queue: Option<QueueInfo>,
+    pub(crate) name: Option<NameInfo>,
     /// A lookup has found nothing.
     pub(crate) was_missing: bool,
     /// The messages that were purged or deleted.
@@ -61,6 +62,11 @@ impl Step {
         Self::Call(CONTROL, method.into())
     }
 
+    /// It fails only at an older primary, which reports no [`Report::name`].
+    pub(crate) fn describe(name: &Name) -> Self {
+        Self::call(Extension::DescribeName { name: name.text.clone() })
+    }
+
     /// Also checks that the user may publish there.
     pub(crate) fn require_target(address: &Address) -> Self {
         let (exchange, key) = address.route();
@@ -70,7 +76,7 @@ impl Step {
     pub(crate) fn require(lookup: Extension, address: &Address) -> Self {
         let otherwise = match address.clone() {
             Address::Queue { name: queue, creates: Some(hint) } => {
-                Ok(queue::Declare { queue, durable: true, arguments: hint.queue_arguments(), ..Default::default() }
+                Ok(queue::Declare { queue, durable: true, arguments: hint.arguments_on_use(), ..Default::default() }
                     .into())
             }
             Address::Queue { name, .. } => Err(error(AmqpError::NotFound, format!("no queue '{name}'"))),
@@ -140,6 +146,7 @@ impl<T> Jobs<T> {
         let Some(step) = self.take_step(channel) else { return };
         match (answer, step) {
             (Answer::Queue(info), _) => self.report.queue = Some(info),
+            (Answer::Name(info), _) => self.report.name = Some(info),
             (Answer::Refused { code, text }, _) => self.report.error = Some(of_reply(code, &text)),
             (Answer::Found { wall_ms }, _) => self.report.wall_ms = wall_ms,
             (Answer::Bindings(bindings), _) => self.report.bindings = bindings,

@@ -2,7 +2,7 @@
 //! are checked as in RabbitMQ, even for arguments that have no effect here (see [`crate::unenforced`]).
 
 use bytes::{BufMut, Bytes, BytesMut};
-use understudy_protocol::extension::SUBSCRIPTION_ARGUMENT;
+use understudy_protocol::extension::{DECLARED_ON_USE_ARGUMENT, SUBSCRIPTION_ARGUMENT};
 use understudy_protocol::stream::interval_ms;
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::Replicate;
@@ -172,7 +172,10 @@ pub(crate) fn assert_queue_equivalent(
     object: &str,
 ) -> Result<(), Failure> {
     let of_streams = STREAM_ARGUMENTS.iter().filter(|_| is_stream(current));
-    let mut compared = QUEUE_ARGUMENTS.iter().chain(of_streams).filter(|(name, _)| !NOT_COMPARED.contains(name));
+    // Nobody has asked for the priorities of such a queue.
+    let omits_priorities: bool = current.contains(DECLARED_ON_USE_ARGUMENT) && !received.contains(MAX_PRIORITY);
+    let is_compared = |name: &str| !(NOT_COMPARED.contains(&name) || omits_priorities && name == MAX_PRIORITY);
+    let mut compared = QUEUE_ARGUMENTS.iter().chain(of_streams).filter(|(name, _)| is_compared(name));
     compared.try_for_each(|(name, _)| assert_equivalent(name, received, current, object))
 }
 

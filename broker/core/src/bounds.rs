@@ -218,11 +218,11 @@ pub(crate) const MAX_TARGETS: usize = 1 << 18;
 pub const BINDINGS_PER_SLICE: usize = 512;
 
 /// Memory for the messages of one open transaction, in bytes, excluding the parts of large messages. The commit writes
-/// them all at once, so this is a fraction of the data that may be in flight to the disk and the backups.
-pub const MAX_TRANSACTION_BYTES: u64 = 16 << 20;
+/// them all at once, so this is the most that may otherwise be in flight to the disk and the backups.
+pub const MAX_TRANSACTION_BYTES: u64 = 64 << 20;
 
 /// The same for all channels of a virtual host, however large the [allowance](crate::Core::set_memory_allowance) is. It fits
-/// eight transactions of the maximum size, or thousands of ordinary ones.
+/// two transactions of the maximum size, or thousands of ordinary ones.
 pub const MAX_OPEN_TRANSACTIONS_BYTES: u64 = 128 << 20;
 
 /// Disk that one connection may occupy with large messages that are unfinished or in open transactions, in bytes: four

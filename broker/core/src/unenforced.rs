@@ -33,6 +33,7 @@ const ENFORCED_ON_QUEUES: &[&str] = &[
     OVERFLOW,
     QUEUE_TYPE,
     SINGLE_ACTIVE_CONSUMER,
+    understudy_protocol::extension::DECLARED_ON_USE_ARGUMENT,
     understudy_protocol::extension::SUBSCRIPTION_ARGUMENT,
 ];
 

@@ -6,12 +6,13 @@ use understudy_proto::Definitions;
 use crate::{OWN_ALGORITHM, export};
 
 /// Policy keys that RabbitMQ does not know, or only with its federation plugin.
-const OWN_KEYS: [&str; 6] = [
+const OWN_KEYS: [&str; 7] = [
     "federation-upstream",
     "federation-upstream-pattern",
     "federation-upstream-set",
     "max-delayed-messages",
     "proxy-upstream",
+    "understudy-address",
     "understudy-replicate",
 ];
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use understudy_amqp10::Translator;
-use understudy_protocol::extension::{Answer, Extension, QueueInfo};
+use understudy_protocol::extension::{Answer, Extension, NameInfo, QueueInfo};
 use understudy_protocol::{
     ChannelId, Delivery, DeliveryTag, Event, Method, Properties, Publish, Return, ServerConfig, basic, tx,
 };
@@ -78,7 +78,12 @@ impl Broker {
                         stream.arguments = stream.arguments.with("x-queue-type", "stream");
                         Answer::Queue(stream)
                     }
-                    Extension::DescribeQueue { .. } => Answer::Missing,
+                    Extension::DescribeQueue { .. } | Extension::ClaimClientId { .. } => Answer::Missing,
+                    Extension::DescribeName { name } => {
+                        let mut info: NameInfo = NameInfo::default();
+                        (info.is_declared_topic, info.starts_with_topic) = (name.as_bytes() == b"t", true);
+                        Answer::Name(info)
+                    }
                     _ => return None,
                 };
                 let ([text, exchange, routing_key], body) = ([ShortStr::EMPTY; 3], answer.encode().into());

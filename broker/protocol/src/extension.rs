@@ -31,6 +31,21 @@ pub const NO_CONSUMERS_FLAG: u32 = 1 << 31;
 /// The queue argument that defines a JMS subscription. A redeclaration must have the same value.
 pub const SUBSCRIPTION_ARGUMENT: &str = "x-understudy-subscription";
 
+/// The argument of a queue that an AMQP 1.0 link has declared by naming it. A redeclaration may omit its priorities.
+pub const DECLARED_ON_USE_ARGUMENT: &str = "x-understudy-declared-on-use";
+
+/// The header that lists the names of those that [`Extension::Annotate`] has set.
+pub const ANNOTATED_HEADER: &str = "x-understudy-modified";
+
+/// The deliveries in one [`Extension::Annotate`], which the broker handles in one step.
+pub const MAX_ANNOTATED: usize = 256;
+
+/// Separates the parts of Artemis's names of the form `ADDRESS::QUEUE`.
+pub const NAME_SEPARATOR: &str = "::";
+
+/// In the [`Extension::Identify`] of a client, the ID that no other connection to its virtual host may have.
+pub const CLIENT_ID_PROPERTY: &str = "sole_container_id";
+
 /// The argument of `basic.consume` and `session.restore-consumer` that holds a [`Credit`].
 const CREDIT_ARGUMENT: &str = "x-understudy-credit";
 
@@ -44,6 +59,8 @@ pub enum Extension {
     Credit { consumer_tag: ShortStr, credit: Credit },
     /// Returns messages as if they had not been delivered, even during a transaction.
     Release { tags: Vec<DeliveryTag> },
+    /// Sets headers of these unsettled deliveries' messages at once, even during a transaction. An older broker ignores it.
+    Annotate { tags: Vec<DeliveryTag>, headers: FieldTable },
     /// The session reports the channel's returned publishes as `basic.nack` with `requeue`. The broker never sees this.
     NackReturns,
     /// Checks that the user may publish to the exchange, and with the key. For the default exchange, looks for that queue.
@@ -55,6 +72,11 @@ pub enum Extension {
     FindBindings { source: ShortStr, destination: ShortStr, to_queue: bool, key: ShortStr },
     /// Answered by [`Answer::Queue`] or [`Answer::Missing`].
     DescribeQueue { queue: ShortStr },
+    /// Answered by [`Answer::Name`]. An older broker takes it for [`Self::DescribeQueue`].
+    DescribeName { name: ShortStr },
+    /// Follows an [`Self::Identify`] with this [`CLIENT_ID_PROPERTY`]. Answered by [`Answer::Refused`] if another connection has
+    /// the ID, and otherwise by [`Answer::Missing`]. An older broker takes it for [`Self::DescribeQueue`].
+    ClaimClientId { id: ShortStr },
     /// Answered by [`Answer::Xa`], except for a start.
     Xa(XaRequest),
     /// From the broker, before the first `attach-ok`: the virtual host has proxies, so requests need a [`Self::Route`].
@@ -83,6 +105,7 @@ pub enum Answer {
     Bindings(Vec<FieldTable>),
     Missing,
     Queue(QueueInfo),
+    Name(NameInfo),
     Xa(XaAnswer),
     /// The methods to send in turn, each with its upstream, or `None` for this broker. `main` is the position of the one
     /// whose reply the client gets. `prefixes` replace those of [`Extension::HasProxies`].
@@ -126,6 +149,19 @@ pub struct QueueInfo {
     pub arguments: FieldTable,
     pub messages: u64,
     pub consumers: u64,
+}
+
+/// What a plain AMQP 1.0 address may stand for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NameInfo {
+    pub is_queue: bool,
+    /// A policy declares it a topic.
+    pub is_declared_topic: bool,
+    /// An AMQP 1.0 subscription has exactly this topic.
+    pub has_subscribers: bool,
+    /// One of the last two holds for the part before [`NAME_SEPARATOR`].
+    pub starts_with_topic: bool,
 }
 
 impl Credit {

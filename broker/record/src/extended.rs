@@ -1,5 +1,7 @@
 //! The kinds of record that cluster version 6 and later versions add, and their encoding.
 
+use bytes::Bytes;
+
 use crate::wire::{Reader, Writer};
 use crate::{Index, MessageKey, QueueId, RecordError, StoreId};
 
@@ -21,6 +23,10 @@ pub enum ExtendedRecord {
     Displaced { messages: Vec<(QueueId, Index)> },
     /// The store of the standby that may have been promoted from the seal. Unsealing resets it. Also a snapshot piece.
     SealClaimant { standby: Option<StoreId> },
+    /// Replaces the headers that consumers have added to a queued message, as a field table. Also a snapshot piece.
+    Annotations { queue: QueueId, message: Index, headers: Bytes },
+    /// These queues have refused the next message, and take it only for its dead letter. They do not remember its key.
+    Refusers { queues: Vec<QueueId> },
 }
 
 /// What a request to seal or unseal does about the [claim](ExtendedRecord::SealClaimant) on the seal.
@@ -42,6 +48,8 @@ impl ExtendedRecord {
     const KEY_HORIZON: u8 = 133;
     pub(crate) const DISPLACED: u8 = 134;
     pub(crate) const SEAL_CLAIMANT: u8 = 135;
+    pub(crate) const ANNOTATIONS: u8 = 136;
+    const REFUSERS: u8 = 137;
 
     /// Whether backups receive a placeholder instead.
     pub(crate) fn is_local(&self) -> bool {
@@ -59,8 +67,12 @@ impl ExtendedRecord {
             Self::Displaced { messages } => {
                 w.u8(Self::DISPLACED).list(messages, |w, (queue, index)| _ = w.u64(queue.0.0).u64(index.0))
             }
+            Self::Refusers { queues } => w.u8(Self::REFUSERS).list(queues, |w, queue| _ = w.u64(queue.0.0)),
             Self::SealClaimant { standby: None } => w.u8(Self::SEAL_CLAIMANT).bool(false),
             Self::SealClaimant { standby: Some(store) } => w.u8(Self::SEAL_CLAIMANT).bool(true).u128(store.0),
+            Self::Annotations { queue, message, headers } => {
+                w.u8(Self::ANNOTATIONS).u64(queue.0.0).u64(message.0).bytes(headers)
+            }
         };
     }
 
@@ -81,6 +93,8 @@ impl ExtendedRecord {
             Self::SEAL_CLAIMANT => {
                 Self::SealClaimant { standby: r.bool()?.then(|| r.u128().map(StoreId)).transpose()? }
             }
+            Self::ANNOTATIONS => Self::Annotations { queue: r.queue()?, message: r.index()?, headers: r.bytes()? },
+            Self::REFUSERS => Self::Refusers { queues: (0..r.count(8)?).map(|_| r.queue()).collect::<Result<_, _>>()? },
             tag => return Err(RecordError::UnknownTag { tag }),
         })
     }

@@ -308,7 +308,7 @@ impl BasePiece {
             }
             5 => Self::TopologyEnd,
             Self::STREAM => Self::Stream(StreamRecord::read(&mut r)?),
-            tag @ (ExtendedRecord::DISPLACED | ExtendedRecord::SEAL_CLAIMANT) => {
+            tag @ (ExtendedRecord::DISPLACED | ExtendedRecord::SEAL_CLAIMANT | ExtendedRecord::ANNOTATIONS) => {
                 ExtendedRecord::read(tag, &mut r)?.into()
             }
             Self::BRANCH => Self::Branch(Box::new(BranchRecord::read(&mut r)?)),

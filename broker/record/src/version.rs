@@ -126,7 +126,7 @@ impl Record {
             30 | 40..=50 | 60..=61 | 70..=72 => Some(ClusterVersion(3)),
             80..=90 | 95..=96 | 110 => Some(ClusterVersion(4)),
             120..=121 => Some(ClusterVersion(5)),
-            130..=135 => Some(ClusterVersion(6)),
+            130..=137 => Some(ClusterVersion(6)),
             #[cfg(feature = "made-up-version")]
             Self::MADE_UP => Some(ClusterVersion::NEWEST),
             _ => None,
@@ -155,7 +155,7 @@ impl BasePiece {
             16..=25 => Some(ClusterVersion(3)),
             30..=35 | 40..=42 | 50 => Some(ClusterVersion(4)),
             60..=61 => Some(ClusterVersion(5)),
-            134..=135 => Some(ClusterVersion(6)),
+            134..=136 => Some(ClusterVersion(6)),
             _ => None,
         }
     }

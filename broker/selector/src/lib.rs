@@ -6,6 +6,7 @@
 mod candidate;
 pub mod encoding;
 mod fields;
+mod identifiers;
 mod like;
 mod operation;
 mod parser;
@@ -35,8 +36,11 @@ pub const PROPERTIES_ARGUMENT: &str = "x-understudy-properties-filter";
 /// The same for application properties.
 pub const APPLICATION_PROPERTIES_ARGUMENT: &str = "x-understudy-application-properties-filter";
 
-/// The size of each selector or expression. Enough for a list of 200 UUIDs.
+/// The size of each expression, and of a binding's selector, which every release must be able to compile.
 const MAX_BYTES: usize = 8192;
+
+/// The size of a consumer's selector. Camel lists each outstanding request in about 60 bytes.
+const MAX_SELECTOR_BYTES: usize = 64 << 10;
 
 /// The default accepts every message.
 #[derive(Debug, Default)]
@@ -60,7 +64,7 @@ impl Error {
 impl Filter {
     /// An empty selector accepts every message.
     pub fn parse(selector: &str) -> Result<Self, Error> {
-        check_size(selector.as_bytes())?;
+        check_size(selector.as_bytes(), MAX_SELECTOR_BYTES)?;
         Ok(Self { selector: parser::compile(selector, Dialect::Jms)?, ..Self::default() })
     }
 
@@ -73,7 +77,7 @@ impl Filter {
         let excluded_origin = origin.map_err(|_| Error(format!("{NO_LOCAL_ARGUMENT} must be a hexadecimal number")))?;
         let mut expressions: Vec<Vec<Operation>> = Vec::new();
         if let Some(sql) = text(SQL_ARGUMENT)? {
-            check_size(sql.as_bytes())?;
+            check_size(sql.as_bytes(), MAX_BYTES)?;
             expressions.push(parser::compile(sql, Dialect::Sql)?);
         }
         expressions.extend(compile_map(arguments, PROPERTIES_ARGUMENT, Field::property)?);
@@ -84,6 +88,13 @@ impl Filter {
             Self { expressions, excluded_origin, ..Self::parse(text(SELECTOR_ARGUMENT)?.unwrap_or_default())? };
         Ok((excluded_origin.is_some() || !filter.selector.is_empty() || !filter.expressions.is_empty())
             .then_some(filter))
+    }
+
+    /// Like [`Self::of_arguments`], with the smaller limit of a binding.
+    pub fn of_binding(arguments: &FieldTable) -> Result<Option<Self>, Error> {
+        let selector: Option<&str> = arguments.get(SELECTOR_ARGUMENT).and_then(|it| it.as_str());
+        check_size(selector.unwrap_or_default().as_bytes(), MAX_BYTES)?;
+        Self::of_arguments(arguments)
     }
 
     pub fn matches(&self, message: &Candidate) -> bool {
@@ -105,12 +116,12 @@ fn compile_map(
 ) -> Result<Option<Vec<Operation>>, Error> {
     let Some(value) = arguments.get(name) else { return Ok(None) };
     let encoded: &[u8] = value.as_bytes().ok_or_else(|| Error(format!("{name} must be binary")))?;
-    check_size(encoded)?;
+    check_size(encoded, MAX_BYTES)?;
     property_filter::compile(encoded, field_named).map(Some)
 }
 
-fn check_size(filter: &[u8]) -> Result<(), Error> {
-    if filter.len() > MAX_BYTES { Err(Error(format!("it is over {MAX_BYTES} bytes long"))) } else { Ok(()) }
+fn check_size(filter: &[u8], max_bytes: usize) -> Result<(), Error> {
+    if filter.len() > max_bytes { Err(Error(format!("it is over {max_bytes} bytes long"))) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use crate::Error;
+use crate::identifiers;
 use crate::like::Pattern;
 use crate::operation::{Operation, Value};
 use crate::sql::{self, Operator};
@@ -115,6 +116,9 @@ impl Parser<'_> {
         };
         check(left, wanted, start)?;
         self.operations.push(operation);
+        if !is_sql {
+            identifiers::convert_literals(&mut self.operations);
+        }
         Ok(Type::Condition)
     }
 

@@ -30,6 +30,26 @@ fn selectors_have_three_truth_values() {
 }
 
 #[test]
+fn ids_match_in_the_form_that_jms_shows() {
+    let (message_id, correlation_id) = ("7".try_into().ok(), "urn:uuid:0a-1b".try_into().ok());
+    let message =
+        Candidate::new(BasicProperties { message_id, correlation_id, ..Default::default() }.encode().as_bytes());
+    let holds = "JMSCorrelationID = 'ID:AMQP_UUID:0A-1B'; 'ID:AMQP_UUID:0a-1b' = JMSCorrelationID; JMSMessageID = '7';
+        JMSCorrelationID = 'urn:uuid:0a-1b'; JMSMessageID IN ('x', 'ID:AMQP_ULONG:7'); JMSMessageID <> 'ID:AMQP_ULONG:8'";
+    holds.split(';').for_each(|selector| assert!(Filter::parse(selector).unwrap().matches(&message), "{selector}"));
+}
+
+#[test]
+fn a_consumers_selector_can_list_a_thousand_requests() {
+    let ids = Vec::from_iter((0..1000).map(|number| format!("JMSCorrelationID='Camel-{number:032}'")));
+    let correlation_id = format!("Camel-{:032}", 999).as_str().try_into().ok();
+    let message = Candidate::new(BasicProperties { correlation_id, ..Default::default() }.encode().as_bytes());
+    let arguments = FieldTable::new().with(crate::SELECTOR_ARGUMENT, ids.join(" OR ").as_str());
+    assert!(Filter::of_arguments(&arguments).unwrap().unwrap().matches(&message));
+    assert_eq!(Filter::of_binding(&arguments).unwrap_err().reason(), "it is over 8192 bytes long");
+}
+
+#[test]
 fn errors_name_their_cause() {
     let cases = [
         ("n =", "expected a value at the end"),
@@ -46,7 +66,7 @@ fn errors_name_their_cause() {
         (&"(".repeat(8000), "nested over 32 deep"),
         (&"-".repeat(8000), "nested over 32 deep"),
         (&"NOT ".repeat(2000), "nested over 32 deep"),
-        (&"n".repeat(8193), "over 8192 bytes"),
+        (&"n".repeat(65_537), "over 65536 bytes"),
         (&format!("s LIKE '%{}%'", "_".repeat(65)), "too long to match"),
     ];
     for (selector, expected) in cases {

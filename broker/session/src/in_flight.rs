@@ -24,8 +24,8 @@ pub(crate) enum Command {
         publish: Publish,
         confirm: Option<DeliveryTag>,
     },
-    /// Repeated after every resume, because the primary writes settlements later than it handles them. The start of an XA
-    /// branch is kept in the same way, without deliveries.
+    /// Repeated after every resume, because the primary writes settlements later than it handles them. Annotations and the
+    /// start of an XA branch are kept in the same way, without deliveries.
     Settle {
         method: Method,
         deliveries: Vec<(DeliveryTag, Held)>,

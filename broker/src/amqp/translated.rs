@@ -89,6 +89,7 @@ pub(super) async fn serve(
     let now = amqp.started.elapsed();
     let mut translator = Translator::new(now, amqp.server_for(&peer), amqp.config.users == Users::OpenGuest);
     translator.stream_publishes();
+    translator.announce_failover_hosts(&amqp.discovery.known_hosts(peer.tls), peer.tls);
     translator.handle_bytes(now, buffer.bytes());
     let config = SessionConfig { secret: rand::random(), timeout: Duration::ZERO, max_buffered_bytes: SESSION_BYTES };
     let mut driver = Driver {

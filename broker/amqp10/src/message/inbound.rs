@@ -1,6 +1,7 @@
 //! From AMQP 1.0 to AMQP 0-9-1.
 
 use bytes::Bytes;
+use fe2o3_amqp_types::definitions::Fields;
 use understudy_protocol::envelope::{ENVELOPE_HEADER, Summary};
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Publish, stream};
 use understudy_record::ShortStr;
@@ -12,7 +13,7 @@ use crate::address::{self, Address};
 use crate::codec::fields::{to_entry, to_field, to_milliseconds, to_seconds, to_short, uuid_urn};
 use crate::codec::value::Value;
 use crate::error::{Error, invalid, over_limit};
-use crate::limits::MAX_PROPERTIES_BYTES;
+use crate::limits::{MAX_METADATA_BYTES, MAX_PROPERTIES_BYTES};
 
 /// Clients omit it. In AMQP 0-9-1, a missing priority is the lowest.
 const DEFAULT_PRIORITY: u64 = 4;
@@ -97,6 +98,17 @@ fn headers(summary: Summary<'_>, sections: &Sections<'_>) -> Vec<(ShortStr, Fiel
     let own = application.chain(annotations).filter(|(key, _)| !key.as_text().is_some_and(is_reserved));
     let copies = copies.map(|keys| (ShortStr::from_static("CC"), keys));
     envelope.into_iter().chain(copies).chain(own.filter_map(to_entry)).collect()
+}
+
+/// Converts the annotations of a `modified` outcome. It omits those that AMQP 0-9-1 cannot hold, and all if they are too large.
+pub(crate) fn to_headers(annotations: &Fields) -> FieldTable {
+    let encoded: Vec<u8> = serde_amqp::to_vec(annotations).unwrap_or_default();
+    let map: Option<Value<'_>> =
+        Value::take(&mut &encoded[..]).filter(|it| encoded.len() <= MAX_METADATA_BYTES && it.is_valid());
+    let own =
+        map.iter().flat_map(|map| map.entries()).filter(|(key, _)| !key.as_text().is_some_and(is_delivery_annotation));
+    let headers: FieldTable = own.filter_map(to_entry).collect();
+    if headers.to_bytes().len() <= MAX_PROPERTIES_BYTES { headers } else { FieldTable::new() }
 }
 
 fn to_identifier(value: Value<'_>) -> Option<ShortStr> {

@@ -7,7 +7,7 @@ mod inbound;
 mod outbound;
 pub(crate) mod sections;
 
-pub(crate) use inbound::{to_publish, to_publish_from};
+pub(crate) use inbound::{to_headers, to_publish, to_publish_from};
 pub(crate) use outbound::{Wrapping, from_delivery};
 use understudy_protocol::envelope::ENCODED_BODY;
 

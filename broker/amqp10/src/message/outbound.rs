@@ -1,9 +1,10 @@
 //! From AMQP 0-9-1 to AMQP 1.0.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use understudy_protocol::envelope::ENVELOPE_HEADER;
+use understudy_protocol::extension::ANNOTATED_HEADER;
 use understudy_protocol::{BasicProperties, Delivery, FieldTable, FieldValue, stream};
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{Body, ShortStr};
@@ -51,6 +52,7 @@ fn encode(delivery: &Delivery, is_from_stream: bool, size: usize, has_sections: 
     let mut properties = delivery.properties.decode();
     let mut headers = properties.headers.take().unwrap_or_default();
     let (stored, user_id) = (headers.remove(ENVELOPE_HEADER), properties.user_id.clone().unwrap_or_default());
+    let annotated: Option<FieldValue> = headers.remove(ANNOTATED_HEADER);
     let stored = stored.filter(|_| !ExtraVariant::DropEnvelope.is_enabled());
     let envelope =
         stored.as_ref().and_then(|it| Envelope::decode(it.as_bytes()?, user_id.as_bytes(), size, &has_sections));
@@ -66,7 +68,15 @@ fn encode(delivery: &Delivery, is_from_stream: bool, size: usize, has_sections: 
         if is_from_stream && let Some(offset) = headers.get(stream::OFFSET) {
             map.symbol(stream::OFFSET).field(offset);
         }
-        let is_replaced = |name: &str| is_delivery_annotation(name) || is_from_stream && name == stream::OFFSET;
+        let is_own = |name: &str| is_delivery_annotation(name) || is_from_stream && name == stream::OFFSET;
+        let names = annotated.iter().flat_map(|it| it.as_array().unwrap_or_default()).filter_map(FieldValue::as_str);
+        let modified: BTreeSet<&str> = names.filter(|name| is_annotation(name) && !is_own(name)).collect();
+        if !modified.is_empty() {
+            distinct(&headers)
+                .filter(|(name, _)| modified.contains(name))
+                .for_each(|(name, it)| _ = map.symbol(name).field(it));
+        }
+        let is_replaced = |name: &str| is_own(name) || modified.contains(name);
         for (key, value) in envelope.sections.annotations.entries() {
             if !key.as_text().is_some_and(is_replaced) {
                 map.raw(key.raw).raw(value.raw);

@@ -17,7 +17,7 @@ use super::settlements::{Holder, Verdict};
 use super::sources::{Joining, Reading};
 use super::transaction::Transaction;
 use super::{Context, Link, Session, Sink, Then, xa};
-use crate::address::{self, Address, Hint};
+use crate::address::{self, Address, Hint, Name};
 use crate::error::{Error, error, over_limit, unsupported};
 use crate::job::{Report, Step, is_stream};
 use crate::limits::{MAX_HANDLES, MAX_LINKS, MAX_REQUEST_BYTES};
@@ -35,6 +35,8 @@ pub(crate) enum Node {
     },
     /// It is being looked up. A second plan follows.
     Subscription(Joining),
+    /// The same for its address.
+    Name(Name),
     Requests,
     Responses,
     Coordinator,
@@ -53,13 +55,16 @@ impl Session {
                 "{MAX_HANDLES} handles are in use; detach the links that the server has ended"
             )));
         }
-        if self.links.contains_key(&handle) {
+        // RabbitMQ's Python client does not answer the detach of a refused link.
+        if let Some(Link::Failed) = self.links.get(&handle) {
+            self.links.remove(&handle);
+        } else if self.links.contains_key(&handle) {
             return Err(error(SessionError::HandleInUse, format!("handle {handle} is in use")));
         }
         let plan = match (&attach.role, attach.target.as_deref()) {
             _ if cx.links >= MAX_LINKS => Err(over_limit(format!("a connection may have {MAX_LINKS} links"))),
             _ if attach.unsettled.as_ref().is_some_and(|it| !it.is_empty()) => Err(unsupported("resumed links")),
-            (Role::Receiver, _) => self.plan_source(&attach, cx),
+            (Role::Receiver, _) => self.plan_source(&attach, None, cx),
             (_, Some(TargetArchetype::Target(target))) => plan_target(target, self.has_coordinator),
             (_, Some(TargetArchetype::Coordinator(_))) => Ok((Node::Coordinator, Vec::new())),
             (_, None) => Ok((Node::Target(None), Vec::new())),
@@ -81,6 +86,10 @@ impl Session {
         let cancelled =
             self.links.remove(&handle).map(|_| error(AmqpError::ResourceDeleted, "the link's consumer was cancelled"));
         let plan = match (report.error.or(cancelled), node) {
+            (_, Node::Name(name)) if attach.role == Role::Receiver => {
+                self.plan_source(&attach, Some(name.resolve(report.name)), cx)
+            }
+            (_, Node::Name(name)) => Ok(plan_address(name.resolve(report.name).0, self.has_coordinator)),
             (Some(error), node) => self.withdraw(node, error, cx),
             (None, Node::Subscription(joining)) => {
                 self.plan_subscription(&mut attach, joining, report.queue.as_ref(), cx)
@@ -236,7 +245,9 @@ impl Session {
                 }
                 return Ok(Link::Out(outlet));
             }
-            Node::Subscription(_) => return Err(error(AmqpError::InternalError, "the subscription has no consumer")),
+            Node::Subscription(_) | Node::Name(_) => {
+                return Err(error(AmqpError::InternalError, "a lookup is unfinished"));
+            }
         };
         let channel = cx.broker.open(self.window.channel())?;
         self.publishers.insert(channel, handle);
@@ -265,12 +276,19 @@ fn plan_target(target: &Target, is_transacted: bool) -> Result<Plan, Error> {
         None | Some("") => (Node::Target(None), Vec::new()),
         Some(management::ADDRESS) => (Node::Requests, Vec::new()),
         Some(xa::ADDRESS) => (Node::Xa, Vec::new()),
-        Some(text) => {
-            let address = Address::parse(text, hint)?;
-            let check = Step::require_target(&address.to_check(is_transacted));
-            (Node::Target(Some(address)), vec![check])
-        }
+        Some(text) if let Some(name) = Name::of(text, hint) => plan_name(name),
+        Some(text) => plan_address(Address::parse(text, hint)?, is_transacted),
     })
+}
+
+pub(super) fn plan_name(name: Name) -> Plan {
+    let lookup: Step = Step::describe(&name);
+    (Node::Name(name), vec![lookup])
+}
+
+fn plan_address(address: Address, is_transacted: bool) -> Plan {
+    let check: Step = Step::require_target(&address.to_check(is_transacted));
+    (Node::Target(Some(address)), vec![check])
 }
 
 fn answer_to(attach: Attach) -> Attach {

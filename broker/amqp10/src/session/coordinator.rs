@@ -93,7 +93,7 @@ impl Session {
             Ok(channel) => transaction.commit(channel, discharge, &mut self.settlements, &mut cx.broker),
             Err(cause) => {
                 transaction.roll_back(&mut self.settlements);
-                self.answer_discharge(discharge, rejected(self.rolled_back(&cause)), cx);
+                self.answer_discharge(discharge, rejected(self.rolled_back(&cause, cx)), cx);
             }
         }
     }
@@ -106,7 +106,7 @@ impl Session {
 
     pub(crate) fn handle_rolled_back(&mut self, cause: &Error, cx: &mut Context) {
         let discharge: Option<Discharge> = self.settlements.roll_back_commit();
-        self.answer_discharge(discharge, rejected(self.rolled_back(cause)), cx);
+        self.answer_discharge(discharge, rejected(self.rolled_back(cause, cx)), cx);
     }
 
     pub(super) fn send_receipts(&self, receipts: &[(u32, Verdict)], cx: &mut Context) {
@@ -128,15 +128,18 @@ impl Session {
         }
         for commit in commits {
             // A prepared branch outlives the channel.
-            let refusal: Error = if commit.request.is_some() { cause.clone() } else { self.rolled_back(cause) };
+            let refusal: Error = if commit.request.is_some() { cause.clone() } else { self.rolled_back(cause, cx) };
             self.answer_discharge(commit.discharge, rejected(refusal), cx);
         }
         Ok(())
     }
 
-    fn rolled_back(&self, cause: &Error) -> Error {
-        let condition =
-            if self.uses_xa { xa::condition(XaCode::RolledBack) } else { TransactionError::Rollback.into() };
+    fn rolled_back(&self, cause: &Error, cx: &Context) -> Error {
+        let condition = match (self.uses_xa, cx.is_qpid_jms) {
+            (true, _) => xa::condition(XaCode::RolledBack),
+            (false, true) => AmqpError::PreconditionFailed.into(),
+            (false, false) => TransactionError::Rollback.into(),
+        };
         error(condition, format!("the transaction was rolled back: {}", description(cause)))
     }
 }

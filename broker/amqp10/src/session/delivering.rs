@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use fe2o3_amqp_types::definitions::{AmqpError, LinkError, Role};
-use fe2o3_amqp_types::messaging::{DeliveryState, Outcome};
+use fe2o3_amqp_types::messaging::{DeliveryState, Modified, Outcome};
 use fe2o3_amqp_types::performatives::Disposition;
 use understudy_protocol::Delivery;
 use understudy_record::{Body, ShortStr};
@@ -16,7 +16,7 @@ use super::{Context, Link, Session, Then};
 use crate::error::{Error, error, over_limit};
 use crate::job::Step;
 use crate::limits::MAX_RESPONSES;
-use crate::message::Wrapping;
+use crate::message::{Wrapping, to_headers};
 
 impl Session {
     pub(crate) fn handle_delivery(&mut self, delivery: &Delivery, stored: Option<StoredBody>, cx: &mut Context) {
@@ -113,6 +113,9 @@ impl Session {
         };
         let last = last.unwrap_or(first);
         let deliveries = self.settlements.take(first, last);
+        if let Some(Outcome::Modified(Modified { message_annotations: Some(annotations), .. })) = &outcome {
+            self.settlements.annotate(&deliveries, &to_headers(annotations), &mut cx.broker);
+        }
         let Some(id) = transaction else {
             deliveries.into_iter().for_each(|delivery| self.settlements.apply(delivery, verdict, settled));
             return Ok(());

@@ -37,7 +37,7 @@ use self::publishing::Delayed;
 use self::settlements::Settlements;
 use self::transaction::{Transaction, Transactions};
 use self::window::Window;
-use crate::address::Address;
+use crate::address::{Address, Name};
 use crate::broker::Broker;
 use crate::codec::frame::FrameWriter;
 use crate::error::{Error, error};
@@ -56,6 +56,8 @@ pub(crate) struct Context {
     pub(crate) container_id: String,
     /// Stands for the container ID in messages and no-local filters.
     pub(crate) origin: u64,
+    /// Qpid JMS reports a commit as in doubt if it is rejected with the condition for a rollback, and otherwise as rolled back.
+    pub(crate) is_qpid_jms: bool,
     pub(crate) max_message_bytes: u64,
     /// A larger body is passed on in parts. `None` if the caller takes only whole messages.
     pub(crate) whole_body_bytes: Option<usize>,
@@ -90,6 +92,8 @@ pub(crate) enum Then {
     Detach(Detach),
     TearDown,
     End,
+    /// Continues with a message whose own address had to be looked up.
+    Resolve(u32, Option<Incoming>, Name),
     /// Publishes a message whose own address had to be checked.
     Publish(u32, Incoming, Address),
     /// The same for a large message that is still arriving.
@@ -164,6 +168,7 @@ impl Context {
             location: Location::default(),
             container_id: String::new(),
             origin: 0,
+            is_qpid_jms: false,
             max_message_bytes: 0,
             whole_body_bytes: None,
             transactions: Transactions::default(),
@@ -306,6 +311,7 @@ impl Session {
                     cx.frames.send(self.window.channel(), &End { error: report.error });
                 }
             }
+            Then::Resolve(handle, incoming, name) => self.publish_resolved(handle, incoming, name, &report, cx),
             Then::Publish(handle, incoming, address) => self.publish_checked(handle, &incoming, address, report, cx),
             Then::Upload(handle, address) => self.upload_checked(handle, address, &report, cx),
             Then::Delay(delayed) => self.continue_delayed(delayed, report, cx),

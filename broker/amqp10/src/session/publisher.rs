@@ -7,8 +7,10 @@ use understudy_protocol::extension::Extension;
 use understudy_protocol::{ChannelId, DeliveryTag, Event, Publish, confirm};
 use understudy_record::Body;
 
-use crate::address::Address;
+use crate::address::{Address, Hint, Name};
 use crate::broker::Broker;
+use crate::error::{Error, invalid};
+use crate::message::sections::Sections;
 
 /// Unconfirmed messages above which the link gets no new credit.
 const MAX_UNCONFIRMED: usize = 8192;
@@ -21,12 +23,20 @@ pub(super) struct Publisher {
     /// `None`: each message has its own.
     address: Option<Address>,
     checked: VecDeque<Address>,
+    resolved: VecDeque<(Name, Address)>,
     published: u64,
     /// Publish numbers in ascending order, with the IDs of unsettled deliveries.
     unconfirmed: VecDeque<(u64, Option<u32>)>,
     has_lost_queue: bool,
     /// The head of the message whose parts the broker holds.
     upload: Option<Box<Publish>>,
+}
+
+/// Where a message goes.
+pub(super) enum Destination {
+    Known(Address),
+    /// It has to be looked up first.
+    Named(Name),
 }
 
 impl Publisher {
@@ -37,6 +47,7 @@ impl Publisher {
             channel,
             address,
             checked: VecDeque::new(),
+            resolved: VecDeque::new(),
             published: 0,
             unconfirmed: VecDeque::new(),
             has_lost_queue: false,
@@ -50,6 +61,22 @@ impl Publisher {
 
     pub(super) fn address(&self) -> Option<&Address> {
         self.address.as_ref()
+    }
+
+    pub(super) fn destination(&self, message: &Sections<'_>) -> Result<Destination, Error> {
+        if let Some(address) = &self.address {
+            return Ok(Destination::Known(address.clone()));
+        }
+        let to: &str = message.to().ok_or_else(|| invalid("a message needs 'to' if its link has no target address"))?;
+        let hint: Hint = Hint::of_annotation(message.annotations.get("x-opt-jms-dest").content);
+        let Some(name) = Name::of(to, hint) else { return Address::parse(to, hint).map(Destination::Known) };
+        let known: Option<&(Name, Address)> = self.resolved.iter().find(|(known, _)| *known == name);
+        Ok(known.map_or(Destination::Named(name), |(_, address)| Destination::Known(address.clone())))
+    }
+
+    pub(super) fn note_resolved(&mut self, name: Name, address: Address) {
+        self.resolved.truncate(MAX_CHECKED - 1);
+        self.resolved.push_front((name, address));
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -112,6 +139,7 @@ impl Publisher {
 
     pub(super) fn note_returned(&mut self) {
         self.has_lost_queue = matches!(self.address, Some(Address::Queue { .. }));
+        self.resolved.clear();
         self.checked.retain(|address| !matches!(address, Address::Queue { creates: Some(_), .. }));
     }
 }

@@ -10,9 +10,10 @@ use understudy_protocol::{ChannelId, Method, Publish};
 use understudy_record::ShortStr;
 
 use super::inlet::Incoming;
+use super::publisher::Destination;
 use super::settlements::Verdict;
 use super::{Context, Link, Session, Sink, Then};
-use crate::address::{Address, Hint};
+use crate::address::{Address, Name};
 use crate::delay::Delay;
 use crate::error::{Error, error, invalid, over_limit};
 use crate::job::{Report, Step};
@@ -54,6 +55,27 @@ impl Session {
             Err(error) => self.refuse(handle, &Incoming { transaction, ..Incoming::default() }, error, cx),
         }
         Ok(())
+    }
+
+    /// `incoming` is `None` for a large message that is still arriving.
+    pub(super) fn publish_resolved(
+        &mut self,
+        handle: u32,
+        incoming: Option<Incoming>,
+        name: Name,
+        report: &Report,
+        cx: &mut Context,
+    ) {
+        let Some(Link::In(inlet, Sink::Publisher(publisher))) = self.links.get_mut(&handle) else {
+            return incoming.into_iter().for_each(|incoming| self.refuse(handle, &incoming, detached(), cx));
+        };
+        let (address, _) = name.resolve(report.name);
+        publisher.note_resolved(name, address);
+        inlet.reconsider_upload();
+        match incoming {
+            Some(incoming) => self.take_message(handle, &incoming, cx),
+            None => self.continue_upload(handle, cx),
+        }
     }
 
     pub(super) fn publish_checked(
@@ -155,7 +177,13 @@ impl Session {
             }
             _ => return self.manage(incoming.id, &sections, cx),
         };
-        let address = publisher.address().cloned().map_or_else(|| own_address(&sections), Ok)?;
+        let address: Address = match publisher.destination(&sections)? {
+            Destination::Known(address) => address,
+            Destination::Named(name) => {
+                self.start_job([Step::describe(&name)], Then::Resolve(handle, Some(incoming.clone()), name), cx);
+                return Ok(());
+            }
+        };
         if publisher.needs_check(&address) {
             let check: Step = Step::require_target(&address.to_check(incoming.transaction.is_some()));
             self.start_job([check], Then::Publish(handle, incoming.clone(), address), cx);
@@ -216,11 +244,6 @@ impl Session {
             self.fail_link(handle, error, cx)
         }
     }
-}
-
-pub(super) fn own_address(message: &Sections<'_>) -> Result<Address, Error> {
-    let to = message.to().ok_or_else(|| invalid("a message needs 'to' if its link has no target address"))?;
-    Address::parse(to, Hint::of_annotation(message.annotations.get("x-opt-jms-dest").content))
 }
 
 fn detached() -> Error {

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use fe2o3_amqp_types::messaging::{Accepted, DeliveryState, Modified, Outcome, Rejected, Released};
-use understudy_protocol::extension::Extension;
+use understudy_protocol::extension::{Extension, MAX_ANNOTATED};
 use understudy_protocol::xa::{XaRequest, Xid};
-use understudy_protocol::{ChannelId, Delivery, DeliveryTag, Event, Method, Publish, basic, tx};
+use understudy_protocol::{ChannelId, Delivery, DeliveryTag, Event, FieldTable, Method, Publish, basic, tx};
 
 use super::coordinator::Discharge;
 use super::sources::STORED_OFFSET_MARK;
@@ -171,6 +171,17 @@ impl Settlements {
 
     pub(super) fn release_unsettled(&mut self) {
         std::mem::take(&mut self.unsettled).into_values().for_each(|it| self.settle(it.tag, Verdict::Release));
+    }
+
+    /// Call it before their verdicts.
+    pub(super) fn annotate(&self, deliveries: &[Unsettled], headers: &FieldTable, broker: &mut Broker) {
+        let Some(channel) = self.channel.filter(|_| !headers.is_empty()) else { return };
+        for chunk in deliveries.chunks(MAX_ANNOTATED) {
+            broker.send(
+                channel,
+                Extension::Annotate { tags: chunk.iter().map(|it| it.tag).collect(), headers: headers.clone() },
+            );
+        }
     }
 
     /// Only a delivery's first verdict counts.

@@ -5,12 +5,12 @@ use fe2o3_amqp_types::messaging::{DistributionMode, TerminusDurability};
 use fe2o3_amqp_types::performatives::Attach;
 use fe2o3_amqp_types::primitives::{Symbol, Value};
 use understudy_protocol::extension::{Credit, Extension, QueueInfo};
-use understudy_protocol::{FieldTable, basic, stream};
+use understudy_protocol::{FieldTable, basic, queue, stream};
 use understudy_record::ShortStr;
 
-use super::attach::{Node, Plan};
+use super::attach::{Node, Plan, plan_name};
 use super::{Context, Session};
-use crate::address::{self, Address, Hint, has};
+use crate::address::{self, Address, Hint, Name, has};
 use crate::error::{Error, error, invalid, over_limit, unsupported};
 use crate::filters::Filters;
 use crate::job::{Step, is_stream};
@@ -56,15 +56,26 @@ impl Joining {
 }
 
 impl Session {
-    pub(super) fn plan_source(&mut self, attach: &Attach, cx: &mut Context) -> Result<Plan, Error> {
+    /// `resolved` is the meaning of the source's [`Name`], once that has been looked up.
+    pub(super) fn plan_source(
+        &mut self,
+        attach: &Attach,
+        resolved: Option<(Address, Option<ShortStr>)>,
+        cx: &mut Context,
+    ) -> Result<Plan, Error> {
         // The new link must get those messages first.
         while cx.has_stranded && self.settlements.expire_detached() {}
         let Some(source) = attach.source.as_deref() else { return look_up(attach, None, true, cx) };
         let (filters, hint) = (Filters::parse(source.filter.as_ref())?, Hint::of_capabilities(&source.capabilities));
         let stream_arguments: FieldTable = stream_filters::to_arguments(source.filter.as_ref())?;
         let needs_stream: bool = !stream_arguments.is_empty();
+        let (resolved, topic): (Option<Address>, Option<ShortStr>) =
+            resolved.map_or((None, None), |it| (Some(it.0), it.1));
+        let hint: Hint = if matches!(resolved, Some(Address::Topic(_))) { Hint::Topic } else { hint };
         let address = match source.address.as_deref() {
             _ if source.dynamic => None,
+            _ if resolved.is_some() => resolved,
+            Some(text) if let Some(name) = Name::of(text, hint) => return Ok(plan_name(name)),
             Some(management::ADDRESS) if needs_stream || filters != Filters::default() => {
                 return Err(unsupported("filters on /management"));
             }
@@ -83,7 +94,11 @@ impl Session {
         let mut consume = basic::Consume { arguments: filters.to_arguments(cx.origin), ..Default::default() };
         let (reading, steps) = match address {
             Some(Address::Queue { creates, .. }) => {
-                let (before, after): (Vec<Step>, Vec<Step>) = queue_checks(&key, creates, needs_stream);
+                let (mut before, after): (Vec<Step>, Vec<Step>) = queue_checks(&key, creates, needs_stream);
+                before.extend(topic.map(|routing_key| {
+                    let (queue, exchange) = (key.clone(), address::topic_exchange());
+                    Step::call(queue::Bind { queue, exchange, routing_key, ..Default::default() })
+                }));
                 consume.queue = key;
                 stream_arguments.iter().for_each(|(name, value)| consume.arguments.insert(name.clone(), value.clone()));
                 let copies = matches!(source.distribution_mode, Some(DistributionMode::Copy));
@@ -94,6 +109,7 @@ impl Session {
             _ if needs_stream => return Err(unsupported(ONLY_FOR_STREAMS)),
             None => (Reading::Temporary, vec![Step::declare_temporary(hint)]),
             Some(_) => {
+                filters.check_for_binding()?;
                 let definition = Definition { exchange, key, filters, is_shared };
                 let is_durable = !matches!(source.durable, TerminusDurability::None);
                 if is_durable || is_shared {

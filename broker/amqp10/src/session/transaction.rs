@@ -114,7 +114,7 @@ impl Transaction {
         self.bytes += bytes;
         // A slice would keep the whole read buffer in memory.
         let body = bytes::Bytes::copy_from_slice(&publish.body.to_contiguous()).into();
-        self.messages.push(Publish { mandatory: publish.exchange.is_empty() && is_needed, body, ..publish });
+        self.messages.push(Publish { mandatory: publish.mandatory && is_needed, body, ..publish });
     }
 
     /// Returns `false`, and fails the transaction, if it has the deliveries of another session.

@@ -5,7 +5,7 @@
 use understudy_protocol::Publish;
 use understudy_protocol::envelope::ENCODED_BODY;
 
-use super::publishing::own_address;
+use super::publisher::Destination;
 use super::{Context, Link, Session, Sink, Then};
 use crate::address::Address;
 use crate::codec::fields::to_short;
@@ -51,7 +51,13 @@ impl Session {
         {
             return None;
         }
-        let address: Address = publisher.address().cloned().or_else(|| own_address(&sections).ok())?;
+        let address: Address = match publisher.destination(&sections).ok()? {
+            Destination::Known(address) => address,
+            Destination::Named(name) => {
+                self.start_job([Step::describe(&name)], Then::Resolve(handle, None, name), cx);
+                return None;
+            }
+        };
         if publisher.needs_check(&address) {
             self.start_job([Step::require_target(&address)], Then::Upload(handle, address), cx);
             return None;

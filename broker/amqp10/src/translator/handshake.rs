@@ -8,11 +8,13 @@ use fe2o3_amqp_types::performatives::{ChannelMax, MaxFrameSize, Open};
 use fe2o3_amqp_types::primitives::{Symbol, Value};
 use fe2o3_amqp_types::sasl::{SaslChallenge, SaslCode, SaslInit, SaslMechanisms, SaslOutcome, SaslResponse};
 use understudy_protocol::envelope::TRANSLATOR_PROPERTY;
-use understudy_protocol::extension::{Extension, ROLLBACKS_PROPERTY};
-use understudy_protocol::{End, Event, FieldTable, ServerConfig, sasl};
+use understudy_protocol::extension::{Answer, CLIENT_ID_PROPERTY, Extension, ROLLBACKS_PROPERTY};
+use understudy_protocol::{End, Event, FieldTable, ReplyCode, ServerConfig, sasl};
 use understudy_record::ShortStr;
+use understudy_session::SessionEvent;
 
 use super::{Phase, Translator};
+use crate::address::has;
 use crate::broker::CONTROL;
 use crate::codec::frame::{self, AMQP_HEADER, Layer, MIN_FRAME_BYTES, SASL_HEADER};
 use crate::error::{Error, invalid};
@@ -22,7 +24,10 @@ use crate::management::Location;
 
 const PLAIN: &str = "PLAIN";
 const ANONYMOUS: &str = "ANONYMOUS";
-const CAPABILITIES: [&str; 4] = ["ANONYMOUS-RELAY", "LINK_PAIR_V1_0", "SHARED-SUBS", "DELAYED_DELIVERY"];
+/// A JMS client asks for it, so that its container ID is unique.
+const SOLE_CONNECTION: &str = "sole-connection-for-container";
+const CAPABILITIES: [&str; 5] =
+    ["ANONYMOUS-RELAY", "LINK_PAIR_V1_0", "SHARED-SUBS", "DELAYED_DELIVERY", SOLE_CONNECTION];
 
 /// The version announced with the product name RabbitMQ, whose own clients refuse versions before 4.0.
 const RABBITMQ_VERSION: &str = "4.2.0";
@@ -38,6 +43,8 @@ pub(super) struct Identity {
     mechanisms: Vec<&'static str>,
     node: String,
     properties: Fields,
+    /// Omitted if the client's frames might be too small for them.
+    failover_servers: Vec<Value>,
 }
 
 impl Identity {
@@ -53,7 +60,12 @@ impl Identity {
         };
         let properties =
             ["product", "version", "platform", "cluster_name", "node"].into_iter().filter_map(property).collect();
-        Self { mechanisms, node: text("node").unwrap_or("understudy").to_owned(), properties }
+        Self {
+            mechanisms,
+            node: text("node").unwrap_or("understudy").to_owned(),
+            properties,
+            failover_servers: Vec::new(),
+        }
     }
 }
 
@@ -79,14 +91,59 @@ impl Translator {
         if self.phase == Phase::Opening {
             self.cx.broker.limit_channels(self.config.channel_max);
             self.cx.max_message_bytes = self.config.max_message_bytes;
-            self.cx.broker.send(
-                CONTROL,
-                Extension::Identify { link: None, properties: std::mem::take(&mut self.client_properties) },
-            );
-            self.send_open();
-            self.deadline.take_if(|_| !self.has_input_ended);
-            (self.phase, self.last_received) = (Phase::Open, now);
+            let properties: FieldTable = std::mem::take(&mut self.client_properties);
+            let client_id = properties.get(CLIENT_ID_PROPERTY).and_then(|it| ShortStr::try_from(it.as_str()?).ok());
+            self.cx.broker.send(CONTROL, Extension::Identify { link: None, properties });
+            self.last_received = now;
+            match client_id {
+                Some(id) => {
+                    self.cx.broker.send(CONTROL, Extension::ClaimClientId { id });
+                    self.phase = Phase::Claiming;
+                }
+                None => self.finish_open(),
+            }
         }
+    }
+
+    /// Tells the client at which other addresses, as `HOST:PORT`, it can reconnect. Call it before [`Self::open_connection`].
+    pub fn announce_failover_hosts(&mut self, hosts: &[String], is_tls: bool) {
+        let describe = |address: &String| {
+            let (host, port): (&str, &str) = address.rsplit_once(':')?;
+            let fields: [(&str, Value); 3] = [
+                ("network-host", Value::String(host.to_owned())),
+                ("port", Value::Int(port.parse::<u16>().ok()?.into())),
+                ("scheme", Value::String(if is_tls { "amqps" } else { "amqp" }.to_owned())),
+            ];
+            Some(Value::Map(fields.into_iter().map(|(name, value)| (Value::Symbol(name.into()), value)).collect()))
+        };
+        self.identity.failover_servers = hosts.iter().filter_map(describe).collect();
+    }
+
+    /// Opens the connection unless the event refuses its client ID. An older primary may answer anything else.
+    pub(super) fn handle_claim(&mut self, event: &SessionEvent) {
+        match event {
+            SessionEvent::Return(CONTROL, carrier)
+                if let Some(Answer::Refused { text, .. }) = Answer::decode(carrier) =>
+            {
+                let field = (Symbol::from("invalid-field"), Value::Symbol("container-id".into()));
+                let error: Error =
+                    Error { info: Some(Box::new([field].into_iter().collect())), ..invalid(text.clone()) };
+                self.refuse_open(error);
+                self.finish(End::ByServer { code: ReplyCode::ResourceLocked, text });
+            }
+            SessionEvent::Return(CONTROL, _) | SessionEvent::ChannelFailed(CONTROL, _) => self.finish_open(),
+            _ => {}
+        }
+    }
+
+    fn finish_open(&mut self) {
+        let servers: Vec<Value> = std::mem::take(&mut self.identity.failover_servers);
+        if !servers.is_empty() && self.cx.frames.max_frame_bytes() >= (servers.len() + 2) * MIN_FRAME_BYTES as usize {
+            self.identity.properties.insert("failover-server-list".into(), Value::List(servers));
+        }
+        self.send_open();
+        self.deadline.take_if(|_| !self.has_input_ended);
+        self.phase = Phase::Open;
     }
 
     /// Returns whether it has consumed anything.
@@ -123,6 +180,7 @@ impl Translator {
         self.cx.location = Location { virtual_host: name.to_owned(), node: self.identity.node.clone() };
         (self.cx.container_id, self.cx.origin) = (open.container_id.clone(), origin_of(&open.container_id));
         self.client_properties = client_properties(open);
+        self.cx.is_qpid_jms = self.client_properties.get("product").and_then(|it| it.as_str()) == Some("QpidJMS");
         self.cx.broker.push(Event::Open { virtual_host });
         self.phase = Phase::Opening;
         Ok(())
@@ -143,7 +201,7 @@ impl Translator {
         self.output().push_raw(&expected);
         if header != expected || self.identity.mechanisms.is_empty() {
             let text = "an AMQP 1.0 client must log in with SASL PLAIN or EXTERNAL".to_owned();
-            self.finish(End::ByServer { code: understudy_protocol::ReplyCode::AccessRefused, text });
+            self.finish(End::ByServer { code: ReplyCode::AccessRefused, text });
         } else if self.phase == Phase::Header {
             self.phase = Phase::AwaitingOpen;
         } else {
@@ -209,5 +267,11 @@ fn client_properties(open: &Open) -> FieldTable {
         Value::String(text) => Some((cut(name), cut(text).into())),
         _ => None,
     });
-    texts.take(MAX_CLIENT_PROPERTIES).collect::<FieldTable>().with("container_id", cut(&open.container_id))
+    let mut properties: FieldTable = texts.take(MAX_CLIENT_PROPERTIES).collect();
+    properties.remove(CLIENT_ID_PROPERTY);
+    let client_id = ShortStr::try_from(open.container_id.as_str()).ok().filter(|id| !id.is_empty());
+    if let Some(id) = client_id.filter(|_| has(&open.desired_capabilities, SOLE_CONNECTION)) {
+        properties = properties.with(CLIENT_ID_PROPERTY, id);
+    }
+    properties.with("container_id", cut(&open.container_id))
 }

@@ -67,6 +67,8 @@ enum Phase {
     AwaitingOpen,
     /// Waits for the caller.
     Opening,
+    /// Waits for the broker to check the client ID.
+    Claiming,
     Open,
     /// The client has sent `close`. Waits for the caller.
     PeerClosing,
@@ -170,7 +172,10 @@ impl Translator {
 
     /// Takes the events of channels, of blocking, and `connection.update-secret-ok`. The caller handles the others.
     pub fn handle_session_event(&mut self, event: SessionEvent) {
-        if self.phase == Phase::Open
+        if self.phase == Phase::Claiming {
+            self.handle_claim(&event);
+        }
+        if matches!(self.phase, Phase::Claiming | Phase::Open)
             && let Err(error) = self.connection.handle_event(event, &mut self.cx)
         {
             self.fail(ReplyCode::InternalError, error);
@@ -231,7 +236,7 @@ impl Translator {
     }
 
     fn is_waiting(&self) -> bool {
-        matches!(self.phase, Phase::Authenticating | Phase::Opening) || self.awaits_answer()
+        matches!(self.phase, Phase::Authenticating | Phase::Opening | Phase::Claiming) || self.awaits_answer()
     }
 
     /// The client's dispositions may be waiting behind a job.
@@ -313,7 +318,7 @@ impl Translator {
     fn fail(&mut self, code: ReplyCode, error: Error) {
         let text = description(&error).to_owned();
         match self.phase {
-            Phase::AwaitingOpen | Phase::Opening => self.refuse_open(error),
+            Phase::AwaitingOpen | Phase::Opening | Phase::Claiming => self.refuse_open(error),
             Phase::Open | Phase::PeerClosing => self.send_close(Some(error)),
             _ => {}
         }

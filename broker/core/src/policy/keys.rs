@@ -7,6 +7,9 @@ use understudy_record::ShortStr;
 use crate::arguments::{DEAD_LETTER_STRATEGIES, Overflow, REPLICATE, replicate_named};
 use crate::bounds::MAX_POLICY_VALUES;
 
+/// With the value [`TOPIC`], AMQP 1.0 takes the matching plain names for topics.
+pub(crate) const ADDRESS: &str = "understudy-address";
+pub(crate) const TOPIC: &str = "topic";
 pub(crate) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 pub(crate) const CONSUMER_TIMEOUT: &str = "consumer-timeout";
 pub(crate) const DEAD_LETTER_EXCHANGE: &str = "dead-letter-exchange";
@@ -130,6 +133,8 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
         } else if key == DEAD_LETTER_STRATEGY {
             let known = value.as_str().is_some_and(|strategy| DEAD_LETTER_STRATEGIES.contains(&strategy));
             Ok(if known { None } else { invalid("dead letter strategy") })
+        } else if key == ADDRESS {
+            Ok(if value.as_str() == Some(TOPIC) { None } else { invalid("understudy-address value; use \"topic\"") })
         } else if key == replicate_key() {
             let known = value.as_str().and_then(replicate_named);
             Ok(if known.is_some() { None } else { invalid("understudy-replicate value") })

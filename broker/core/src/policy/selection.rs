@@ -332,6 +332,10 @@ impl Policies {
         may_be_proxied.then(|| self.of(target, name, work).text(keys::PROXY_UPSTREAM))?
     }
 
+    pub(crate) fn declares_topic(&self, name: &ShortStr, work: &Work) -> bool {
+        self.of(Target::Exchange, name, work).text(keys::ADDRESS) == Some(keys::TOPIC)
+    }
+
     /// The changes that recreate these policies, in a deterministic order.
     pub(crate) fn changes(&self, vhost: VhostId) -> impl Iterator<Item = Admin> {
         self.iter().map(move |(operator, spec)| Admin::PolicyPut { vhost, operator, policy: spec.clone() })

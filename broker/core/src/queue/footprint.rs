@@ -26,6 +26,7 @@ impl Footprint {
             messages: queue.lanes().map(Lane::memory_bytes).sum::<u64>()
                 + queue.upper_lanes.iter().filter(|lane| lane.len() > 0).count() as u64 * COLLECTION_BYTES
                 + queue.retained.len() as u64 * TREE_ENTRY_BYTES
+                + queue.annotation_bytes()
                 + queue.stream.as_ref().map_or(0, |stream| stream.memory_bytes()),
             keys: queue.remembered() as u64 * KEY_BYTES,
             stored: queue.bytes(),

@@ -38,6 +38,7 @@ impl QueueImage {
         }
         further.extend(queue.had_consumer.then_some(BasePiece::Consumed { queue: queue.id }));
         further.extend(queue.retained_pieces());
+        further.extend(queue.annotation_records().map(BasePiece::from));
         if let Some(stream) = queue.stream() {
             let bounds = Some(stream.bounds()).filter(|_| !ExtraVariant::SnapshotWithoutNextOffset.is_enabled());
             let changes = bounds

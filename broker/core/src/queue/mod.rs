@@ -2,6 +2,7 @@
 //!
 //! [`lane`] defines the delivery order. Consumers are tracked in `primary::consumers`.
 
+pub(crate) mod annotations;
 pub(crate) mod balance;
 pub(crate) mod claims;
 pub(crate) mod copied;
@@ -44,6 +45,7 @@ use crate::balance::Ledger;
 use crate::collections::slots::Slots;
 use crate::inspection::TrafficCounter;
 use crate::policy::selection::{Applied, Settings};
+use crate::queue::annotations::Annotations;
 use crate::queue::claims::Restraints;
 use crate::queue::copied::Copied;
 use crate::queue::entry::Entry;
@@ -92,6 +94,7 @@ pub(crate) struct Queue {
     /// Set once a consumer has had a selector.
     returns: Option<Box<Returns>>,
     stream: Option<Box<Stream>>,
+    annotations: Option<Box<Annotations>>,
 }
 
 /// The effects of records that refer to snapshot messages which have not arrived yet.
@@ -132,6 +135,7 @@ impl Queue {
             restraints: Restraints::default(),
             copied: None,
             returns: None,
+            annotations: None,
         }
     }
 
@@ -284,6 +288,7 @@ impl Queue {
     pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
         let removed = self.take_entry(index);
         self.rejected.remove(&index);
+        self.forget_annotations(index);
         self.stream.iter_mut().for_each(|stream| stream.note_dequeued(index));
         if let Some(keys) = &mut self.keys {
             keys.left(index);
@@ -347,6 +352,10 @@ impl Queue {
         });
         (self.keys, self.unreplicated, self.copied) = (keys, unreplicated, copied);
         self.rejected.retain(|index, _| *index > up_to || except.contains(index));
+        self.forget_annotations_if(|queue, index| {
+            let will_be_retained: bool = queue.backlog.as_ref().is_some_and(|it| it.retained.contains_key(&index));
+            index <= up_to && !except.contains(&index) && !queue.contains(index) && !will_be_retained
+        });
         if let Some(backlog) = &mut self.backlog {
             backlog.purges.push((up_to, except));
         }

@@ -69,7 +69,7 @@ impl BindingList {
         self.next_number += 1;
         let table = Some(&binding.arguments).filter(|it| !it.is_empty()).and_then(arguments::decode);
         // An earlier release may have stored an invalid one.
-        let filter = table.and_then(|table| Filter::of_arguments(&table).ok()?).map(Box::new);
+        let filter = table.and_then(|table| Filter::of_binding(&table).ok()?).map(Box::new);
         let bound = Arc::new(Bound { number, binding, filter, memory_bytes });
         Arc::make_mut(self.chunks.entry(number / CHUNK_NUMBERS).or_default()).push((number, bound.clone()));
         bound

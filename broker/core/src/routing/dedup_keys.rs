@@ -242,7 +242,7 @@ impl Keys {
         }
     }
 
-    /// Called when the queue turns out to hold the message only for its dead letter. The publisher may send it again.
+    /// Called when a moved message turns out to be here only for its dead letter. The publisher may send it again.
     pub(crate) fn refused(&mut self, index: Index) {
         self.forget(index.0);
     }

@@ -317,6 +317,24 @@ impl Exchange {
         }
     }
 
+    /// Calls `found` for each binding of a topic exchange that has exactly this key. Returns the search steps.
+    pub(crate) fn for_each_with_key<'a>(
+        &'a self,
+        key: &ShortStr,
+        limit: usize,
+        mut found: impl FnMut(&'a Arc<Bound>),
+    ) -> usize {
+        let Routes::Topic(trie) = &self.routes else { return 0 };
+        let mut matches: usize = 0;
+        let visited: usize = trie.for_each_match(key.as_bytes(), limit, |bound| {
+            matches += 1;
+            if bound.routing_key == *key {
+                found(bound);
+            }
+        });
+        visited + matches
+    }
+
     /// Calls `found` once for each binding that matches `message`. Returns the search steps, not counting those calls.
     /// Only a consistent-hash exchange uses `is_live`, because a hidden binding must not displace a live one.
     pub(crate) fn for_each_match<'a>(

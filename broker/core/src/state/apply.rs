@@ -121,6 +121,10 @@ impl State {
         {
             self.remember_seen();
         }
+        // A stamp can come between them and their message, of which a replica may get only a placeholder.
+        if !self.refusers.is_empty() && !matches!(record, Record::Session(_)) && record.extended().is_none() {
+            self.refusers = Vec::new();
+        }
         if self.sessions.has_pending_stamp() {
             self.sessions.note_applied(index, record);
         }
@@ -218,7 +222,7 @@ impl State {
                 }
                 None => placement.deadline(queue, self.wall_ms),
             };
-            if let Some(keys) = &mut queue.keys {
+            if let Some(keys) = queue.keys.as_mut().filter(|_| self.refusers.binary_search(target).is_err()) {
                 let before = keys.len();
                 keys.note(
                     index,

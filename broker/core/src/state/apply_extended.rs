@@ -25,6 +25,11 @@ impl State {
                 }
             }
             ExtendedRecord::SealClaimant { standby } => self.seal_claimant = standby,
+            ExtendedRecord::Annotations { queue, message, ref headers } => {
+                self.known_queue_mut(index, queue)?.set_annotations(message, headers, true);
+                self.grown_bytes += headers.len() as u64;
+            }
+            ExtendedRecord::Refusers { ref queues } => self.refusers.clone_from(queues),
             _ => unreachable!("the core handles every kind that the record crate decodes"),
         }
         Ok(())

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
-use understudy_record::{BasePiece, Index, KeyedBy, QueueId, VhostId};
+use understudy_record::{BasePiece, ExtendedRecord, Index, KeyedBy, QueueId, VhostId};
 
 use crate::collections::slots::Slots;
 use crate::queue::Queue;
@@ -75,6 +75,7 @@ impl State {
             let queue = match &piece {
                 BasePiece::Keys { of: KeyedBy::Queue(queue), .. } => Some(*queue),
                 BasePiece::Stream(record) => Some(record.queue),
+                piece if let Some(ExtendedRecord::Annotations { queue, .. }) = piece.extended() => Some(*queue),
                 BasePiece::Rejections { rejections } => rejections.first().map(|rejection| rejection.queue),
                 _ => None,
             };
@@ -93,6 +94,9 @@ impl State {
                 BasePiece::Keys { of, keys } => writeln!(out, "{of:?} remembers {keys:?}")?,
                 BasePiece::Parts { parts, .. } => writeln!(out, "unclaimed {parts:?}")?,
                 BasePiece::Rejections { rejections } => writeln!(out, "{rejections:?}")?,
+                ref piece if let Some(record @ ExtendedRecord::Annotations { .. }) = piece.extended() => {
+                    writeln!(out, "{record:?}")?
+                }
                 BasePiece::Marks { .. }
                 | BasePiece::MarksBegin { .. }
                 | BasePiece::Consumed { .. }

@@ -110,6 +110,8 @@ pub(crate) struct State {
     seen: Vec<SeenKey>,
     /// The last deadlines that a record has set, with the index of their message.
     given_deadlines: Option<(Index, Deadlines)>,
+    /// The queues that have refused the next message, in ascending order.
+    refusers: Vec<QueueId>,
     /// See [`Self::displaced`].
     displaced: VecDeque<(QueueId, Index)>,
     /// The number of deduplication keys in all queues and exchanges.
@@ -283,6 +285,7 @@ impl State {
         !self.staged.is_empty()
             || !self.staged_for_streams.is_empty()
             || !self.seen.is_empty()
+            || !self.refusers.is_empty()
             || self.deadlines_of(self.last_index.next()).is_some()
             || self.branches.has_staged()
             || self.sessions.has_pending_stamp()

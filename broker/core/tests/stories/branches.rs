@@ -194,7 +194,7 @@ fn a_heuristic_decision_stays_until_it_is_forgotten() {
 }
 
 #[test]
-fn a_commit_succeeds_after_its_queues_were_filled_or_deleted() {
+fn a_commit_succeeds_after_its_target_was_filled_but_not_after_it_was_deleted() {
     let mut story =
         started_with(&[], &[("x-max-length", FieldValue::I32(2)), ("x-overflow", text_value("reject-publish"))]);
     story.say(2, 1, [xa(XaRequest::Prepare)]).say(1, 1, [publish("out", "first"), delete("in", "")]);
@@ -203,8 +203,9 @@ fn a_commit_succeeds_after_its_queues_were_filled_or_deleted() {
     assert_eq!(lengths(&story.core), [3]);
 
     let mut story = prepared();
-    assert_eq!(ask(story.say(1, 1, [delete("out", "")]), 2, XaRequest::Commit(xid(0))), "Ok");
-    assert_eq!((contents(&story.replica()), story.core.parts()), ((vec![0], 0), 0));
+    assert!(ask(story.say(1, 1, [delete("out", "")]), 2, XaRequest::Commit(xid(0))).starts_with("HeuristicRollback"));
+    assert_eq!(ask(&mut story, 2, XaRequest::Forget(xid(0))), "Ok");
+    assert_eq!((contents(&story.replica()), story.core.parts()), ((vec![1], 0), 0));
 }
 
 #[test]

@@ -196,6 +196,25 @@ fn a_deduplicating_queue_dead_letters_a_large_refused_message_and_takes_its_next
 }
 
 #[test]
+fn a_large_refused_message_displaces_no_key_from_a_full_cache() {
+    let limit = vec![number("x-max-length", 1), ("x-overflow", text_value("reject-publish-dlx"))];
+    let cache = vec![("x-message-deduplication", true.into()), number("x-cache-size", 1), number("x-cache-ttl", 9000)];
+    let headers = Some(FieldTable::new().with("x-deduplication-header", text_value("other")));
+    let other = publish_with("amq.fanout", "", "m", "", &BasicProperties { headers, ..BasicProperties::default() });
+    let mut story = marked_story();
+    story.core.set_cluster_version(6);
+    story.say(
+        1,
+        1,
+        [queue("q", &[dies_to("", "dead"), limit, cache].concat()), queue("audit", &[]), queue("dead", &[])],
+    );
+    story.say(1, 1, ["q", "audit"].map(|name| bind(name, "amq.fanout", ""))).say(1, 1, [message("", "q")]);
+    assert_eq!(drain(rest(story.wait(5).say(1, 1, [part("one"), other])), "q"), ["m"]);
+    assert_eq!(lengths(&story.say(1, 1, [message("", "q")]).core), [0, 1, 1]);
+    assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
+}
+
+#[test]
 fn an_exchange_with_delayed_messages_is_in_use_until_they_are_released_or_purged() {
     for is_purged in [false, true] {
         let mut story = marked_story();

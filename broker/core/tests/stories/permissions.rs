@@ -128,6 +128,32 @@ fn topic_permissions_apply_to_every_routing_key_of_a_message() {
 }
 
 #[test]
+fn a_topic_permission_for_the_default_exchange_names_the_queues_that_a_user_may_send_to() {
+    let copied = Some(FieldTable::new().with("CC", vec![text_value("a2")]));
+    let copied = publish_with("", "a1", "", "", &BasicProperties { headers: copied, ..BasicProperties::default() });
+    let dying = |name, fields: &[_]| crate::balance::queue(name, fields);
+    let cases = [
+        (publish("a1", ""), true),
+        (publish("a2", ""), false),
+        (publish("a.missing", ""), false),
+        (copied, false),
+        (dying("a3", &crate::balance::dies_to("", "a1")), true),
+        (dying("a3", &crate::balance::dies_to("", "a2")), false),
+        (dying("a3", &[("x-dead-letter-exchange", text_value(""))]), false),
+        (exchange_with("ax", arguments(&[("alternate-exchange", text_value(""))])), false),
+    ];
+    for (command, is_allowed) in cases {
+        for exchange in ["", "amq.default"] {
+            let mut story = of_anna();
+            story
+                .administer([permit("anna", "shop", [".*"; 3]), permit_topics("anna", "shop", exchange, ["^a1$", ""])]);
+            let text = story.enter(2, "anna", "shop").say(2, 1, [command.clone()]).take_text();
+            assert_eq!(!text.contains("ACCESS_REFUSED"), is_allowed || exchange.is_empty(), "{command:?}: {text}");
+        }
+    }
+}
+
+#[test]
 fn user_id_must_match_the_publisher_unless_it_is_an_impersonator() {
     let mut story = of_anna();
     let properties = BasicProperties { user_id: Some(short("bob")), ..BasicProperties::default() };

@@ -240,14 +240,15 @@ fn transactions_are_limited_individually_and_in_total() {
     story.say(1, 1, many.chain([TxCommit]));
     assert!(story.take_text().ends_with("tx.commit-ok\n"));
     story.say(1, 1, std::iter::repeat_n(publish("a", ""), MAX_TRANSACTION_MESSAGES + 1)).expect(expect![[r#"
-        1/1 > channel.close 406 PRECONDITION_FAILED - transaction too large: at most 32768 messages and 16 MiB can wait for one commit; commit more often (60,40)
+        1/1 > channel.close 406 PRECONDITION_FAILED - transaction too large: at most 32768 messages and 64 MiB can wait for one commit; commit more often (60,40)
     "#]]);
     let body = Body::new(bytes::Bytes::from(vec![0; MAX_TRANSACTION_BYTES as usize / 4]));
     story.say(1, 1, [TxSelect]).say(1, 1, std::iter::repeat_n(publish_bytes("a", &body), 4)).expect(expect![[r#"
         1/1 > tx.select-ok
-        1/1 > channel.close 406 PRECONDITION_FAILED - transaction too large: at most 32768 messages and 16 MiB can wait for one commit; commit more often (60,40)
+        1/1 > channel.close 406 PRECONDITION_FAILED - transaction too large: at most 32768 messages and 64 MiB can wait for one commit; commit more often (60,40)
     "#]]);
     assert_eq!(story.core.transaction_bytes(), 0);
+    let body = Body::new(bytes::Bytes::from(vec![0; 4 << 20]));
     // Each transaction is within its limit, but their total is not. The last one is refused, and the others commit.
     let fit = (MAX_OPEN_TRANSACTIONS_BYTES / (3 * (body.len() as u64 + 258))) as u16;
     for channel in 1..=fit {

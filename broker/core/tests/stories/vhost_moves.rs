@@ -422,3 +422,17 @@ fn publishers_that_outpace_the_copy_wait_until_it_has_caught_up_or_is_cancelled(
         assert!(!is_blocked(&pair));
     }
 }
+
+#[test]
+fn annotations_move_with_their_message_and_end_with_a_purge() {
+    let mut pair = pair();
+    [&mut pair.a, &mut pair.b].into_iter().for_each(|story| story.core.set_cluster_version(6));
+    let queue = understudy_record::QueueId(pair.a.say(1, 1, [declare("q", "")]).core.last_index());
+    let message = pair.a.say(1, 1, [publish("q", "m")]).core.last_index();
+    let (headers, mut out) = (FieldTable::new().with("x-opt-tries", 3).to_bytes(), Outputs::default());
+    pair.a.core.append(understudy_record::ExtendedRecord::Annotations { queue, message, headers }.into(), &mut out);
+    pair.a.end_step(out);
+    pair.start().finish();
+    assert!(pair.b.replica().replicated_text().contains("x-opt-tries"));
+    assert!(!pair.b.say(1, 1, [purge("q")]).replica().replicated_text().contains("x-opt-tries"));
+}

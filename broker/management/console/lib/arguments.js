@@ -63,6 +63,10 @@ const DELAY = list({
   "max-delayed-messages": ["integer", 100_000, "A delayed-message exchange rejects further messages with a delay."],
 });
 
+const ADDRESS = list({
+  "understudy-address": ["text", "topic", "AMQP 1.0 clients that use a matching name reach a topic."],
+});
+
 const UPSTREAMS = list({
   "federation-upstream": ["text", "europe", "Federates from this upstream."],
   "federation-upstream-set": ["text", "all", "Federates from each upstream of this set."],
@@ -105,8 +109,8 @@ export function policyKeys(target, operator) {
     quorum_queues: ofQueues,
     streams: [...RETENTION, ...TIMEOUT],
     queues: [...ofQueues, ...RETENTION],
-    exchanges: [...ALTERNATE, ...DELAY, ...REPLICATION, ...UPSTREAMS],
-  }[target] ?? [...ofQueues, ...RETENTION, ...ALTERNATE, ...DELAY];
+    exchanges: [...ALTERNATE, ...DELAY, ...ADDRESS, ...REPLICATION, ...UPSTREAMS],
+  }[target] ?? [...ofQueues, ...RETENTION, ...ALTERNATE, ...DELAY, ...ADDRESS];
   const distinct = keys.filter((it) => it === keys.find(({ key }) => key === it.key));
   return operator ? distinct.filter((it) => LIMITS.some(({ key }) => key === it.key)) : distinct;
 }

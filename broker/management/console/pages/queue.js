@@ -116,8 +116,8 @@ function Actions({ queue }) {
     });
   const branches =
     queue.xa_branches &&
-    `It is used by ${plural(queue.xa_branches, "XA branch", "XA branches")} in doubt, whose messages for it are lost
-    even on commit.`;
+    `It is used by ${plural(queue.xa_branches, "XA branch", "XA branches")} in doubt; those that send to it are
+    rolled back.`;
   const links = queue.contents?.links
     ? `It is an end of ${plural(queue.contents.links, "link")}, which may declare it again.`
     : "";

@@ -10,7 +10,7 @@ use understudy_core::{
 use understudy_journal::LogReader;
 use understudy_record::stream::{StreamChange, StreamRecord};
 use understudy_record::variant::ExtraVariant;
-use understudy_record::{Index, Message, Record, SessionChange, ShortStr};
+use understudy_record::{ExtendedRecord, Index, Message, Record, SessionChange, ShortStr};
 use understudy_replication::LogReadError;
 
 use super::log_reads::{read_messages, read_part};
@@ -66,6 +66,8 @@ impl TransferReader {
             Some(TransferStep::Activate) => TransferStep::Activate,
             Some(TransferStep::Records(items)) => {
                 (self.records, self.items) = (read_items(&items, self.shares_bodies, reader)?, items);
+                // A target that shares no bodies is below cluster version 6, and may not know these records.
+                self.records.retain(|it| self.shares_bodies || it.record.extended().is_none());
                 TransferStep::Records(self.take_records(reader)?)
             }
             None if self.records.is_empty() => return Ok(None),
@@ -112,6 +114,7 @@ fn weigh(record: &Record) -> (usize, usize) {
             (offsets.len(), offsets.iter().map(|(name, _)| name.as_bytes().len()).sum())
         }
         Record::Seen { keys, .. } => (keys.len(), keys.iter().map(|key| key.exchange.as_bytes().len()).sum()),
+        record if let Some(ExtendedRecord::Annotations { headers, .. }) = record.extended() => (0, headers.len()),
         Record::QueueDeclare(spec) => (0, spec.arguments.len()),
         Record::ExchangeDeclare(spec) => (0, spec.arguments.len()),
         Record::Bind(binding) | Record::Unbind(binding) => (0, binding.arguments.len()),

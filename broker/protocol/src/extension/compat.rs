@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use understudy_record::ShortStr;
 
-use super::{Answer, Credit, Extension, QueueInfo, number};
+use super::{Answer, Credit, Extension, NameInfo, QueueInfo, number};
 use crate::xa::{XaAnswer, XaRequest};
 use crate::{DeliveryTag, FieldTable, FieldValue, Method, ReplyCode, Return, session};
 
@@ -15,6 +15,10 @@ impl Extension {
     pub fn decode(table: &FieldTable) -> Option<Self> {
         Some(match table.get("kind")?.as_str()? {
             "credit" => Self::Credit { consumer_tag: name(table, "consumer")?, credit: Credit::of_arguments(table)? },
+            "release" if let Some(tags) = table.get("annotated") => Self::Annotate {
+                tags: DeliveryTag::decode_all(tags.as_bytes()?)?,
+                headers: FieldTable::from_bytes(table.get("headers")?.as_bytes()?).ok()?,
+            },
             "release" => Self::Release { tags: DeliveryTag::decode_all(table.get("tags")?.as_bytes()?)? },
             "identify" => Self::Identify {
                 link: number(table, "link").and_then(|it| it.try_into().ok()),
@@ -35,7 +39,11 @@ impl Extension {
                 to_queue: table.get("to-queue")?.as_bool()?,
                 key: name(table, "key")?,
             },
-            "describe-queue" => Self::DescribeQueue { queue: name(table, "queue")? },
+            "describe-queue" => match table.get("successor").and_then(FieldValue::as_str) {
+                Some("describe-name") => Self::DescribeName { name: name(table, "queue")? },
+                Some("claim-client-id") => Self::ClaimClientId { id: name(table, "queue")? },
+                _ => Self::DescribeQueue { queue: name(table, "queue")? },
+            },
             "has-proxies" => Self::HasProxies(prefixes(table)?),
             "max-message-size" => Self::MaxMessageSize(number(table, "bytes")?),
             "no-session" => Self::NoSession,
@@ -52,6 +60,11 @@ impl From<Extension> for Method {
         let arguments = match extension {
             Extension::Credit { consumer_tag, credit } => credit.add_to(kind("credit").with("consumer", consumer_tag)),
             Extension::Release { tags } => kind("release").with("tags", DeliveryTag::encode_all(tags)),
+            // To a broker of release 0.2.0, it is a release of nothing.
+            Extension::Annotate { tags, headers } => kind("release")
+                .with("tags", Bytes::new())
+                .with("annotated", DeliveryTag::encode_all(tags))
+                .with("headers", headers.to_bytes()),
             Extension::Identify { link, properties } => {
                 kind("identify").with("link", link.map_or(FieldValue::Void, Into::into)).with("properties", properties)
             }
@@ -71,6 +84,8 @@ impl From<Extension> for Method {
                 .with("to-queue", to_queue)
                 .with("key", key),
             Extension::DescribeQueue { queue } => kind("describe-queue").with("queue", queue),
+            Extension::DescribeName { name } => harmless_to_older("describe-name", name),
+            Extension::ClaimClientId { id } => harmless_to_older("claim-client-id", id),
             Extension::HasProxies(prefixes) => with_prefixes(kind("has-proxies"), prefixes),
             Extension::MaxMessageSize(bytes) => kind("max-message-size").with("bytes", bytes.cast_signed()),
             Extension::NoSession => kind("no-session"),
@@ -80,6 +95,11 @@ impl From<Extension> for Method {
         };
         session::RestoreConsumer { arguments, ..Default::default() }.into()
     }
+}
+
+/// A broker of release 0.2.0 ends the session for an unknown kind, so a question that has a fallback names a known one too.
+fn harmless_to_older(successor: &'static str, name: ShortStr) -> FieldTable {
+    kind("describe-queue").with("successor", successor).with("queue", name)
 }
 
 impl Answer {
@@ -94,6 +114,11 @@ impl Answer {
                 kind("bindings").with("all", Vec::from_iter(all.iter().map(|it| FieldValue::from(it.to_bytes()))))
             }
             Self::Missing => kind("missing"),
+            Self::Name(info) => kind("name")
+                .with("queue", info.is_queue)
+                .with("declared", info.is_declared_topic)
+                .with("subscribed", info.has_subscribers)
+                .with("starts-with-topic", info.starts_with_topic),
             Self::Xa(answer) => answer.add_to(kind("xa")),
             Self::Queue(queue) => kind("queue")
                 .with("durable", queue.durable)
@@ -140,6 +165,12 @@ impl Answer {
                 Self::Bindings(all.map(|it| FieldTable::from_bytes(it.as_bytes()?).ok()).collect::<Option<_>>()?)
             }
             "missing" => Self::Missing,
+            "name" => Self::Name(NameInfo {
+                is_queue: flag("queue")?,
+                is_declared_topic: flag("declared")?,
+                has_subscribers: flag("subscribed")?,
+                starts_with_topic: flag("starts-with-topic")?,
+            }),
             "xa" => Self::Xa(XaAnswer::decode(table)?),
             "queue" => Self::Queue(QueueInfo {
                 durable: flag("durable")?,

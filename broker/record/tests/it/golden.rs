@@ -902,6 +902,10 @@ fn extended_records() {
     check_record(&displaced.clone().into(), &expected);
     check_piece(&displaced.into(), &expected);
     check_record(&ExtendedRecord::SealClaimant { standby: None }.into(), &expect!["8700\n"]);
+    check_record(&ExtendedRecord::Refusers { queues: vec![queue(5)] }.into(), &expect!["89010000000500000000000000\n"]);
+    let annotations = ExtendedRecord::Annotations { queue: queue(5), message: Index(6), headers: "h".into() };
+    check_record(&annotations.clone().into(), &expect!["88050000000000000006000000000000\n000100000068\n"]);
+    check_piece(&annotations.into(), &expect!["88050000000000000006000000000000\n000100000068\n"]);
     let claimed = ExtendedRecord::SealClaimant { standby: Some(StoreId(5)) };
     let expected = expect!["87010500000000000000000000000000\n0000\n"];
     check_record(&claimed.clone().into(), &expected);

@@ -31,8 +31,8 @@ impl Session {
                 self.send_once(id, carrier);
             }
             Some(Extension::Release { tags }) => self.release(id, tags),
-            // It is repeated with the rest of its transaction.
-            Some(Extension::Xa(XaRequest::Start { .. })) => {
+            // Each is repeated with the settlements or the transaction that it belongs to.
+            Some(Extension::Xa(XaRequest::Start { .. }) | Extension::Annotate { .. }) => {
                 self.send(id, Command::Settle { method: carrier.into(), deliveries: Vec::new() }, true)
             }
             Some(Extension::NackReturns) => channel.nacks_returns = true,

@@ -111,6 +111,14 @@ impl Pair {
         self.clients.last_mut().unwrap().peer = Some(Peer::new());
     }
 
+    /// Returns what the client is told.
+    pub(crate) fn add_jms_client(&mut self, user: &'static str, id: &str) -> String {
+        self.add_client();
+        let client = self.clients.last_mut().unwrap();
+        (client.user, client.peer) = (user, Some(Peer::with_client_id(id)));
+        self.tell(self.clients.len() - 1, [])
+    }
+
     /// [`Self::say`] for an AMQP 1.0 client.
     pub(crate) fn tell(&mut self, client: usize, frames: impl IntoIterator<Item = Frame>) -> String {
         self.tell_on(client, 0, frames)

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use understudy_protocol::{BasicProperties, Properties};
+use understudy_protocol::Properties;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Body, Epoch, Index, Message, QueueId, ShortStr};
+use understudy_record::{Epoch, Index, Message, QueueId, ShortStr};
 
 use crate::balance::Departure;
 use crate::bounds::{AUTHORIZATION_SLICE_WORK, MOVE_BATCH_BYTES, MOVE_BATCH_MESSAGES, TRANSACTIONS_SINCE};
-use crate::command::{Command, ConnectionInfo, Publish};
+use crate::command::ConnectionInfo;
 use crate::effect::Outputs;
 use crate::error;
 use crate::move_command::{
@@ -133,7 +133,14 @@ impl Primary {
         let info = ConnectionInfo { user: user.clone(), account: *account, ..ConnectionInfo::default() };
         let needs = [(Need::Read, Kind::Queue, source), (Need::Write, Kind::Exchange, &ShortStr::EMPTY)];
         let needs: &[(Need, Kind, &ShortStr)] = if request.selection.is_deletion() { &needs[..1] } else { &needs };
-        admission::check_names(&info, id, needs, &self.state).map_err(|failure| MoveRefusal::Forbidden(failure.text()))
+        let forbidden = |failure: crate::error::Failure| MoveRefusal::Forbidden(failure.text());
+        admission::check_names(&info, id, needs, &self.state).map_err(forbidden)?;
+        match &request.target {
+            MoveTarget::Queue(queue) if !request.selection.is_deletion() => {
+                admission::check_publish(&info, id, (ShortStr::EMPTY, queue.clone()), &self.state).map_err(forbidden)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// A redriven message appears to come from the exchange in its `x-death`, which a publisher may have written. Checks one
@@ -150,18 +157,13 @@ impl Primary {
             if !batch.authorized.insert(*index) {
                 continue;
             }
-            let death = last_death(&Properties::from_raw(message.properties.clone()));
-            let Some((exchange, routing_key)) = death.and_then(|death| death.address) else { continue };
-            let (properties, body) = (BasicProperties::default().encode().as_bytes().clone(), Body::default());
-            let publish = Publish { exchange, routing_key, mandatory: false, immediate: false, properties, body };
-            admission::check_command(&info, source.vhost, &Command::BasicPublish(publish), &self.state).map_err(
-                |failure| {
-                    MoveRefusal::Forbidden(format!(
-                        "{}; message {index} came from there, so move it instead",
-                        failure.text()
-                    ))
-                },
-            )?;
+            let Some(death) = last_death(&Properties::from_raw(message.properties.clone())) else { continue };
+            let check = |route| admission::check_publish(&info, source.vhost, route, &self.state);
+            check((ShortStr::EMPTY, death.queue)).map_err(|failure| MoveRefusal::Forbidden(failure.text()))?;
+            death.address.map_or(Ok(()), check).map_err(|failure| {
+                let cause: String = failure.text();
+                MoveRefusal::Forbidden(format!("{cause}; message {index} came from there, so move it instead"))
+            })?;
         }
         Ok(true)
     }

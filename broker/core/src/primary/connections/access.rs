@@ -15,6 +15,9 @@
 //! empty pattern matches only the empty name. Routing keys are unrestricted unless a topic permission names the
 //! exchange.
 //!
+//! A topic permission for `amq.default` selects the queues that a user may send to by name. Dead-lettering through that exchange
+//! then needs a permitted `x-dead-letter-routing-key`.
+//!
 //! A delay exchange of AMQP 1.0 passes its messages to one target. Declaring it and writing to it are checked as writing to
 //! that target. A binding from it, or any other declaration, would divert other users' messages and needs full access.
 //!
@@ -24,11 +27,11 @@
 use std::hash::Hash;
 
 use hashbrown::HashSet;
-use understudy_protocol::Properties;
 use understudy_protocol::extension::{DELAY_EXCHANGE_PREFIX, delay_exchange_arguments};
+use understudy_protocol::{FieldTable, Properties};
 use understudy_record::{ExchangeKind, Permission, ShortStr, VhostId};
 
-use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE};
+use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY};
 use crate::bounds::MAX_MATCH_MICROSECONDS;
 use crate::command::{Command, RESERVED_PREFIX, bridged_name, is_pseudo_queue};
 use crate::error::{self, Failure};
@@ -205,6 +208,8 @@ impl Check<'_> {
         let exchange = target.as_ref().unwrap_or(exchange);
         let proxy = bridged_name(exchange);
         let exchange = proxy.as_ref().unwrap_or(exchange);
+        let (names_queues, default): (bool, ShortStr) = (exchange.is_empty(), ShortStr::from_static(DEFAULT_EXCHANGE));
+        let exchange = if names_queues { &default } else { exchange };
         let Restricted { user: Some(user), has_topic_permissions: true, topics, .. } = &mut *self.restricted else {
             return Ok(());
         };
@@ -214,7 +219,9 @@ impl Check<'_> {
         let here = self.state.vhost(self.vhost);
         // The type of a proxy is not known here.
         let is_proxy = || self.state.proxy_upstream(self.vhost, Target::Exchange, exchange).is_some();
-        if !here.exchanges.get(exchange).map_or_else(is_proxy, |known| known.spec.kind == ExchangeKind::Topic) {
+        if !names_queues
+            && !here.exchanges.get(exchange).map_or_else(is_proxy, |known| known.spec.kind == ExchangeKind::Topic)
+        {
             return Ok(());
         }
         let (pattern, remembered) = match need {
@@ -240,11 +247,31 @@ impl Check<'_> {
         refused.map_or(Ok(()), |key| {
             let object = match work.units() > MAX_MATCH_MICROSECONDS {
                 true => "routing keys that take too long to match (simplify the topic permission)".to_owned(),
+                false if names_queues => format!("queue '{key}'"),
                 false => format!("topic '{key}'"),
             };
             let object = format!("{object} in {}", self.object(Kind::Exchange, exchange));
             Err(error::access_refused(&object, self.user))
         })
+    }
+
+    /// For a new queue or exchange whose `arguments` may make it pass messages on to another exchange.
+    pub(super) fn of_forwarding(&mut self, kind: Kind, name: &ShortStr, arguments: &FieldTable) -> Result<(), Failure> {
+        let text = |argument: &str| arguments.get(argument).and_then(|it| ShortStr::new(it.as_bytes()?.clone()));
+        let (target, key): (Option<ShortStr>, Option<ShortStr>) = match kind {
+            Kind::Exchange => (text(ALTERNATE_EXCHANGE), None),
+            Kind::Queue => (text(DEAD_LETTER_EXCHANGE), text(DEAD_LETTER_ROUTING_KEY)),
+        };
+        let Some(target) = target else { return Ok(()) };
+        self.of(Need::Read, kind, name)?;
+        self.of(Need::Write, Kind::Exchange, &target)?;
+        if !target.is_empty() && delay_target(&target).is_none_or(|it| !it.is_empty()) {
+            return Ok(());
+        }
+        // Without a key, the publisher chooses the queue.
+        let refusal: Failure =
+            error::access_refused(&format!("any queue through {}", self.object(kind, name)), self.user);
+        self.of_topics(Need::Write, &target, || key.map(|key| vec![key]).ok_or(refusal))
     }
 
     fn of_binding(
@@ -264,22 +291,15 @@ impl Check<'_> {
 
     /// For a command that is not carried out here: also makes the checks that are otherwise part of carrying it out.
     pub(super) fn whole_command(&mut self, command: &Command) -> Result<(), Failure> {
-        let (kind, name, arguments, forwarding) = match command {
+        let (kind, name, arguments) = match command {
             Command::ExchangeDeclare { passive: false, name, arguments, .. } if delay_target(name).is_none() => {
-                (Kind::Exchange, name, arguments, ALTERNATE_EXCHANGE)
+                (Kind::Exchange, name, arguments)
             }
-            Command::QueueDeclare { passive: false, name, arguments, .. } => {
-                (Kind::Queue, name, arguments, DEAD_LETTER_EXCHANGE)
-            }
+            Command::QueueDeclare { passive: false, name, arguments, .. } => (Kind::Queue, name, arguments),
             command => return self.command(command, &ShortStr::EMPTY),
         };
         self.of(Need::Configure, kind, name)?;
-        let table = arguments::decode(arguments).ok_or_else(error::malformed_table)?;
-        let Some(target) = table.get(forwarding).and_then(|it| ShortStr::new(it.as_bytes()?.clone())) else {
-            return Ok(());
-        };
-        self.of(Need::Read, kind, name)?;
-        self.of(Need::Write, Kind::Exchange, &target)
+        self.of_forwarding(kind, name, &arguments::decode(arguments).ok_or_else(error::malformed_table)?)
     }
 
     /// `last` is the queue that an empty queue name refers to. An invalid command passes this check, so that executing

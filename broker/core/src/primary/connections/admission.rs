@@ -97,6 +97,19 @@ pub(crate) fn check_command(
     access.checker(state, vhost, &info.user).map_or(Ok(()), |mut check| check.whole_command(command))
 }
 
+/// Checks the permissions for a publish to this exchange with this key.
+pub(crate) fn check_publish(
+    info: &ConnectionInfo,
+    vhost: VhostId,
+    (exchange, routing_key): (ShortStr, ShortStr),
+    state: &State,
+) -> Result<(), Failure> {
+    let mut access = access_of(info, vhost, state);
+    let Some(mut check) = access.checker(state, vhost, &info.user) else { return Ok(()) };
+    check.of(Need::Write, Kind::Exchange, &exchange)?;
+    check.of_topics(Need::Write, &exchange, || Ok(vec![routing_key]))
+}
+
 fn access_of(info: &ConnectionInfo, vhost: VhostId, state: &State) -> Access {
     if has_full_access(state, info) { Access::All } else { Access::of(info.user_name(), vhost, state) }
 }

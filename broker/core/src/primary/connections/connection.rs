@@ -226,6 +226,17 @@ impl Connection {
         checker.map_or(Ok(()), |mut checker| checker.of_topics(Need::Write, exchange, || Ok(vec![key.clone()])))
     }
 
+    pub(crate) fn check_forwarding(
+        &mut self,
+        state: &State,
+        kind: Kind,
+        name: &ShortStr,
+        arguments: &understudy_protocol::FieldTable,
+    ) -> Result<(), Failure> {
+        let checker = self.access.checker(state, self.vhost, &self.info.user);
+        checker.map_or(Ok(()), |mut checker| checker.of_forwarding(kind, name, arguments))
+    }
+
     pub(crate) fn check_name(&mut self, state: &State, need: Need, kind: Kind, name: &ShortStr) -> Result<(), Failure> {
         let checker = self.access.checker(state, self.vhost, &self.info.user);
         checker.map_or(Ok(()), |mut checker| checker.of(need, kind, name))

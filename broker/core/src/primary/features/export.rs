@@ -136,7 +136,15 @@ impl Export {
             let parameter = parameters.get(VhostId::DEFAULT, &component, &name)?.clone();
             Some(Record::Admin(Admin::Parameter { vhost: VhostId::DEFAULT, parameter }))
         });
-        marks.chain(consumed).chain(seen).chain(runs).map(TransferItem::from).chain(streams).collect()
+        let annotations = self.queues(state).flat_map(Queue::annotation_records).map(Record::from);
+        marks
+            .chain(consumed)
+            .chain(annotations)
+            .chain(seen)
+            .chain(runs)
+            .map(TransferItem::from)
+            .chain(streams)
+            .collect()
     }
 
     pub(crate) fn queues<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Queue> {

@@ -148,6 +148,11 @@ impl<'a> Router<'a> {
         Letter::new(message, Death { queue: &queue.spec.name, reason, time: self.cx.time.wall_ms / 1000 }, to)
     }
 
+    /// The same for the queued message at `index`, with its annotations.
+    pub(crate) fn letter_at(&self, queue: &Queue, index: Index, message: &Message, reason: Reason) -> Letter {
+        self.letter(queue, queue.with_annotations(index, message).as_ref().unwrap_or(message), reason)
+    }
+
     /// The outcome for a dead letter of a queue that has no existing dead-letter exchange. `None` if it has one.
     pub(crate) fn route_without_exchange(&self, queue: &Queue, index: Index) -> Option<Routing> {
         let exchanges = &self.state.vhost(queue.vhost).exchanges;
@@ -220,7 +225,7 @@ impl<'a> Router<'a> {
         batch: &RoutingBatch,
     ) -> Option<Vec<RoutedMessage>> {
         let message = queue.entry(index).filter(|entry| !entry.is_large())?.message()?;
-        let route = || self.route_letter(queue, index, self.letter(queue, message, reason), batch);
+        let route = || self.route_letter(queue, index, self.letter_at(queue, index, message, reason), batch);
         self.route_without_exchange(queue, index).unwrap_or_else(route).ok()
     }
 

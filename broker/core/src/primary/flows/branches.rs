@@ -1,6 +1,7 @@
 //! Decides, inherits and times out the branches of distributed transactions.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use understudy_record::branch::{BranchRecord, Decision, SettlementKind};
 use understudy_record::variant::ExtraVariant;
@@ -35,7 +36,28 @@ impl Primary {
         self.write_effects(branch, decision, out);
     }
 
-    /// Writes one transaction. A commit must not fail, so it ignores length limits and deleted queues.
+    /// Call it before deleting a queue. The branches that send to it by name could no longer commit truthfully, so they are rolled
+    /// back heuristically. An exclusive queue may end with its owner, like the reply queue of a requester that has gone.
+    pub(super) fn roll_back_branches_into(&mut self, id: QueueId, out: &mut Outputs) {
+        let queue = self.state.queue(id).filter(|it| self.state.branches().uses(id) > 0 && !it.is_exclusive());
+        let Some((vhost, name)) = queue.map(|queue| (queue.vhost, queue.spec.name.clone())) else { return };
+        let is_affected = |branch: &&Arc<Branch>| {
+            self.state.work().add(branch.messages.len());
+            branch.messages.iter().any(|(targets, message)| message.exchange.is_empty() && targets.contains(&id))
+        };
+        let affected: Vec<Arc<Branch>> =
+            self.state.branches().of_vhost(vhost, None).filter(is_affected).cloned().collect();
+        // It belongs to the deletion.
+        let stamp = self.state.take_armed_stamp();
+        for branch in affected {
+            let cause: String = format!("it sends to queue '{name}', which is being deleted");
+            self.warnings.warn(&format!("XA branch {} was rolled back", branch.spec.xid), &cause, &self.cx);
+            self.write_decision(&branch, Decision::Rollback, Some(Decision::Rollback), out);
+        }
+        stamp.into_iter().for_each(|stamp| self.state.arm_stamp(stamp));
+    }
+
+    /// Writes one transaction. A commit must not fail, so it ignores length limits and deleted subscribers.
     pub(in crate::primary) fn write_effects(&mut self, branch: &Branch, decision: Decision, out: &mut Outputs) {
         let settlement = |kind| match (decision, kind) {
             (Decision::Commit, SettlementKind::Acknowledge) => Settlement::Dequeue,

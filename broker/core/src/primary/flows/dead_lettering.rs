@@ -166,7 +166,7 @@ impl Primary {
         let route = || {
             let (queue, (index, reason), router) = (self.state.queue(id)?, pending.first()?, self.router());
             let entry = queue.entry(index).filter(|_| router.route_without_exchange(queue, index).is_none())?;
-            let letter = router.letter(queue, pending.message(index, entry)?, reason);
+            let letter = router.letter_at(queue, index, pending.message(index, entry)?, reason);
             // A batch of its own, so that no exchange remembers the key of a letter that is not written.
             router.route_letter(queue, index, letter, &RoutingBatch::at(self.cx.time.wall_ms)).ok()
         };
@@ -196,7 +196,7 @@ impl Primary {
         if queue.keys.is_some() {
             batch.leave(id, index);
         }
-        let letter = router.letter(queue, message, reason);
+        let letter = router.letter_at(queue, index, message, reason);
         let more_keys = letter.more_keys.len();
         Next::Routed(router.route_letter(queue, index, letter, batch), more_keys)
     }
@@ -205,7 +205,7 @@ impl Primary {
     fn write_large_letter(&mut self, id: QueueId, pending: &mut PendingLetters, out: &mut Outputs) -> Option<()> {
         let (queue, (index, reason)) = (self.state.queue(id)?, pending.first()?);
         let parts = self.state.parts().of(index)?.clone();
-        let mut letter = self.router().letter(queue, pending.message(index, queue.entry(index)?)?, reason);
+        let mut letter = self.router().letter_at(queue, index, pending.message(index, queue.entry(index)?)?, reason);
         // Routed at its full size, so that nothing is copied for a target that has no room for all of it.
         letter.message.parts = Some(parts.clone());
         let batch = RoutingBatch::at(self.cx.time.wall_ms);

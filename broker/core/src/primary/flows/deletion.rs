@@ -32,6 +32,7 @@ impl Primary {
         by: Option<ConnectionId>,
         out: &mut Outputs,
     ) -> Cancels {
+        self.roll_back_branches_into(id, out);
         let Some(vhost) = self.state.queue(id).map(|queue| queue.vhost) else { return Vec::new() };
         let sources = self.state.vhost(vhost).sources_of(&Destination::Queue(id));
         self.note_deletion(id, by);

@@ -254,6 +254,7 @@ impl Primary {
             || queue.rules.counts_deliveries()
             || origin.connection.rules().gets_delivery_counts;
         let delivery_count = if is_reported { delivery_count } else { 0 };
+        let message: Arc<Message> = queue.annotated(index, message);
         let message: Arc<Message> = match origin.connection.rules().gets_remaining_ttl.then(|| queue.expires(index)) {
             Some(Some(deadline)) => with_remaining_ttl(&message, deadline.get().saturating_sub(self.cx.time.wall_ms)),
             _ => message,

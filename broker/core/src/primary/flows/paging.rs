@@ -76,7 +76,11 @@ impl Primary {
         let channel = self.connections.find_channel(origin);
         let Some((reply, get)) = channel.and_then(|channel| channel.loading_reply(id, index)) else { return };
         reply.gate = reply.gate.max(gate);
-        reply.answer = message.clone().map_or(Answer::Known(EffectKind::BasicGetEmpty), |message| get.ok(message));
+        let annotated = message.clone().map(|message| match self.state.queue(get.queue) {
+            Some(queue) => queue.annotated(get.index, message),
+            None => message,
+        });
+        reply.answer = annotated.map_or(Answer::Known(EffectKind::BasicGetEmpty), |message| get.ok(message));
         self.settle_get(origin, get, message.as_deref());
         self.release_replies(origin, out);
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use understudy_record::stream::{StreamChange, StreamRecord};
 use understudy_record::{
-    Admin, Binding, DeliveryMark, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr, VhostId,
-    VhostPlacement, VhostRole,
+    Admin, Binding, DeliveryMark, Destination, ExtendedRecord, Index, Message, PartRef, QueueId, Record, SeenKey,
+    ShortStr, VhostId, VhostPlacement, VhostRole,
 };
 
 use crate::arguments;
@@ -194,6 +194,12 @@ impl Primary {
                     messages.iter().filter_map(|(it, reason)| Some((*queue.messages.get(it)?, *reason))).collect();
                 self.state.write(Record::Retain { queue: queue.id, messages }, out);
                 self.retries.schedule(queue.id, [], self.cx.time.steady);
+            }
+            ref record if let Some(ExtendedRecord::Annotations { queue, message, headers }) = record.extended() => {
+                let queue = queue_of(import, *queue)?;
+                if let Some(index) = queue.messages.get(message) {
+                    self.write_annotations(queue.id, *index, headers.clone(), out);
+                }
             }
             Record::Marks { marks } => self.import_marks(import, marks, out)?,
             Record::Stream(record) => self.import_stream_change(import, record, out)?,

@@ -46,7 +46,7 @@ impl BindRequest {
         refuse_default_exchange(&self.source)?;
         let exchange = exchange_named(state, vhost, &self.source)?;
         let table = arguments::decode(&self.arguments).ok_or_else(error::malformed_table)?;
-        Filter::of_arguments(&table).map_err(|cause| precondition_failed(cause.to_string()))?;
+        Filter::of_binding(&table).map_err(|cause| precondition_failed(cause.to_string()))?;
         let kind = routing_kind(exchange.spec.kind, &exchange.spec.arguments);
         if kind == ExchangeKind::ConsistentHash {
             parse_weight(&self.routing_key)?;

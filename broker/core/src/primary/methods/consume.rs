@@ -232,7 +232,8 @@ impl Primary {
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, entry.delivery_count);
         let is_reported = self.cx.reports_all_counts || queue.rules.counts_deliveries();
         let delivery_count = if is_reported { delivery_count } else { 0 };
-        let (message, message_count) = (entry.message().cloned(), amqp_count(queue.ready() - 1));
+        let (message, message_count) =
+            (entry.message().map(|it| queue.annotated(index, it.clone())), amqp_count(queue.ready() - 1));
         let get = Get { queue: id, index, no_ack, delivery_tag, redelivered, delivery_count, message_count };
         queue.traffic.note_handout(kind, redelivered);
         self.traffic.note_handout(kind, redelivered);

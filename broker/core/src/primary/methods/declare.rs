@@ -3,12 +3,13 @@
 //! Where a method takes `by`, that is the client's channel, or `None` for an administrator.
 
 use bytes::Bytes;
-use understudy_protocol::{FieldTable, FieldValue};
+use understudy_protocol::FieldTable;
+use understudy_protocol::extension::DECLARED_ON_USE_ARGUMENT;
 use understudy_record::{
     ExchangeKind, ExchangeSpec, Index, OutcomeKind, QueueId, QueueSpec, QueueType, Record, Replicate, ShortStr, VhostId,
 };
 
-use crate::arguments::{self, ALTERNATE_EXCHANGE, AUTO_DELETE, DEAD_LETTER_EXCHANGE, OWNER, QUEUE_TYPE};
+use crate::arguments::{self, ALTERNATE_EXCHANGE, AUTO_DELETE, MAX_PRIORITY, OWNER, QUEUE_TYPE};
 use crate::command::{RESERVED_PREFIX, bridged_name, is_reply_queue};
 use crate::compat::stream_probe::stream_marker;
 use crate::effect::{EffectKind, Outputs};
@@ -77,7 +78,7 @@ impl Primary {
         self.check_topology_room(vhost)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         if delay_target(&wanted.name).is_none() {
-            self.check_forwarding(by, Kind::Exchange, &wanted.name, table.get(ALTERNATE_EXCHANGE))?;
+            self.check_forwarding(by, Kind::Exchange, &wanted.name, &table)?;
         }
         if let Some(warning) = exchange_arguments_without_effect(kind, &wanted.arguments) {
             self.warnings.warn(&object, &warning, &self.cx);
@@ -171,6 +172,9 @@ impl Primary {
         let takes_default = known.is_none() && durable && !auto_delete && !table.contains(QUEUE_TYPE);
         if takes_default && here.default_queue_type != QueueType::Classic {
             table.insert(ShortStr::from_static(QUEUE_TYPE), here.default_queue_type.name());
+            if table.contains(DECLARED_ON_USE_ARGUMENT) && arguments::is_stream(&table) {
+                table.remove(MAX_PRIORITY);
+            }
             arguments = arguments::encode(&table);
         }
         let object = error::queue(here.name(), &name);
@@ -244,7 +248,7 @@ impl Primary {
             self.check_new_stream(&spec, table, object)?;
             spec.replicate = Replicate::All;
         }
-        self.check_forwarding(by, Kind::Queue, &spec.name, table.get(DEAD_LETTER_EXCHANGE))?;
+        self.check_forwarding(by, Kind::Queue, &spec.name, table)?;
         if spec.auto_delete && self.state.vhost(vhost).is_spread() {
             (spec.auto_delete, spec.arguments) = (false, arguments::encode(&table.clone().with(AUTO_DELETE, true)));
         }
@@ -285,18 +289,16 @@ impl Primary {
         arguments::check_queue(table, object)
     }
 
-    /// Checks the permissions for an argument by which a new queue or exchange passes messages on to `exchange`.
+    /// Checks the permissions for an argument by which a new queue or exchange passes messages on to another exchange.
     fn check_forwarding(
         &mut self,
         by: Option<Origin>,
         kind: Kind,
         name: &ShortStr,
-        exchange: Option<&FieldValue>,
+        arguments: &FieldTable,
     ) -> Result<(), Failure> {
-        let exchange = exchange.and_then(FieldValue::as_bytes).cloned().and_then(ShortStr::new);
-        let (Some(origin), Some(exchange)) = (by, exchange) else { return Ok(()) };
-        self.check_name(origin, Need::Read, kind, name)?;
-        self.check_name(origin, Need::Write, Kind::Exchange, &exchange)
+        let connection = by.and_then(|origin| self.connections.get_mut(origin.connection));
+        connection.map_or(Ok(()), |it| it.check_forwarding(&self.state, kind, name, arguments))
     }
 
     pub(super) fn check_name(

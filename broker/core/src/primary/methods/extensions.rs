@@ -1,11 +1,11 @@
-//! The session commands behind AMQP 1.0 links and proxies. Only those of distributed transactions write records.
+//! The session commands behind AMQP 1.0 links and proxies.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use understudy_protocol::MethodId;
-use understudy_protocol::extension::{Answer, Credit, Extension, QueueInfo};
-use understudy_record::{Destination, ShortStr};
+use understudy_protocol::extension::{Answer, Credit, Extension, MAX_ANNOTATED, QueueInfo};
+use understudy_record::{Destination, Index, ShortStr};
 
 use crate::arguments;
 use crate::command::{Command, is_reply_queue};
@@ -17,6 +17,7 @@ use crate::primary::connections::deliveries::Settlement;
 use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::methods::lookup::exchange_named;
+use crate::primary::methods::names::describe_name;
 
 /// Bounds the answer to [`Extension::FindBindings`].
 const MAX_LISTED_ARGUMENT_BYTES: usize = 64 << 10;
@@ -45,12 +46,20 @@ impl Primary {
                 return Ok(());
             }
             Some(Extension::Xa(request)) => return self.handle_xa(caller, request, out),
+            Some(Extension::Identify { link: None, properties }) => {
+                self.note_client_id(caller, &properties);
+                return Ok(());
+            }
             // The connection's task has noted it.
             Some(Extension::Identify { .. }) => return Ok(()),
             Some(Extension::Release { tags }) => {
                 self.state.work().add(tags.len());
                 let released = Settlement::Requeue(RequeueReason::Released);
                 return tags.into_iter().try_for_each(|tag| self.settle_now(origin, tag, false, released));
+            }
+            Some(Extension::Annotate { tags, headers }) => {
+                tags.into_iter().take(MAX_ANNOTATED).for_each(|tag| self.annotate(origin, tag, &headers, out));
+                return Ok(());
             }
             Some(Extension::FindTarget { exchange, key }) => {
                 (self.state.topology_index(), self.find_target(caller, &exchange, key)?)
@@ -59,8 +68,16 @@ impl Primary {
             Some(Extension::FindSource { exclusive: true, .. }) if self.state.vhost(caller.vhost).is_spread() => {
                 return Err(self.unsupported(caller.vhost, "unshared durable subscriptions", "use a shared one"));
             }
-            Some(Extension::FindSource { exchange, key, queue, .. }) => {
-                (self.state.topology_index(), self.find_source(caller, exchange, key, queue)?)
+            Some(Extension::DescribeName { name }) => {
+                (self.state.topology_index(), Answer::Name(describe_name(&self.state, caller.vhost, &name)))
+            }
+            Some(Extension::ClaimClientId { id }) => (Index(0), self.claim_client_id(caller, id, out)),
+            Some(Extension::FindSource { exchange, key, queue, exclusive }) => {
+                let answer: Answer = self.find_source(caller, exchange, key, queue.clone())?;
+                if exclusive {
+                    self.replace_absent_subscriber(caller, &queue, out);
+                }
+                (self.state.topology_index(), answer)
             }
             Some(Extension::FindBindings { source, destination, to_queue, key }) => {
                 (self.state.topology_index(), self.find_bindings(caller, &source, destination, to_queue, &key)?)

@@ -1,5 +1,6 @@
 //! The AMQP methods that clients send.
 
+mod annotate;
 pub(crate) mod binding;
 pub(crate) mod bridges;
 pub(crate) mod consume;
@@ -11,6 +12,7 @@ pub(crate) mod exchange_types;
 pub(crate) mod extensions;
 pub(crate) mod forwarded;
 pub(crate) mod lookup;
+mod names;
 pub(crate) mod publish;
 pub(crate) mod pulled;
 pub(crate) mod purge;

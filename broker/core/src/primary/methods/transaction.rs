@@ -194,21 +194,30 @@ impl Primary {
         Ok(())
     }
 
-    /// An AMQP 1.0 commit cannot return a message, so it fails if the queue that a mandatory one names is gone.
+    /// An AMQP 1.0 commit cannot return a message, so it fails if no queue takes a mandatory one.
     fn refuse_missing_queues(&mut self, Caller { origin, vhost }: Caller) -> Result<(), Failure> {
         let transaction = self
             .connections
             .channel(origin)
             .transaction()
             .filter(|_| !origin.connection.rules().gets_returns_at_commit);
-        let lost =
-            transaction.into_iter().flat_map(|it| &it.published).find(|HeldPublish { routed, mandatory, .. }| {
+        let lost = transaction.into_iter().flat_map(|it| &it.published).find(
+            |HeldPublish { routed, mandatory, reroute_with, .. }| {
                 *mandatory
+                    && reroute_with.is_none()
                     && routed.targets.iter().all(|id| self.state.queue(*id).is_none())
                     && !is_reply_queue(&routed.message.routing_key)
-            });
+            },
+        );
         lost.map_or(Ok(()), |held| {
-            Err(error::no_queue(self.state.vhost(vhost).name(), &held.routed.message.routing_key))
+            let (vhost, Message { exchange, routing_key, .. }) = (self.state.vhost(vhost).name(), &held.routed.message);
+            Err(match exchange.is_empty() {
+                true => error::no_queue(vhost, routing_key),
+                false => precondition_failed(format!(
+                    "{} has no route for '{routing_key}'",
+                    error::exchange(vhost, exchange)
+                )),
+            })
         })
     }
 

@@ -132,7 +132,9 @@ impl Primary {
                 (XaCode::Denied, "another user has prepared the branch; connect as that user")
             }
             (Some(Decision::Commit), Some(_)) => (XaCode::HeuristicCommit, "the branch was committed by hand"),
-            (Some(Decision::Rollback), Some(_)) => (XaCode::HeuristicRollback, "the branch was rolled back by hand"),
+            (Some(Decision::Rollback), Some(_)) => {
+                (XaCode::HeuristicRollback, "the branch was rolled back by hand, or by the deletion of its queue")
+            }
             (None, None) => (XaCode::WrongState, "the branch is prepared; commit it or roll it back"),
             (None, Some(_)) | (Some(_), None) => {
                 self.stamp_answer(origin, XaCode::Ok);

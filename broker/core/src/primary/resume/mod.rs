@@ -11,3 +11,4 @@ pub(crate) mod links;
 pub(crate) mod pulls;
 pub(crate) mod restore;
 pub(crate) mod revocation;
+pub(crate) mod succession;

@@ -214,3 +214,12 @@ fn a_null_body_in_place_of_the_header_is_tolerated() {
     let request = b"\0\x53\x77\x40\0\x53\x73\xc0\x15\x04\xa1\x011\x40\xa1\x09/queues/q\xa1\x03GET";
     assert_eq!(pair.tell(1, [transfer(0, 0, None, request.to_vec())]), "0 accepted; 0 is 200");
 }
+
+#[test]
+fn the_handle_of_a_refused_link_can_be_used_again_without_a_detach() {
+    let pair = &mut start(&queue_with(""));
+    assert_eq!(
+        pair.tell(1, [sender(0, "/queues/none"), sender(0, "/queues/q")]),
+        "attached 0; detached 0 amqp:not-found"
+    );
+}

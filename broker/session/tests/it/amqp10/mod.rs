@@ -1,5 +1,8 @@
 //! AMQP 1.0 conversations. Each must stay the same under the faults of [`crate::conversations::check`].
 
+mod addresses;
+mod annotations;
+mod client_ids;
 mod independence;
 mod jms;
 pub(crate) mod peer;

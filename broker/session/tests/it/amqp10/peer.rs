@@ -9,7 +9,7 @@ use fe2o3_amqp_types::messaging::message::__private::{Deserializable, Serializab
 use fe2o3_amqp_types::messaging::{
     Body, DeliveryState, Message, Properties, Rejected, Source, Target, TargetArchetype,
 };
-use fe2o3_amqp_types::performatives::{Attach, Detach, Disposition, Flow, Performative, Transfer};
+use fe2o3_amqp_types::performatives::{Attach, Detach, Disposition, Flow, Open, Performative, Transfer};
 use fe2o3_amqp_types::primitives::Value;
 use understudy_amqp10::Translator;
 use understudy_protocol::{Event, ServerConfig};
@@ -25,13 +25,34 @@ pub(crate) struct Peer {
 impl Peer {
     /// Its frames have at most 512 bytes, and its session window is closed until the first flow.
     pub(crate) fn new() -> Self {
+        Self::opening(b"\0\x53\x10\xc0\x09\x03\xa1\0\x40\x70\0\0\x02\0")
+    }
+
+    /// The same for a JMS client.
+    pub(crate) fn with_client_id(id: &str) -> Self {
+        let open = Open {
+            container_id: id.into(),
+            hostname: None,
+            max_frame_size: 512.into(),
+            channel_max: Default::default(),
+            idle_time_out: None,
+            outgoing_locales: None,
+            incoming_locales: None,
+            offered_capabilities: None,
+            desired_capabilities: Some(vec!["sole-connection-for-container".into()].into()),
+            properties: None,
+        };
+        Self::opening(&serde_amqp::to_vec(&open).unwrap())
+    }
+
+    fn opening(open: &[u8]) -> Self {
         let mut translator =
             Translator::new(Duration::ZERO, ServerConfig { max_message_bytes: 4096, ..Default::default() }, true);
         let handshake = [
             &b"AMQP\x03\x01\0\0"[..],
             &framed(1, b"\0\x53\x41\xc0\x0c\x01\xa3\x09ANONYMOUS"),
             b"AMQP\0\x01\0\0",
-            &framed(0, b"\0\x53\x10\xc0\x09\x03\xa1\0\x40\x70\0\0\x02\0"),
+            &framed(0, open),
             &framed(0, b"\0\x53\x11\xc0\x05\x04\x40\x43\x43\x43"),
         ];
         translator.handle_bytes(Duration::ZERO, &mut handshake.concat()[..].into());
@@ -101,6 +122,7 @@ impl Peer {
                 return (it.first..=it.last.unwrap()).map(|id| format!("{id} {outcome}")).collect();
             }
             Performative::Detach(it) => format!("detached {}{}", it.handle.0, condition(it.error)),
+            Performative::Open(it) if it.properties.iter().all(|it| it.is_empty()) => "opened".to_owned(),
             Performative::End(it) => format!("ended{}", condition(it.error)),
             Performative::Close(it) => format!("closed{}", condition(it.error)),
             _ => return Vec::new(),
@@ -212,7 +234,12 @@ fn describe_message(encoded: &[u8]) -> String {
         (_, other) => panic!("{other:?}"),
     };
     let body = if body.len() > 20 { format!("{} bytes", body.len()) } else { body };
-    let offset = message.message_annotations.and_then(|it| it.0.get(&OwnedKey::from("x-stream-offset")).cloned());
+    let annotation =
+        |name| message.message_annotations.as_ref().and_then(|it| it.0.get(&OwnedKey::from(name)).cloned());
+    let offset = annotation("x-stream-offset");
+    let notes =
+        ["x-opt-a", "x-opt-b"].into_iter().filter_map(|name| Some(format!(" {}={:?}", &name[6..], annotation(name)?)));
+    let body = body + &String::from_iter(notes);
     let body = if let Some(Value::Long(offset)) = offset { format!("{body}@{offset}") } else { body };
     match message.header.map_or(0, |header| header.delivery_count) {
         0 => body,

@@ -80,3 +80,26 @@ fn unanswered_requests_are_limited() {
     assert_eq!(seen.matches("recovered").count(), 16);
     assert!(seen.contains("16 rejected amqp:resource-limit-exceeded"), "{seen}");
 }
+
+#[test]
+fn a_commit_whose_queue_was_deleted_reports_a_heuristic_rollback_and_loses_nothing() {
+    let conversation = |pair: &mut Pair| {
+        let faults = std::mem::take(&mut pair.faults);
+        work(pair);
+        pair.tell(1, [mark(2, 2, "prepare 1:aa:bb 0"), discharge(3, 2, false)]);
+        pair.say(0, 1, [delete("out")]);
+        pair.faults = faults;
+        Vec::from_iter(
+            (4..)
+                .zip(["commit", "commit", "forget"])
+                .map(|(id, it)| pair.tell(1, [send(8, id, &format!("{it} 1:aa:bb"))])),
+        )
+    };
+    let expected = expect![[r#"
+        4 rejected understudy:xa:6
+        5 rejected understudy:xa:6
+        6 accepted
+        queues: q 1/0
+    "#]];
+    check(&queue_with("a"), conversation, &expected);
+}

@@ -59,10 +59,7 @@ impl Removal {
     fn warning(self, queue: &QueueName, found: &Value) -> String {
         let number = |field: &str, noun| count(found[field].as_u64().unwrap_or(0), noun);
         let branches: Option<String> = found["xa_branches"].as_u64().map(|branches| {
-            format!(
-                ". It is used by {} in doubt, whose messages for it are lost even on commit",
-                branch_count(branches)
-            )
+            format!(". It is used by {} in doubt; those that send to it are rolled back", branch_count(branches))
         });
         let links: Option<String> = found["contents"]["links"]
             .as_u64()

@@ -1,6 +1,6 @@
 //! Answers a publish with a nack, because a queue is full.
 
-use understudy_record::{DeathReason as Reason, Message, OutcomeKind, QueueId, Record};
+use understudy_record::{DeathReason as Reason, ExtendedRecord, Message, OutcomeKind, QueueId, Record};
 
 use crate::bounds::{EXTENDED_RECORDS_SINCE, MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
 use crate::effect::Outputs;
@@ -80,7 +80,16 @@ impl Primary {
     ) {
         targets.extend(holders);
         targets.sort_unstable();
-        let index = self.write_publish(RoutedMessage { message, targets, seen: Vec::new() }, out);
+        let routed: RoutedMessage = RoutedMessage { message, targets, seen: Vec::new() };
+        let mut queues: Vec<QueueId> = holders.to_vec();
+        queues.retain(|id| self.state.queue(*id).is_some_and(|queue| queue.keys.is_some()));
+        if !queues.is_empty() {
+            queues.sort_unstable();
+            // The publish would otherwise log the time between the two records.
+            self.state.write_time(std::slice::from_ref(&routed), &self.cx, out);
+            self.state.write(ExtendedRecord::Refusers { queues }.into(), out);
+        }
+        let index = self.write_publish(routed, out);
         for &queue in holders {
             self.state.write(Record::Retain { queue, messages: vec![(index, Reason::MaxLength)] }, out);
             self.retries.schedule(queue, [], self.cx.time.steady);

@@ -1,0 +1,56 @@
+//! Keeps JMS client IDs unique, and lets a client that has lost its gateway take the place of its old session.
+//!
+//! Only the primary knows the IDs. A session repeats its own when it resumes.
+
+use understudy_protocol::extension::{Answer, CLIENT_ID_PROPERTY};
+use understudy_protocol::{FieldTable, ReplyCode};
+use understudy_record::ShortStr;
+
+use crate::command::ConnectionId;
+use crate::effect::Outputs;
+use crate::error;
+use crate::primary::Primary;
+use crate::primary::connections::origin::Caller;
+
+impl Primary {
+    /// Gives the caller the ID in its properties, unless another connection has it.
+    pub(in crate::primary) fn note_client_id(&mut self, Caller { origin, vhost }: Caller, properties: &FieldTable) {
+        let id = properties.get(CLIENT_ID_PROPERTY).and_then(|it| ShortStr::try_from(it.as_str()?).ok());
+        if let Some(id) = id.filter(|id| self.connections.with_client_id(vhost, id).is_none()) {
+            self.connections.set_client_id(origin.connection, id);
+        }
+    }
+
+    pub(in crate::primary) fn claim_client_id(&mut self, caller: Caller, id: ShortStr, out: &mut Outputs) -> Answer {
+        let other = self.connections.with_client_id(caller.vhost, &id).filter(|it| *it != caller.origin.connection);
+        if other.is_some_and(|other| !self.replace_absent(caller, other, out)) {
+            let text: String = format!("another connection has the client ID '{id}'; close it or use another ID");
+            return Answer::Refused { code: ReplyCode::ResourceLocked, text };
+        }
+        self.connections.set_client_id(caller.origin.connection, id.detached());
+        Answer::Missing
+    }
+
+    /// The caller wants the unshared subscription with this queue, whose name has its container ID (AMQP 1.0, section 2.6.1).
+    pub(in crate::primary) fn replace_absent_subscriber(
+        &mut self,
+        caller: Caller,
+        queue: &ShortStr,
+        out: &mut Outputs,
+    ) {
+        let queue = self.state.queue_named(caller.vhost, queue).filter(|it| self.consumers.has_exclusive(it.id));
+        let consumer = queue.and_then(|queue| self.consumers.of_queue(queue.id).next());
+        if let Some(other) = consumer.and_then(|id| self.consumers.describe(id, &self.state)) {
+            self.replace_absent(caller, other.connection, out);
+        }
+    }
+
+    /// Ends the other connection's session if it has no socket and belongs to the caller's user. Returns whether it did.
+    fn replace_absent(&mut self, caller: Caller, other: ConnectionId, out: &mut Outputs) -> bool {
+        let user: Option<&str> = self.connections.get(caller.origin.connection).map(|it| it.info.user.as_str());
+        let absent = self.connections.get(other).filter(|it| it.is_detached && Some(it.info.user.as_str()) == user);
+        let Some(session) = absent.and_then(|it| Some(it.attachment.as_ref()?.session)) else { return false };
+        self.evict_session(session, error::connection_forced("its client has connected again"), out);
+        true
+    }
+}
