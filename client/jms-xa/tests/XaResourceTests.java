@@ -137,7 +137,7 @@ final class XaResourceTests extends XaFixture {
   @Test
   void anOversizedBranchIsRefused() throws Exception {
     work();
-    send(xa, target, Collections.nCopies(300, "x".repeat(60_000)).toArray(String[]::new));
+    send(xa, target, Collections.nCopies(1_200, "x".repeat(60_000)).toArray(String[]::new));
     fails(XA_RBROLLBACK, "transaction", this::prepare);
     input.close();
     input = xa.createConsumer(queue);
