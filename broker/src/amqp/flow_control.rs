@@ -137,8 +137,8 @@ impl FlowControl {
         self.transit = Some(transit);
     }
 
-    pub(super) fn has_transit_room(&self) -> bool {
-        self.transit.as_ref().is_some_and(Transit::has_room)
+    pub(super) fn has_transit_room(&self, has_margin: bool) -> bool {
+        self.transit.as_ref().is_some_and(|transit| transit.has_room(has_margin))
     }
 
     pub(super) fn is_publisher(&self) -> bool {

@@ -88,7 +88,7 @@ pub(crate) struct Amqp {
     /// The uncommitted bytes of large messages, on all connections together.
     uploads: Arc<AtomicUsize>,
     /// What has passed an alarm, on all connections together.
-    in_transit: Arc<AtomicUsize>,
+    in_transit: Arc<transit::TransitTotal>,
     cut_gate: Arc<CutGate>,
     unbinds: Arc<Unbinds>,
     successions: Arc<links::Successions>,

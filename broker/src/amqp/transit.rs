@@ -1,48 +1,104 @@
-//! Lets the messages that an AMQP 1.0 client has already sent use the workers' margin in a disk alarm or a block of its
-//! virtual host. Its senders are then stopped by their credit. Holding those messages would also hold the acknowledgements behind
+//! Lets the messages that an AMQP 1.0 client has already sent pass an alarm or a block of its virtual host.
+//! Its senders are then stopped by their credit. Holding those messages would also hold the acknowledgements behind
 //! them, which end the block.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A transaction of the largest size, and a session's buffer.
-const CONNECTION_BYTES: usize = 20 << 20;
+/// Of one connection and of all, while workers may publish: a large transaction, and a session's buffer.
+const WITHIN_MARGIN: (usize, usize) = (20 << 20, 32 << 20);
 
-/// Of all connections. Each message also counts for [`MESSAGE_BYTES`], which bounds the queues' entries.
-const TOTAL_BYTES: usize = 32 << 20;
+/// The same otherwise, as in a memory alarm: enough for the one message of each sender that waits for its outcomes.
+const BEYOND_MARGIN: (usize, usize) = (1 << 20, 4 << 20);
+
+/// Each message also counts for this, which bounds the queues' entries.
 const MESSAGE_BYTES: usize = 256;
+
+/// What all connections have published since they were blocked.
+#[derive(Default)]
+pub(super) struct TransitTotal {
+    open: AtomicUsize,
+    /// The messages of a closed connection remain in their queues, so they count until some connection may publish.
+    closed: AtomicUsize,
+}
 
 /// What one connection has published since it was blocked.
 pub(super) struct Transit {
-    total: Arc<AtomicUsize>,
+    total: Arc<TransitTotal>,
     /// `None` until the connection has been allowed to publish. Otherwise new connections could pass an alarm endlessly.
     bytes: Option<usize>,
 }
 
 impl Transit {
-    pub(super) fn new(total: Arc<AtomicUsize>) -> Self {
+    pub(super) fn new(total: Arc<TransitTotal>) -> Self {
         Self { total, bytes: None }
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        self.bytes.is_some_and(|bytes| bytes < CONNECTION_BYTES) && self.total.load(Ordering::Relaxed) < TOTAL_BYTES
+    pub(super) fn has_room(&self, has_margin: bool) -> bool {
+        let (own, total): (usize, usize) = if has_margin { WITHIN_MARGIN } else { BEYOND_MARGIN };
+        let used: usize = self.total.open.load(Ordering::Relaxed) + self.total.closed.load(Ordering::Relaxed);
+        self.bytes.is_some_and(|bytes| bytes < own) && used < total
     }
 
     pub(super) fn charge(&mut self, message_bytes: usize) {
         *self.bytes.get_or_insert(0) += MESSAGE_BYTES + message_bytes;
-        self.total.fetch_add(MESSAGE_BYTES + message_bytes, Ordering::Relaxed);
+        self.total.open.fetch_add(MESSAGE_BYTES + message_bytes, Ordering::Relaxed);
     }
 
     /// The connection may publish.
     pub(super) fn renew(&mut self) {
         if let Some(bytes @ 1..) = self.bytes.replace(0) {
-            self.total.fetch_sub(bytes, Ordering::Relaxed);
+            self.total.open.fetch_sub(bytes, Ordering::Relaxed);
+        }
+        // The read keeps the usual case from writing to memory that all connections share.
+        if self.total.closed.load(Ordering::Relaxed) > 0 {
+            self.total.closed.store(0, Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for Transit {
     fn drop(&mut self) {
-        self.renew();
+        if let Some(bytes @ 1..) = self.bytes {
+            self.total.closed.fetch_add(bytes, Ordering::Relaxed);
+            self.total.open.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn admitted(total: &Arc<TransitTotal>) -> Transit {
+        let mut transit = Transit::new(total.clone());
+        transit.renew();
+        transit
+    }
+
+    #[test]
+    fn a_connection_opened_during_a_block_has_no_room() {
+        assert!(!Transit::new(Arc::default()).has_room(true));
+    }
+
+    #[test]
+    fn less_passes_beyond_the_margin() {
+        let mut transit = admitted(&Arc::default());
+        transit.charge(1000);
+        assert!(transit.has_room(false));
+        transit.charge(1 << 20);
+        assert_eq!((transit.has_room(false), transit.has_room(true)), (false, true));
+    }
+
+    #[test]
+    fn closed_connections_count_until_the_block_ends() {
+        let total = Arc::default();
+        let (mut last, others) = (admitted(&total), [(); 4].map(|()| admitted(&total)));
+        for mut other in others {
+            other.charge(1 << 20);
+        }
+        assert!(!last.has_room(false));
+        last.renew();
+        assert!(last.has_room(false));
     }
 }
