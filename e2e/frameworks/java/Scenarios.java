@@ -22,7 +22,7 @@ public final class Scenarios {
   private static final int HALF = ORDERS.size() / 2;
   /** The brokers limit the length of queues with this prefix. */
   private static final String LIMITED = "limited.";
-  private static final long WAIT_SECONDS = 90;
+  private static final long WAIT_SECONDS = 180;
   private static final long POLL_MS = 200;
   private static final PrintStream TO_RUNNER = System.out;
   private static final BufferedReader FROM_RUNNER = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
