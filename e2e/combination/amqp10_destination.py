@@ -15,6 +15,7 @@ from failure import Failure
 
 # Clocks are rounded to milliseconds when a delivery time becomes a delay, and again when that is stored.
 CLOCK_ERROR_MS = 2
+NOTE = proton.symbol("x-opt-note")
 
 
 @dataclass(eq=False)
@@ -36,6 +37,8 @@ class Source:
     is_shared: bool = True
     is_durable: bool = True
     ready: list[Message] = field(default_factory=list)
+    # The annotation that each message has been given in this queue.
+    notes: dict[Message, str] = field(default_factory=dict)
 
     def matching(self, colour: str | None) -> list[Message]:
         return sorted((it for it in self.ready if colour in (None, it.colour)), key=lambda it: it.position)
@@ -131,6 +134,11 @@ class Destination:
         delivery.update(state)
         delivery.settle()
 
+    def annotate(self, receiver: Receiver, message: Message, note: str) -> None:
+        """Takes effect when the message is settled as modified."""
+        receiver.source.notes[message] = note
+        receiver.held[message].local.annotations = {NOTE: note}
+
     def declare(self) -> None:
         self._declaration = self.connection.send(self._coordinator, proton.Message(proton.Described(DECLARE, [None])))
 
@@ -172,6 +180,9 @@ class Destination:
             raise Failure(f"{link.name} got {arrived.id} without credit")
         if not waiting or (arrived.id, arrived.body) != (waiting[0].name, waiting[0].body):
             raise Failure(f"{link.name} got {arrived.id}, which is not the first of {[it.name for it in waiting]}")
+        note, expected = (arrived.annotations or {}).get(NOTE), receiver.source.notes.get(waiting[0])
+        if note != expected:
+            raise Failure(f"{link.name} got {arrived.id} with the annotation {note} instead of {expected}")
         receiver.source.ready.remove(waiting[0])
         receiver.held[waiting[0]] = delivery
         seen = {"message": arrived.id, "redelivered": not arrived.first_acquirer, "failures": arrived.delivery_count}

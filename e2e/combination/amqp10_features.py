@@ -10,9 +10,11 @@ from failure import Failure
 from workload import Workload, set_up
 
 NAMES = tuple(
-    f"amqp10-{it}" for it in ("links", "transactions", "selectors", "browsers", "subscriptions", "delivery-delay")
+    f"amqp10-{it}"
+    for it in ("links", "transactions", "selectors", "browsers", "subscriptions", "delivery-delay", "annotations")
 )
-LINKS, TRANSACTIONS, _, BROWSERS, SUBSCRIPTIONS, DELAY = NAMES
+LINKS, TRANSACTIONS, _, BROWSERS, SUBSCRIPTIONS, DELAY, ANNOTATIONS = NAMES
+ANNOTATIONS_VERSION = 6
 MAX_RECEIVERS = 3
 MAX_SUBSCRIPTIONS = 3
 DELAY_MS = 40
@@ -94,6 +96,17 @@ def settle(application: Application, destination: Destination) -> Iterator[str]:
         outcome = application.random.choices(["accepted", "rejected", "released", "modified"], [4, 1, 2, 2])[0]
         destination.settle(receiver, message, outcome)
         yield f"settle {message.name} on {receiver.link.name} as {outcome}"
+
+
+@operation(ANNOTATIONS, 8)
+def annotate(application: Application, destination: Destination) -> Iterator[str]:
+    if held := [(receiver, message) for receiver in destination.receivers for message in receiver.held]:
+        receiver, message = application.random.choice(held)
+        note = f"note-{application.random.randrange(1000)}"
+        if application.deployment.cluster.status()["cluster_version"] >= ANNOTATIONS_VERSION:
+            destination.annotate(receiver, message, note)
+        destination.settle(receiver, message, "modified")
+        yield f"settle {message.name} on {receiver.link.name} as modified, with an annotation"
 
 
 @operation(TRANSACTIONS, 8)
