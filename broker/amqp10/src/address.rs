@@ -61,6 +61,8 @@ impl Name {
         let part = |text: &str| ShortStr::try_from(text).ok().filter(is_name);
         let parts = self.text.to_text().split_once(NAME_SEPARATOR).and_then(|(it, name)| part(it).zip(part(name)));
         match parts.filter(|_| !is_queue && !is_topic) {
+            // Binding again would need more permissions, and would bypass the binding's selector.
+            Some((_, name)) if info.is_bound => (Address::Queue { name, creates: None }, None),
             Some((address, name)) => {
                 let is_of_topic: bool = self.hint == Hint::Topic || self.hint == Hint::None && info.starts_with_topic;
                 (queue(name), is_of_topic.then_some(address))

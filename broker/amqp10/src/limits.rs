@@ -32,6 +32,15 @@ pub(crate) const MAX_STREAM_FILTER_BYTES: usize = 32 << 10;
 /// Open transactions per session. JMS needs two, because it declares the next one with the discharge.
 pub(crate) const MAX_TRANSACTIONS: usize = 16;
 
+/// The broker's limit for the bodies of up to 1 MiB in one transaction. Beyond it, keeping them is useless.
+pub(crate) const MAX_TRANSACTION_BYTES: usize = 64 << 20;
+
+/// The messages of a connection's open transactions, apart from the last one.
+pub(crate) const MAX_OPEN_BYTES: usize = MAX_HELD_BYTES as usize;
+
+/// The largest commit while publishers are blocked. A larger one would not pass in transit, and would stop its connection.
+pub(crate) const MAX_BLOCKED_COMMIT_BYTES: usize = 16 << 20;
+
 /// Unanswered XA requests per session. They run one at a time, so more would gain nothing.
 pub(crate) const MAX_XA_REQUESTS: usize = 16;
 

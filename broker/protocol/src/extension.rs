@@ -162,6 +162,8 @@ pub struct NameInfo {
     pub has_subscribers: bool,
     /// One of the last two holds for the part before [`NAME_SEPARATOR`].
     pub starts_with_topic: bool,
+    /// The queue after [`NAME_SEPARATOR`] has a binding to the topic before it.
+    pub is_bound: bool,
 }
 
 impl Credit {

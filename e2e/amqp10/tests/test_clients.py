@@ -193,6 +193,13 @@ class OnThePrimary(unittest.TestCase):
         with self.assertRaisesRegex(LinkDetached, "in vhost 'other'"):
             connection.create_receiver(f"/queues/{self.queue}")
 
+    def failover_servers(self):
+        servers = self.connection.conn.remote_properties.get(symbol("failover-server-list"), [])
+        return sorted("{scheme}://{network-host}:{port:d}".format_map(server) for server in servers)
+
+    def test_the_replicas_are_announced(self):
+        self.assertEqual(self.failover_servers(), sorted(f"amqp://{broker['amqp']}" for broker in cluster.brokers))
+
     def test_an_idle_client_gets_heartbeats(self):
         connection = self.connect(heartbeat=2)
         self.addCleanup(connection.close)
@@ -210,6 +217,10 @@ class ThroughABackup(OnThePrimary):
 class ThroughTheGateway(OnThePrimary):
     def address(self):
         return cluster.gateway_address
+
+    def test_the_replicas_are_announced(self):
+        """Not here: the client would leave the gateway."""
+        self.assertEqual(self.failover_servers(), [])
 
     def test_links_are_still_listed_after_a_switchover(self):
         self.connection.create_sender(self.queue, name="kept")

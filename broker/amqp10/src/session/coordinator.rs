@@ -88,7 +88,7 @@ impl Session {
 
     pub(super) fn commit(&mut self, id: &[u8], discharge: Option<Discharge>, failure: Option<Error>, cx: &mut Context) {
         let Ok(transaction) = cx.transactions.take(id) else { return };
-        let failure: Option<Error> = failure.or(transaction.failure());
+        let failure: Option<Error> = failure.or(transaction.failure(cx.is_blocked));
         match failure.map_or_else(|| self.settlements.open(self.window.channel(), &mut cx.broker), Err) {
             Ok(channel) => transaction.commit(channel, discharge, &mut self.settlements, &mut cx.broker),
             Err(cause) => {

@@ -148,7 +148,8 @@ impl Inlet {
     pub(super) fn poll_flow(&mut self, has_room: bool) -> Option<LinkFlow> {
         let grants = has_room && self.flow.credit <= CREDIT / 2;
         if grants {
-            self.flow.credit = CREDIT;
+            // This covers whatever the client has sent with withdrawn credit.
+            (self.flow.credit, self.tolerates_excess) = (CREDIT, false);
         }
         (std::mem::take(&mut self.owes_echo) || grants).then_some(self.flow)
     }

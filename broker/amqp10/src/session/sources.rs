@@ -71,7 +71,6 @@ impl Session {
         let needs_stream: bool = !stream_arguments.is_empty();
         let (resolved, topic): (Option<Address>, Option<ShortStr>) =
             resolved.map_or((None, None), |it| (Some(it.0), it.1));
-        let hint: Hint = if matches!(resolved, Some(Address::Topic(_))) { Hint::Topic } else { hint };
         let address = match source.address.as_deref() {
             _ if source.dynamic => None,
             _ if resolved.is_some() => resolved,
@@ -110,6 +109,7 @@ impl Session {
             None => (Reading::Temporary, vec![Step::declare_temporary(hint)]),
             Some(_) => {
                 filters.check_for_binding()?;
+                let hint: Hint = if exchange == address::topic_exchange() { Hint::Topic } else { hint };
                 let definition = Definition { exchange, key, filters, is_shared };
                 let is_durable = !matches!(source.durable, TerminusDurability::None);
                 if is_durable || is_shared {

@@ -10,7 +10,7 @@ use super::settlements::{Ending, Settlements, Unsettled, Verdict};
 use crate::address::{Address, topic_exchange};
 use crate::broker::Broker;
 use crate::error::{Error, error, invalid, over_limit};
-use crate::limits::MAX_TRANSACTIONS;
+use crate::limits::{MAX_BLOCKED_COMMIT_BYTES, MAX_OPEN_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTIONS};
 
 #[derive(Default)]
 pub(crate) struct Transactions {
@@ -29,6 +29,8 @@ pub(crate) struct Transaction {
     /// By delivery ID. The flag says whether the client has settled the delivery.
     verdicts: BTreeMap<u32, (Unsettled, Verdict, bool)>,
     bytes: usize,
+    /// The bodies that the broker would keep in memory.
+    whole_bytes: usize,
     ending: Ending,
     /// Why it can only be rolled back.
     failure: Option<Error>,
@@ -53,8 +55,22 @@ impl Transactions {
 
     pub(super) fn add_message(&mut self, id: &[u8], address: &Address, publish: Publish) -> Result<(), Error> {
         let bytes: usize = size_of::<Publish>() + publish.properties.as_bytes().len() + publish.body.len();
-        self.find(id)?.add_message(address, publish, bytes);
-        self.bytes += bytes;
+        let is_full: bool = self.bytes > MAX_OPEN_BYTES;
+        let transaction: &mut Transaction = self.by_id.get_mut(id).ok_or_else(unknown)?;
+        if is_full || transaction.whole_bytes > MAX_TRANSACTION_BYTES {
+            let text = format!(
+                "a transaction may have {MAX_TRANSACTION_BYTES} bytes of messages up to 1 MiB, and those of a connection \
+                 {MAX_OPEN_BYTES} bytes in all; commit more often"
+            );
+            transaction.fail(&over_limit(text));
+        }
+        if transaction.failure.is_some() {
+            transaction.messages = Vec::new();
+            self.bytes -= std::mem::take(&mut transaction.bytes);
+        } else {
+            transaction.add_message(address, publish, bytes);
+            self.bytes += bytes;
+        }
         Ok(())
     }
 
@@ -77,11 +93,14 @@ impl Transactions {
 }
 
 impl Transaction {
-    /// The targets whose deletion would fail the shared channel. The broker refuses a branch with a missing queue without that.
+    /// The targets that may have to be declared again, or whose deletion would fail the shared channel. The broker refuses a
+    /// branch with a missing queue without that.
     pub(super) fn targets_to_check(&self) -> impl Iterator<Item = &Address> {
-        self.targets
-            .iter()
-            .filter(|it| self.is_local() || matches!(it, Address::Exchange { name, .. } if *name != topic_exchange()))
+        self.targets.iter().filter(|it| match it {
+            _ if self.is_local() => true,
+            Address::Exchange { name, .. } => *name != topic_exchange(),
+            _ => matches!(it, Address::Queue { creates: Some(_), .. }),
+        })
     }
 
     pub(super) fn is_local(&self) -> bool {
@@ -96,8 +115,15 @@ impl Transaction {
         Ok(())
     }
 
-    pub(super) fn failure(&self) -> Option<Error> {
-        self.failure.clone()
+    /// Why it cannot be committed now.
+    pub(super) fn failure(&self, is_blocked: bool) -> Option<Error> {
+        self.failure.clone().or_else(|| {
+            (is_blocked && self.bytes > MAX_BLOCKED_COMMIT_BYTES).then(|| {
+                over_limit(format!(
+                    "publishers are blocked, and it has over {MAX_BLOCKED_COMMIT_BYTES} bytes; try again later"
+                ))
+            })
+        })
     }
 
     pub(super) fn receiver(&self) -> Option<u16> {
@@ -108,10 +134,11 @@ impl Transaction {
     fn add_message(&mut self, address: &Address, publish: Publish, bytes: usize) {
         let is_needed: bool = !address.is_temporary_queue();
         self.targets.insert(match address {
-            Address::Queue { name, .. } if is_needed => Address::Queue { name: name.clone(), creates: None },
+            Address::Queue { .. } if is_needed => address.clone(),
             _ => Address::Exchange { name: publish.exchange.clone(), key: None },
         });
         self.bytes += bytes;
+        self.whole_bytes += Some(publish.body.len()).filter(|size| *size <= 1 << 20).unwrap_or(0);
         // A slice would keep the whole read buffer in memory.
         let body = bytes::Bytes::copy_from_slice(&publish.body.to_contiguous()).into();
         self.messages.push(Publish { mandatory: publish.mandatory && is_needed, body, ..publish });
@@ -162,4 +189,38 @@ impl Transaction {
 
 fn unknown() -> Error {
     error(TransactionError::UnknownId, "this connection has no such transaction")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filled(body_bytes: usize, count: usize) -> (Transactions, Vec<u8>) {
+        let mut all = Transactions::default();
+        let id = all.declare(1, (0, 0)).unwrap();
+        let (exchange, routing_key, properties) = Default::default();
+        let body = bytes::Bytes::from(vec![0; body_bytes]).into();
+        let publish = Publish { exchange, routing_key, mandatory: false, immediate: false, properties, body };
+        (0..count).for_each(|_| all.add_message(&id, &Address::Topic(Default::default()), publish.clone()).unwrap());
+        (all, id)
+    }
+
+    #[test]
+    fn a_transaction_beyond_a_limit_fails_and_frees_its_messages() {
+        for (body_bytes, count, fails) in
+            [(1 << 20, 64, false), (1 << 20, 300, true), (8 << 20, 12, false), (8 << 20, 40, true)]
+        {
+            let (mut all, id) = filled(body_bytes, count);
+            assert_eq!((all.bytes() == 0, all.take(&id).unwrap().failure(false).is_some()), (fails, fails));
+        }
+    }
+
+    #[test]
+    fn only_a_large_commit_fails_while_publishers_are_blocked() {
+        let fails = |count| {
+            let (mut all, id) = filled(1 << 20, count);
+            all.take(&id).unwrap().failure(true).is_some()
+        };
+        assert_eq!([15, 17].map(fails), [false, true]);
+    }
 }

@@ -332,8 +332,12 @@ impl Policies {
         may_be_proxied.then(|| self.of(target, name, work).text(keys::PROXY_UPSTREAM))?
     }
 
+    /// Policies without the key do not count, whatever their priority: no exchange need have the name.
     pub(crate) fn declares_topic(&self, name: &ShortStr, work: &Work) -> bool {
-        self.of(Target::Exchange, name, work).text(keys::ADDRESS) == Some(keys::TOPIC)
+        work.add(self.len() / POLICIES_PER_UNIT);
+        let decides =
+            |it: &&Arc<Policy>| it.definition.contains(keys::ADDRESS) && self.selects(it, Target::Exchange, name, work);
+        Settings(self.lists.each_ref().map(|all| all.iter().find(decides))).text(keys::ADDRESS) == Some(keys::TOPIC)
     }
 
     /// The changes that recreate these policies, in a deterministic order.

@@ -118,7 +118,8 @@ impl Answer {
                 .with("queue", info.is_queue)
                 .with("declared", info.is_declared_topic)
                 .with("subscribed", info.has_subscribers)
-                .with("starts-with-topic", info.starts_with_topic),
+                .with("starts-with-topic", info.starts_with_topic)
+                .with("bound", info.is_bound),
             Self::Xa(answer) => answer.add_to(kind("xa")),
             Self::Queue(queue) => kind("queue")
                 .with("durable", queue.durable)
@@ -170,6 +171,7 @@ impl Answer {
                 is_declared_topic: flag("declared")?,
                 has_subscribers: flag("subscribed")?,
                 starts_with_topic: flag("starts-with-topic")?,
+                is_bound: flag("bound")?,
             }),
             "xa" => Self::Xa(XaAnswer::decode(table)?),
             "queue" => Self::Queue(QueueInfo {

@@ -1,6 +1,7 @@
 //! All connections, and the gates that hold their replies and confirms back until the log is committed far enough.
 
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use understudy_record::{Index, Message, QueueId, ShortStr, VhostId};
 
 use crate::command::ConnectionId;
@@ -18,8 +19,8 @@ pub(crate) struct Connections {
     by_id: HashMap<ConnectionId, Connection>,
     /// The connection of each exclusive queue.
     owners: HashMap<QueueId, ConnectionId>,
-    /// The connection that has each JMS client ID, and the reverse.
-    by_client_id: HashMap<(VhostId, ShortStr), ConnectionId>,
+    /// The connections that have each JMS client ID, and the reverse. Only a resumed session can be a second one.
+    by_client_id: HashMap<(VhostId, ShortStr), Vec<ConnectionId>>,
     client_ids: HashMap<ConnectionId, (VhostId, ShortStr)>,
     commit_gates: Gates,
     confirm_gates: Gates,
@@ -106,21 +107,26 @@ impl Connections {
     }
 
     /// A connection that is being closed has no ID.
-    pub(crate) fn with_client_id(&self, vhost: VhostId, client_id: &ShortStr) -> Option<ConnectionId> {
-        let id: ConnectionId = *self.by_client_id.get(&(vhost, client_id.clone()))?;
-        self.get(id).is_some_and(|it| !it.failed && it.attachment.is_some()).then_some(id)
+    pub(crate) fn with_client_id(&self, vhost: VhostId, client_id: &ShortStr) -> Vec<ConnectionId> {
+        let all = self.by_client_id.get(&(vhost, client_id.clone())).into_iter().flatten().copied();
+        all.filter(|id| self.get(*id).is_some_and(|it| !it.failed && it.attachment.is_some())).collect()
     }
 
-    /// Takes the ID from any other connection.
     pub(crate) fn set_client_id(&mut self, id: ConnectionId, client_id: ShortStr) {
         let Some(key) = self.get(id).map(|connection| (connection.vhost, client_id)) else { return };
         self.forget_client_id(id);
-        self.by_client_id.insert(key.clone(), id).into_iter().for_each(|other| _ = self.client_ids.remove(&other));
+        self.by_client_id.entry(key.clone()).or_default().push(id);
         self.client_ids.insert(id, key);
     }
 
     fn forget_client_id(&mut self, id: ConnectionId) {
-        self.client_ids.remove(&id).into_iter().for_each(|key| _ = self.by_client_id.remove(&key));
+        let Some(key) = self.client_ids.remove(&id) else { return };
+        if let Entry::Occupied(mut all) = self.by_client_id.entry(key) {
+            all.get_mut().retain(|other| *other != id);
+            if all.get().is_empty() {
+                all.remove();
+            }
+        }
     }
 
     /// Removes a channel. Its waiting replies and confirms are never sent.

@@ -201,14 +201,19 @@ impl Primary {
             .channel(origin)
             .transaction()
             .filter(|_| !origin.connection.rules().gets_returns_at_commit);
-        let lost = transaction.into_iter().flat_map(|it| &it.published).find(
-            |HeldPublish { routed, mandatory, reroute_with, .. }| {
-                *mandatory
-                    && reroute_with.is_none()
-                    && routed.targets.iter().all(|id| self.state.queue(*id).is_none())
-                    && !is_reply_queue(&routed.message.routing_key)
-            },
-        );
+        let is_lost =
+            |HeldPublish { routed: RoutedMessage { message, targets, .. }, reroute_with, .. }: &HeldPublish| {
+                let Some(more_keys) = reroute_with else {
+                    return targets.iter().all(|id| self.state.queue(*id).is_none());
+                };
+                let batch = RoutingBatch::at(self.cx.time.wall_ms);
+                let routed = Routed::new(&message.routing_key, more_keys, &message.properties, &batch).without_limit();
+                self.state.route(vhost, &message.exchange, &routed).is_empty() && !batch.is_duplicate()
+            };
+        let lost = transaction
+            .into_iter()
+            .flat_map(|it| &it.published)
+            .find(|held| held.mandatory && !is_reply_queue(&held.routed.message.routing_key) && is_lost(held));
         lost.map_or(Ok(()), |held| {
             let (vhost, Message { exchange, routing_key, .. }) = (self.state.vhost(vhost).name(), &held.routed.message);
             Err(match exchange.is_empty() {

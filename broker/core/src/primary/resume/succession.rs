@@ -13,17 +13,16 @@ use crate::primary::Primary;
 use crate::primary::connections::origin::Caller;
 
 impl Primary {
-    /// Gives the caller the ID in its properties, unless another connection has it.
-    pub(in crate::primary) fn note_client_id(&mut self, Caller { origin, vhost }: Caller, properties: &FieldTable) {
-        let id = properties.get(CLIENT_ID_PROPERTY).and_then(|it| ShortStr::try_from(it.as_str()?).ok());
-        if let Some(id) = id.filter(|id| self.connections.with_client_id(vhost, id).is_none()) {
-            self.connections.set_client_id(origin.connection, id);
+    /// Gives the caller the ID in its properties, even if another connection has claimed it since a failover.
+    pub(in crate::primary) fn note_client_id(&mut self, caller: Caller, properties: &FieldTable) {
+        if let Some(id) = properties.get(CLIENT_ID_PROPERTY).and_then(|it| ShortStr::try_from(it.as_str()?).ok()) {
+            self.connections.set_client_id(caller.origin.connection, id);
         }
     }
 
     pub(in crate::primary) fn claim_client_id(&mut self, caller: Caller, id: ShortStr, out: &mut Outputs) -> Answer {
-        let other = self.connections.with_client_id(caller.vhost, &id).filter(|it| *it != caller.origin.connection);
-        if other.is_some_and(|other| !self.replace_absent(caller, other, out)) {
+        let holders: Vec<ConnectionId> = self.connections.with_client_id(caller.vhost, &id);
+        if holders.into_iter().any(|it| it != caller.origin.connection && !self.replace_absent(caller, it, out)) {
             let text: String = format!("another connection has the client ID '{id}'; close it or use another ID");
             return Answer::Refused { code: ReplyCode::ResourceLocked, text };
         }

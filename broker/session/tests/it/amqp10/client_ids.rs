@@ -48,3 +48,16 @@ fn a_durable_link_replaces_that_of_an_absent_session() {
     lose_gateway(pair, 1);
     assert!(pair.tell(2, [durable(), allow(0, 1)]).starts_with("0 is m"));
 }
+
+#[test]
+fn a_resumed_session_keeps_its_id_although_another_connection_has_used_it_meanwhile() {
+    let pair = &mut start(&[]);
+    pair.add_jms_client("app", "a");
+    pair.clients[2].is_away = true;
+    pair.fail_over(Index(0));
+    assert_eq!(pair.add_jms_client("app", "a"), "opened");
+    pair.clients[2].is_away = false;
+    pair.tell(2, []);
+    assert_eq!(pair.tell(3, [(Performative::Close(Close { error: None }), Vec::new())]), "closed");
+    assert_eq!(pair.add_jms_client("app", "a"), REFUSED);
+}

@@ -272,7 +272,7 @@ fn a_transaction_that_cannot_be_completed_is_rolled_back() {
     ];
     for (number, interfere) in cases.into_iter().enumerate() {
         let pair = &mut start(&[declare("q"), declare("out"), limited("one"), publish("q", "a")]);
-        pair.tell(1, [receiver(0, "q"), sender(1, "out"), sender(2, "one"), coordinator(), allow(0, 1)]);
+        pair.tell(1, [receiver(0, "q"), sender(1, "out"), sender(2, "/queues/one"), coordinator(), allow(0, 1)]);
         pair.tell(1, [begin(0), dispose(0, within(2), true)]);
         pair.tell(1, [1, 2].map(|link| transfer(link, link, Some(within(2)), text("x"))));
         interfere(pair);

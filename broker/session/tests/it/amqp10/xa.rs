@@ -43,7 +43,10 @@ fn a_refused_branch_is_rolled_back_and_its_receiver_continues() {
         |pair| pair.tell(1, [mark(2, 2, "prepare 1:a: 0")]),
         |pair| pair.tell(1, [mark(2, 2, "commit 1:aa:")]),
         |pair| pair.tell(1, [mark(2, 2, "prepare 1:aa: 0"), mark(3, 2, "commit-one-phase 1:aa: 0")]),
-        |pair| pair.tell(1, [mark(2, 2, "prepare 1:aa: 0")]) + &pair.say(0, 1, [delete("out")]),
+        |pair| {
+            pair.tell(1, [sender(2, "other"), sender(3, "/queues/other"), transfer(3, 2, Some(within(2)), text("y"))]);
+            pair.tell(1, [mark(3, 2, "prepare 1:aa: 0")]) + &pair.say(0, 1, [delete("other")])
+        },
     ];
     for (number, interfere) in cases.into_iter().enumerate() {
         let pair = &mut start(&queue_with("a"));
