@@ -249,12 +249,13 @@ impl NewFile {
         Ok(new)
     }
 
-    /// Their writers have crashed, or will fail to rename them.
+    /// Their writers have crashed, or will fail to rename them. A writer that has lost its own file leaves the others alone.
     fn remove_others(&self, dir: &Path) -> io::Result<()> {
         for entry in fs::read_dir(dir)? {
             let entry: fs::DirEntry = entry?;
             if entry.file_name().to_string_lossy().starts_with(NEW)
                 && entry.path() != self.path
+                && self.path.try_exists()?
                 && let Err(error) = fs::remove_file(entry.path())
                 && error.kind() != io::ErrorKind::NotFound
             {
