@@ -331,6 +331,8 @@ pub enum ExtraVariant {
     UncountedDeadLetters,
     /// A shovel does not claim the messages that its destination has stored.
     ShovelIgnoresReceipts,
+    /// The annotations of a `modified` outcome are not logged.
+    UnloggedAnnotations,
 }
 
 impl ExtraVariant {
@@ -382,6 +384,7 @@ impl ExtraVariant {
         Self::KeepUselessRemoval,
         Self::UncountedDeadLetters,
         Self::ShovelIgnoresReceipts,
+        Self::UnloggedAnnotations,
     ];
 
     /// Enables this variant on this thread.

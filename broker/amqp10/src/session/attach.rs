@@ -251,7 +251,10 @@ impl Session {
         };
         let channel = cx.broker.open(self.window.channel())?;
         self.publishers.insert(channel, handle);
-        Ok(Link::In(inlet(cx.max_message_bytes), Sink::Publisher(Publisher::new(channel, address, &mut cx.broker))))
+        Ok(Link::In(
+            inlet(cx.max_message_bytes),
+            Sink::Publisher(Box::new(Publisher::new(channel, address, &mut cx.broker))),
+        ))
     }
 
     /// An attach without a terminus tells the client that a detach follows (AMQP 1.0, section 2.6.3).

@@ -153,7 +153,7 @@ enum Link {
 }
 
 enum Sink {
-    Publisher(Publisher),
+    Publisher(Box<Publisher>),
     Management,
     Coordinator,
     Xa,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use understudy_protocol::{DeliveryTag, FieldTable};
+use understudy_record::variant::ExtraVariant;
 use understudy_record::{ExtendedRecord, Index, QueueId};
 
 use crate::bounds::EXTENDED_RECORDS_SINCE;
@@ -47,7 +48,9 @@ impl Primary {
         let Some((queue, entry)) = self.state.queue(id).and_then(|queue| Some((queue, queue.entry(index)?))) else {
             return;
         };
-        if queue.is_replicated() && !entry.is_unreplicated() && self.cx.cluster_version >= EXTENDED_RECORDS_SINCE {
+        let is_replicated: bool =
+            queue.is_replicated() && !entry.is_unreplicated() && !ExtraVariant::UnloggedAnnotations.is_enabled();
+        if is_replicated && self.cx.cluster_version >= EXTENDED_RECORDS_SINCE {
             self.state.write(ExtendedRecord::Annotations { queue: id, message: index, headers }.into(), out);
         } else if let Some(queue) = self.state.queue_mut(id) {
             queue.set_annotations(index, &headers, false);

@@ -148,9 +148,18 @@ impl Application {
 
     fn settle(&mut self, cx: &mut Context<'_>) {
         let (id, number) = self.unsettled.swap_remove(cx.rng.random_range(0..self.unsettled.len()));
-        let (released, failed) = (list(0x26, []), list(0x27, [Bool(true)]));
-        let returned = [released, failed].into_iter().nth(cx.rng.random_range(0..4));
-        let outcome = returned.inspect(|_| self.model.note_returned(number)).unwrap_or_else(|| list(ACCEPTED, []));
+        let outcome: Value = match cx.rng.random_range(0..4) {
+            0 => {
+                self.model.note_returned(number, None);
+                list(0x26, [])
+            }
+            1 => {
+                let note: String = format!("delivery {id} failed");
+                self.model.note_returned(number, Some(note.clone()));
+                list(0x27, [Bool(true), Null, entry(Symbol("x-opt-note".into()), note.into())])
+            }
+            _ => list(ACCEPTED, []),
+        };
         self.wire.send(&list(DISPOSITION, [Bool(true), Uint(id), Null, Bool(true), outcome]), &[]);
     }
 

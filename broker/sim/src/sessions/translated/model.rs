@@ -15,6 +15,8 @@ struct Message {
     is_accepted: bool,
     is_ready: bool,
     was_delivered: bool,
+    /// The annotation of its last `modified` outcome.
+    note: Option<String>,
 }
 
 #[derive(Default)]
@@ -38,7 +40,15 @@ impl Model {
     }
 
     pub(super) fn note_sent(&mut self, bare: Vec<u8>, kind: u32, priority: u8) {
-        self.messages.push(Message { bare, kind, priority, is_accepted: false, is_ready: true, was_delivered: false });
+        self.messages.push(Message {
+            bare,
+            kind,
+            priority,
+            is_accepted: false,
+            is_ready: true,
+            was_delivered: false,
+            note: None,
+        });
     }
 
     pub(super) fn note_accepted(&mut self, number: usize) -> Result<(), String> {
@@ -47,8 +57,9 @@ impl Model {
         Ok(())
     }
 
-    pub(super) fn note_returned(&mut self, number: usize) {
-        self.messages[number].is_ready = true;
+    pub(super) fn note_returned(&mut self, number: usize, note: Option<String>) {
+        let message: &mut Message = &mut self.messages[number];
+        (message.is_ready, message.note) = (true, note.or(message.note.take()));
     }
 
     pub(super) fn add_receiver(&mut self, handle: u32, kind: Option<u32>, is_browser: bool) {
@@ -74,9 +85,11 @@ impl Model {
         let number = number.ok_or("a bare message has not arrived as it was sent")?;
         let (message, receiver) = (&mut self.messages[number], self.receivers.entry(handle).or_default());
         let is_ordered = receiver.is_browser || !message.was_delivered;
+        let lacks = |note: &String| !encoded.windows(note.len()).any(|it| it == note.as_bytes());
         let problem = match receiver.kind {
             Some(kind) if kind != message.kind => Some("against its selector"),
             _ if !message.is_ready => Some("although it has been taken"),
+            _ if !receiver.is_browser && message.note.as_ref().is_some_and(lacks) => Some("without its annotation"),
             _ if is_ordered && receiver.last.insert(message.priority, number) >= Some(number) => {
                 Some("twice or out of order")
             }
