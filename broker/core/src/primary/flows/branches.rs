@@ -19,6 +19,9 @@ const MAX_TIMEOUTS_PER_STEP: usize = 256;
 
 const REQUEUE: Settlement = Settlement::Requeue(RequeueReason::ConsumerFailed);
 
+/// Targets of a message that are compared in one unit of work.
+const TARGETS_PER_UNIT: usize = 64;
+
 impl Primary {
     /// Ends a branch of the table together with its effects. A `heuristic` decision stays in the table.
     pub(in crate::primary) fn write_decision(
@@ -36,14 +39,19 @@ impl Primary {
         self.write_effects(branch, decision, out);
     }
 
-    /// Call it before deleting a queue. The branches that send to it by name could no longer commit truthfully, so they are rolled
-    /// back heuristically. An exclusive queue may end with its owner, like the reply queue of a requester that has gone.
+    /// Call it before deleting a queue. The branches that send to it by name, or have no other queue for a message, could no
+    /// longer commit truthfully, so they are rolled back heuristically. A topic may lose its subscribers, and an exclusive queue
+    /// may end with its owner, like the reply queue of a requester that has gone.
     pub(super) fn roll_back_branches_into(&mut self, id: QueueId, out: &mut Outputs) {
         let queue = self.state.queue(id).filter(|it| self.state.branches().uses(id) > 0 && !it.is_exclusive());
         let Some((vhost, name)) = queue.map(|queue| (queue.vhost, queue.spec.name.clone())) else { return };
         let is_affected = |branch: &&Arc<Branch>| {
-            self.state.work().add(branch.messages.len());
-            branch.messages.iter().any(|(targets, message)| message.exchange.is_empty() && targets.contains(&id))
+            branch.messages.iter().any(|(targets, message)| {
+                self.state.work().add(1 + targets.len() / TARGETS_PER_UNIT);
+                let is_last = || targets.iter().all(|other| *other == id || self.state.queue(*other).is_none());
+                targets.contains(&id)
+                    && (message.exchange.is_empty() || message.exchange.as_bytes() != b"amq.topic" && is_last())
+            })
         };
         let affected: Vec<Arc<Branch>> =
             self.state.branches().of_vhost(vhost, None).filter(is_affected).cloned().collect();

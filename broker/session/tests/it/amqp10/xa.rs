@@ -85,6 +85,24 @@ fn unanswered_requests_are_limited() {
 }
 
 #[test]
+fn a_branch_is_rolled_back_when_the_last_queue_behind_its_exchange_is_deleted() {
+    let (accepted, rolled_back) = ("4 accepted", "4 rejected understudy:xa:6");
+    for (exchange, deleted, expected) in [
+        ("amq.direct", &["a"][..], accepted),
+        ("amq.direct", &["a", "b"], rolled_back),
+        ("amq.topic", &["a", "b"], accepted),
+    ] {
+        let bind = |name| call(queue::Bind { queue: short(name), exchange: short(exchange), ..Default::default() });
+        let pair = &mut start(&[declare("a"), declare("b"), bind("a"), bind("b")]);
+        pair.tell(1, [sender(1, &format!("/exchanges/{exchange}")), sender(8, "/$xa"), coordinator(), begin(0)]);
+        pair.tell(1, [transfer(1, 1, Some(within(1)), text("x")), mark(2, 1, "prepare 1:aa: 0")]);
+        assert_eq!(pair.tell(1, [discharge(3, 1, false)]), "3 accepted");
+        pair.say(0, 1, deleted.iter().map(|name| delete(name)));
+        assert_eq!(pair.tell(1, [send(8, 4, "commit 1:aa:")]), expected, "{exchange} without {deleted:?}");
+    }
+}
+
+#[test]
 fn a_commit_whose_queue_was_deleted_reports_a_heuristic_rollback_and_loses_nothing() {
     let conversation = |pair: &mut Pair| {
         let faults = std::mem::take(&mut pair.faults);
