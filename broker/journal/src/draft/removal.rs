@@ -48,12 +48,13 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Truncates a file until one step is left.
+    /// Truncates a file until about one step is left. A remainder gets no pause of its own, or the log could outgrow the removal
+    /// of small segments.
     fn shrink(&self, name: &str, steps: &mut Steps, pause: &mut dyn FnMut()) -> Result<(), Failure> {
         // The file can still be removed if opening fails, as with too many open files. Removal reports other faults.
         let Ok(file) = self.storage.open(name) else { return Ok(()) };
         let mut len: u64 = file.len().map_err(Failure::of(&*self.storage, "measure", name))?;
-        while let left @ 1.. = len.saturating_sub(steps.next(self.tail_bytes())) {
+        while let left @ MIN_STEP_BYTES.. = len.saturating_sub(steps.next(self.tail_bytes())) {
             // A cut within a block would make the file system write the rest of that block.
             len = left - left % MIN_STEP_BYTES;
             file.truncate(len).map_err(Failure::of(&*self.storage, "shorten", name))?;
