@@ -14,7 +14,6 @@ NAMES = tuple(
     for it in ("links", "transactions", "selectors", "browsers", "subscriptions", "delivery-delay", "annotations")
 )
 LINKS, TRANSACTIONS, _, BROWSERS, SUBSCRIPTIONS, DELAY, ANNOTATIONS = NAMES
-ANNOTATIONS_VERSION = 6
 MAX_RECEIVERS = 3
 MAX_SUBSCRIPTIONS = 3
 DELAY_MS = 40
@@ -103,7 +102,7 @@ def annotate(application: Application, destination: Destination) -> Iterator[str
     if held := [(receiver, message) for receiver in destination.receivers for message in receiver.held]:
         receiver, message = application.random.choice(held)
         note = f"note-{application.random.randrange(1000)}"
-        if application.deployment.cluster.status()["cluster_version"] >= ANNOTATIONS_VERSION:
+        if application.keeps_annotations():
             destination.annotate(receiver, message, note)
         destination.settle(receiver, message, "modified")
         yield f"settle {message.name} on {receiver.link.name} as modified, with an annotation"
