@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use understudy_record::branch::{BranchRecord, Decision, SettlementKind};
 use understudy_record::variant::ExtraVariant;
-use understudy_record::{Index, QueueId, Record, VhostId};
+use understudy_record::{Index, QueueId, Record, ShortStr, VhostId};
 
 use crate::bounds::MAX_BRANCH_AGE_IN_MOVE;
 use crate::effect::Outputs;
@@ -18,6 +18,9 @@ use crate::state::branches::Branch;
 const MAX_TIMEOUTS_PER_STEP: usize = 256;
 
 const REQUEUE: Settlement = Settlement::Requeue(RequeueReason::ConsumerFailed);
+
+/// Delays the AMQP 1.0 messages that are addressed to a queue. Their routing key is its name.
+const QUEUE_DELAY_EXCHANGE: &str = "understudy.delayed.amq.default";
 
 /// Targets of a message that are compared in one unit of work.
 const TARGETS_PER_UNIT: usize = 64;
@@ -43,14 +46,23 @@ impl Primary {
     /// longer commit truthfully, so they are rolled back heuristically. A topic may lose its subscribers, and an exclusive queue
     /// may end with its owner, like the reply queue of a requester that has gone.
     pub(super) fn roll_back_branches_into(&mut self, id: QueueId, out: &mut Outputs) {
-        let queue = self.state.queue(id).filter(|it| self.state.branches().uses(id) > 0 && !it.is_exclusive());
-        let Some((vhost, name)) = queue.map(|queue| (queue.vhost, queue.spec.name.clone())) else { return };
+        let Some(queue) = self.state.queue(id).filter(|it| !it.is_exclusive()) else { return };
+        let (vhost, name): (VhostId, ShortStr) = (queue.vhost, queue.spec.name.clone());
+        let delay_exchange: ShortStr = ShortStr::from_static(QUEUE_DELAY_EXCHANGE);
+        let delay_queue: Option<QueueId> = self.state.vhost(vhost).delay_queue(&delay_exchange);
+        if [id].into_iter().chain(delay_queue).all(|it| self.state.branches().uses(it) == 0) {
+            return;
+        }
         let is_affected = |branch: &&Arc<Branch>| {
             branch.messages.iter().any(|(targets, message)| {
                 self.state.work().add(1 + targets.len() / TARGETS_PER_UNIT);
                 let is_last = || targets.iter().all(|other| *other == id || self.state.queue(*other).is_none());
-                targets.contains(&id)
-                    && (message.exchange.is_empty() || message.exchange.as_bytes() != b"amq.topic" && is_last())
+                match message.exchange.as_bytes() {
+                    b"" => targets.contains(&id),
+                    b"amq.topic" => false,
+                    _ if message.exchange == delay_exchange && message.routing_key == name => true,
+                    _ => targets.contains(&id) && is_last(),
+                }
             })
         };
         let affected: Vec<Arc<Branch>> =
