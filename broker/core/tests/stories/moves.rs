@@ -506,3 +506,16 @@ fn a_deletion_needs_read_permission_and_current_ids_and_makes_no_dead_letter() {
     let outcome = story.say(1, 1, [delete("a", ""), declare("a", "")]).ask(&request);
     assert!(matches!(outcome, Err(MoveRefusal::Invalid(_))));
 }
+
+#[test]
+fn a_moved_message_keeps_the_annotations_of_its_consumers() {
+    let mut story = story();
+    story.core.set_cluster_version(6);
+    story.say(1, 1, [declare("from", ""), declare("to", ""), publish("from", "m")]);
+    let (queue, message) = (story.core.find_queue(&short("/"), &short("from")).unwrap(), story.messages("from")[0].0);
+    let (headers, mut out) = (FieldTable::new().with("x-opt-tries", 3).to_bytes().slice(4..), Outputs::default());
+    story.core.append(understudy_record::ExtendedRecord::Annotations { queue, message, headers }.into(), &mut out);
+    assert_eq!(story.end_step(out).run_move(&request("from", "to")), (1, Vec::new()));
+    let headers = Properties::from_raw(story.messages("to")[0].1.properties.clone()).headers().unwrap();
+    assert_eq!(headers.get("x-opt-tries").and_then(FieldValue::as_int), Some(3));
+}

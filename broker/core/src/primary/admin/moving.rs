@@ -325,7 +325,8 @@ impl Primary {
         routing: &RoutingBatch,
     ) -> Result<RoutedMessage, Stay> {
         self.check_ready(source, index)?;
-        let (mut message, properties) = (message.clone(), Properties::from_raw(message.properties.clone()));
+        let mut message: Message = source.with_annotations(index, message).unwrap_or_else(|| message.clone());
+        let properties: Properties = Properties::from_raw(message.properties.clone());
         let destination = match target {
             MoveTarget::Queue(name) => self.move_destination(source, name)?,
             MoveTarget::Redrive => {
