@@ -166,6 +166,7 @@ impl Connection {
             session.flush(cx);
             self.held.incoming = self.held.incoming - before.incoming + session.held().incoming;
             self.held.outgoing = self.held.outgoing - before.outgoing + session.held().outgoing;
+            self.held.parked = self.held.parked - before.parked + session.held().parked;
             if session.has_ended() {
                 self.sessions.remove(&number);
             }
@@ -180,8 +181,13 @@ impl Connection {
 
     /// Returns whether it has started a job.
     pub(crate) fn shed_backlog(&mut self, cx: &mut Context) -> bool {
-        let holding = self.sessions.values_mut().filter(|session| session.held().outgoing > 0);
-        holding.fold(false, |has_any, session| session.shed_backlog(cx) | has_any)
+        let mut has_any: bool = false;
+        for (number, session) in self.sessions.iter_mut().filter(|(_, session)| session.held().outgoing > 0) {
+            has_any |= session.shed_backlog(cx);
+            self.changed.insert(*number);
+        }
+        self.flush(cx);
+        has_any
     }
 
     pub(crate) fn stop_consumers(&mut self, is_clean: bool, cx: &mut Context) {

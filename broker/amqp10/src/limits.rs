@@ -47,7 +47,7 @@ pub(crate) const MAX_XA_REQUESTS: usize = 16;
 /// Management responses that wait for credit, per session.
 pub(crate) const MAX_RESPONSES: usize = 256;
 
-/// Input that waits for a job, or deliveries that wait for a session window or credit. Above this, their source is not read.
+/// Input that waits for a job, or deliveries that wait for a session window or credit. Above this, their source is paused.
 pub(crate) const BACKLOG_BYTES: usize = 16 << 20;
 
 /// Everything that the translator holds, in addition to two messages of the largest size.

@@ -88,7 +88,7 @@ pub(crate) fn decode<T: DeserializeOwned>(body: &mut Bytes) -> Result<T, Error> 
     let value =
         value.ok_or_else(|| malformed(format!("a performative is malformed, or nested over {MAX_DEPTH} deep")))?;
     let mut plain = Vec::with_capacity(value.raw.len() + 32);
-    simplify(value, &mut Writer::new(&mut plain));
+    simplify(value, false, &mut Writer::new(&mut plain));
     body.advance(value.raw.len());
     serde_amqp::from_slice(&plain).map_err(|cause| malformed(format!("invalid performative: {cause}")))
 }
@@ -105,10 +105,22 @@ pub(crate) fn decode_performative(body: &mut Bytes) -> Result<Performative, Erro
 
 /// Replaces every array with null, unless it holds symbols. `serde_amqp` loses its place after others, such as an empty one,
 /// and would then take unchecked bytes for sizes. No field that the server reads has such an array.
-fn simplify(value: Value<'_>, out: &mut Writer<'_>) {
+///
+/// The keys of a performative's own maps must be symbols. Strings become symbols there, because Python's clients send them.
+fn simplify(value: Value<'_>, is_in_map: bool, out: &mut Writer<'_>) {
     match (value.described(), value.kind()) {
-        (Some((descriptor, inner)), _) => simplify(inner, out.describe_raw(descriptor.raw)),
-        (_, kind @ (LIST | MAP)) => _ = out.compound(kind, |out| value.items().for_each(|item| simplify(item, out))),
+        (Some((descriptor, inner)), _) => simplify(inner, is_in_map, out.describe_raw(descriptor.raw)),
+        (_, kind @ (LIST | MAP)) => {
+            let has_symbols: bool = kind == MAP && !is_in_map;
+            out.compound(kind, |out| {
+                for (place, item) in value.items().enumerate() {
+                    match item.as_text().filter(|_| has_symbols && place % 2 == 0) {
+                        Some(key) => _ = out.symbol(key),
+                        None => simplify(item, is_in_map || kind == MAP, out),
+                    }
+                }
+            });
+        }
         (_, ARRAY) if value.items().next().is_some_and(|first| first.kind() == SYMBOL) => {
             out.text_array(SYMBOL, value.items().filter_map(Value::as_text));
         }

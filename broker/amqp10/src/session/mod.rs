@@ -84,6 +84,8 @@ pub(crate) struct Held {
     pub(crate) incoming: usize,
     /// Deliveries that wait for the session window or for credit.
     pub(crate) outgoing: usize,
+    /// Those of them that wait for the client, on links to which the broker may deliver nothing more.
+    pub(crate) parked: usize,
 }
 
 /// What a session does after a job.
@@ -371,11 +373,16 @@ impl Session {
     }
 
     fn update_account(&mut self, cx: &mut Context) {
-        self.held = Held { incoming: 0, outgoing: self.window.unsent_bytes() };
+        let partly_sent: usize = self.window.unsent_bytes();
+        let parked: usize = if self.window.room() == 0 { partly_sent } else { 0 };
+        self.held = Held { incoming: 0, outgoing: partly_sent, parked };
         self.holding.retain(|handle| {
             let (total, bytes): (&mut usize, usize) = match self.links.get(handle) {
                 Some(Link::In(inlet, _)) => (&mut self.held.incoming, inlet.held_bytes()),
-                Some(Link::Out(outlet)) => (&mut self.held.outgoing, outlet.held_bytes()),
+                Some(Link::Out(outlet)) => {
+                    self.held.parked += if outlet.is_parked(&self.window) { outlet.held_bytes() } else { 0 };
+                    (&mut self.held.outgoing, outlet.held_bytes())
+                }
                 Some(Link::Failed) | None => return false,
             };
             *total += bytes;

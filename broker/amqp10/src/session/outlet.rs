@@ -126,6 +126,11 @@ impl Outlet {
         window.is_sending(self.flow.handle) || self.flow.credit > 0 && !self.unsent.is_empty()
     }
 
+    /// Whether its messages wait for the client, and the broker has no credit to add to them.
+    pub(super) fn is_parked(&self, window: &Window) -> bool {
+        (window.room() == 0 || self.flow.credit == 0) && self.limit <= self.sent + self.unsent.len() as u64
+    }
+
     pub(super) fn awaits_window(&self) -> bool {
         self.awaits_window
     }

@@ -133,7 +133,7 @@ impl Translator {
 
     /// Whether the session's link may be read. A job needs its answer, because the client's flows wait behind it.
     pub fn wants_deliveries(&self) -> bool {
-        self.unsent_bytes() < BACKLOG_BYTES || self.awaits_answer()
+        self.unsent_bytes() - self.connection.held().parked < BACKLOG_BYTES || self.awaits_answer()
     }
 
     /// Whether the client's frames wait for the broker.
@@ -257,7 +257,8 @@ impl Translator {
         }
         self.connection.flush(&mut self.cx);
         // Otherwise one closed session window would keep the broker's answers from all sessions.
-        if !self.wants_deliveries() && self.connection.shed_backlog(&mut self.cx) {
+        let has_backlog: bool = self.unsent_bytes() >= BACKLOG_BYTES && !self.awaits_answer();
+        if has_backlog && self.connection.shed_backlog(&mut self.cx) {
             self.connection.run_jobs(&mut self.cx);
         }
         // A job may fail, and its channel would then drop these.

@@ -125,8 +125,12 @@ impl Pair {
     }
 
     pub(crate) fn tell_on(&mut self, client: usize, session: u8, frames: impl IntoIterator<Item = Frame>) -> String {
-        frames.into_iter().for_each(|frame| self.clients[client].peer.as_mut().unwrap().send(session, frame));
+        frames.into_iter().for_each(|frame| self.peer(client).send(session, frame));
         self.say(client, 0, [])
+    }
+
+    pub(crate) fn peer(&mut self, client: usize) -> &mut Peer {
+        self.clients[client].peer.as_mut().unwrap()
     }
 
     /// Runs until nothing more happens, and returns what the client has seen, sorted.

@@ -78,6 +78,17 @@ fn a_release_keeps_them_and_they_take_memory_until_the_message_leaves() {
 }
 
 #[test]
+fn their_names_may_be_strings() {
+    let pair = &mut start(&setup());
+    receive(pair);
+    let mut body = serde_amqp::to_vec(&dispose(0, modified(true, false, "x-opt-a", 1), true).0).unwrap();
+    let symbol = body.windows(9).position(|it| it == b"\xa3\x07x-opt-a").unwrap();
+    body[symbol] = 0xa1;
+    pair.peer(1).send_raw(0, &body);
+    assert_eq!(pair.tell(1, []), "1 is m a=Int(1) after 1");
+}
+
+#[test]
 fn below_cluster_version_6_only_the_primary_keeps_them() {
     let pair = &mut start(&queue_with("m"));
     pair.tell(1, [receiver(0, "q"), allow(0, 9)]);

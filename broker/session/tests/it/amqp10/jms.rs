@@ -232,6 +232,35 @@ fn a_transaction_changes_neither_the_order_nor_the_times_of_delayed_messages() {
 }
 
 #[test]
+fn a_prepared_branch_is_rolled_back_when_the_queue_of_its_delayed_message_is_deleted() {
+    for (deleted, expected) in [("other", "4 accepted"), ("q", "4 rejected understudy:xa:6")] {
+        let pair = &mut start(&[declare("q"), declare("other")]);
+        pair.tell(1, [sender(1, "q"), sender(8, "/$xa"), coordinator(), begin(0)]);
+        pair.tell(1, [transfer(1, 1, Some(within(1)), due_at(900))]);
+        pair.tell(1, [transfer(8, 2, Some(within(1)), text("prepare 1:aa: 0"))]);
+        assert_eq!(pair.tell(1, [discharge(3, 1, false)]), "3 accepted");
+        pair.say(0, 1, [delete(deleted)]);
+        assert_eq!(pair.tell(1, [send(8, 4, "commit 1:aa:")]), expected);
+    }
+}
+
+#[test]
+fn a_browser_behind_a_closed_window_does_not_pause_its_connection() {
+    let pair = &mut start(&[declare("q")]);
+    pair.tell(1, [browser(0, ""), flow(0, 100, false, 40)]);
+    pair.may_commit = false;
+    (0..40).for_each(|number| _ = pair.say(0, 1, [publish("q", &"x".repeat(600_000 + number))]));
+    pair.may_commit = true;
+    // The broker uses its credit before the translator has seen the size of a message.
+    (0..40).for_each(|_| pair.commit());
+    pair.tell(1, []);
+    assert!(pair.peer(1).unsent_bytes() > 16 << 20);
+    assert!(pair.peer(1).wants_deliveries());
+    let seen = pair.tell(1, [flow(0, 100, false, 100_000)]).replace("; part", "");
+    assert!((0..40).all(|id| seen.contains(&format!("{id} is {} bytes", 600_000 + id))), "{seen}");
+}
+
+#[test]
 fn a_refused_subscription_replaces_none() {
     let pair = &mut start(&[]);
     pair.tell(1, [read(0, durable("")), leave(0)]);

@@ -65,9 +65,21 @@ impl Peer {
     }
 
     pub(crate) fn send(&mut self, session: u8, (performative, payload): Frame) {
-        let mut frame = framed(0, &[serde_amqp::to_vec(&performative).unwrap(), payload].concat());
+        self.send_raw(session, &[serde_amqp::to_vec(&performative).unwrap(), payload].concat());
+    }
+
+    pub(super) fn send_raw(&mut self, session: u8, body: &[u8]) {
+        let mut frame = framed(0, body);
         frame[7] = session;
         self.translator.handle_bytes(Duration::ZERO, &mut BytesMut::from(&frame[..]));
+    }
+
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.translator.unsent_bytes()
+    }
+
+    pub(super) fn wants_deliveries(&self) -> bool {
+        self.translator.wants_deliveries()
     }
 
     pub(crate) fn poll(&mut self, session: &mut Session, now: Duration, lines: &mut Vec<String>) {
