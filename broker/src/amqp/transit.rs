@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Of one connection and of all, while workers may publish: a large transaction, and a session's buffer.
+/// Of one connection and of all, unless an alarm stops even workers: a large transaction, and a session's buffer.
 const WITHIN_MARGIN: (usize, usize) = (20 << 20, 32 << 20);
 
 /// The same otherwise, as in a memory alarm: enough for the one message of each sender that waits for its outcomes.

@@ -186,3 +186,12 @@ fn each_horizon_drops_a_bounded_number_of_keys_and_the_same_on_every_replica() {
     assert_eq!(from_checkpoint(&story.core).replicated_text(), story.replica().replicated_text());
     assert_eq!(story.wait(100).core.remembered_keys(), 0);
 }
+
+/// Its connection bounds these. If they waited, so would the acknowledgements and attaches that could end the block.
+#[test]
+fn the_messages_that_an_amqp_1_0_client_has_in_transit_never_wait() {
+    let (mut story, translator) = (limited(STORED, "16000"), ConnectionId(ConnectionId::FIRST_TRANSLATOR.0 + 5));
+    story.say(translator.0, 1, repeat_n(kilobyte("amq.fanout", ""), 12));
+    assert!(story.core.blocked_vhosts().any(|(_, block)| !block.admits_workers) && waits(&story));
+    assert!(!story.core.waits_for_memory(translator, &publish("a", "")));
+}

@@ -36,7 +36,7 @@ pub(crate) struct ClientRules {
     pub(crate) gets_rollbacks: bool,
     /// It prefetches many messages by default, so a delivery's consumer timeout begins when it is the channel's oldest.
     pub(crate) times_oldest_delivery: bool,
-    /// A block withdraws its senders' credit, so its publishes were in transit, and may use the workers' margin.
+    /// A block withdraws its senders' credit, so its publishes were in transit, and never wait for memory.
     pub(crate) stops_by_credit: bool,
     /// It can abandon a large message after some of its parts.
     pub(crate) abandons_uploads: bool,
