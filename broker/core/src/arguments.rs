@@ -8,6 +8,8 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::Replicate;
 
 use crate::error::{Failure, malformed_table, precondition_failed};
+use crate::queue::ordering::rules as ordering;
+use crate::queue::retry;
 
 /// Largest expiry or TTL, in milliseconds: ten years.
 pub(crate) const MAX_EXPIRY_MS: i64 = 10 * 365 * 24 * 3600 * 1000;
@@ -37,6 +39,10 @@ const QUEUE_ARGUMENTS: [(&str, Check); 19] = [
     (CONSUMER_TIMEOUT, check_not_negative),
     (SUBSCRIPTION_ARGUMENT, check_text),
 ];
+
+/// Arguments that are also policy keys, without their prefix.
+pub(crate) const DELIVERY_SETTINGS: [&str; 7] =
+    [retry::TYPE, retry::MIN, retry::MAX, retry::MULTIPLIER, retry::JITTER, ordering::MODE, ordering::KEY];
 
 /// Queues accept these with any value.
 const STREAM_ARGUMENTS: [(&str, Check); 2] = [(MAX_AGE, check_max_age), (SEGMENT_SIZE, check_not_negative)];
@@ -111,7 +117,16 @@ pub(crate) fn sorted(arguments: &Bytes) -> Result<Bytes, Failure> {
 /// `object` names the queue in errors, such as `queue 'q' in vhost '/'`.
 pub(crate) fn check_queue(table: &FieldTable, object: &str) -> Result<(), Failure> {
     check_exchange_name(DEAD_LETTER_EXCHANGE, table, object)?;
-    check(&QUEUE_ARGUMENTS, table, object)
+    check(&QUEUE_ARGUMENTS, table, object)?;
+    DELIVERY_SETTINGS.into_iter().try_for_each(|name| {
+        let checked = table.get(name).and_then(|value| check_delivery_setting(name, value)).unwrap_or(Ok(()));
+        checked.map_err(|allowed| precondition_failed(format!("invalid arg '{name}' for {object}: {allowed}")))
+    })
+}
+
+/// An error says what is allowed. `None` if `name` is not in [`DELIVERY_SETTINGS`].
+pub(crate) fn check_delivery_setting(name: &str, value: &FieldValue) -> Option<Result<(), String>> {
+    retry::check(name, value).or_else(|| ordering::check(name, value))
 }
 
 pub(crate) fn is_stream(table: &FieldTable) -> bool {
@@ -123,6 +138,7 @@ pub(crate) fn check_stream(table: &FieldTable, object: &str) -> Result<(), Failu
     let of_queues = QUEUE_ARGUMENTS.iter().map(|(name, _)| *name).filter(|name| !SHARED_WITH_STREAMS.contains(name));
     let partial = table.get(REPLICATE).filter(|mode| mode.as_str() != Some("all")).map(|_| REPLICATE);
     match of_queues
+        .chain(DELIVERY_SETTINGS)
         .chain([MESSAGE_DEDUPLICATION, "x-quorum-initial-group-size"])
         .find(|name| table.contains(name))
         .or(partial)
@@ -175,8 +191,8 @@ pub(crate) fn assert_queue_equivalent(
     // Nobody has asked for the priorities of such a queue.
     let omits_priorities: bool = current.contains(DECLARED_ON_USE_ARGUMENT) && !received.contains(MAX_PRIORITY);
     let is_compared = |name: &str| !(NOT_COMPARED.contains(&name) || omits_priorities && name == MAX_PRIORITY);
-    let mut compared = QUEUE_ARGUMENTS.iter().chain(of_streams).filter(|(name, _)| is_compared(name));
-    compared.try_for_each(|(name, _)| assert_equivalent(name, received, current, object))
+    let names = QUEUE_ARGUMENTS.iter().chain(of_streams).map(|(name, _)| *name).chain(DELIVERY_SETTINGS);
+    names.filter(|name| is_compared(name)).try_for_each(|name| assert_equivalent(name, received, current, object))
 }
 
 pub(crate) fn assert_equivalent(

@@ -173,6 +173,8 @@ pub struct Contents {
     /// Retained until a target accepts them.
     pub dead_letters: u64,
     pub delayed: u64,
+    /// Requeued messages that wait for their retry.
+    pub retrying: u64,
     /// Those that prepared branches will add when they commit.
     pub prepared: u64,
     pub consumers: u64,
@@ -185,6 +187,29 @@ pub struct Contents {
     pub expires_messages: bool,
     /// At a length limit, it removes its oldest messages.
     pub drops_oldest: bool,
+}
+
+/// The ordering keys of a queue, as far as consumers have needed its messages to be examined.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyFigures {
+    pub is_serial: bool,
+    /// The keys with ready messages that no consumer may take now.
+    pub blocked_keys: u64,
+    /// Those with the most messages.
+    pub blocked: Vec<BlockedKey>,
+    /// So many messages cannot be delivered that those behind them are not examined.
+    pub is_scan_full: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BlockedKey {
+    /// As the publisher sent it, unescaped and possibly shortened.
+    pub name: String,
+    pub messages: u64,
+    /// A consumer has its earlier message. Otherwise that waits for a retry, a prepared branch or a `basic.get`'s settlement.
+    pub is_delivered: bool,
 }
 
 /// A delayed-message exchange.

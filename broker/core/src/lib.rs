@@ -140,9 +140,9 @@ pub use definitions::{
 pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};
 pub use group_repair::GroupRepair;
 pub use inspection::{
-    Activity, AppliedPolicies, ChannelDescription, ConnectionDescription, ConsumerDescription, Contents, DelayFigures,
-    DeliveryCounts, ExchangeDescription, FragmentDemand, ObjectCounts, QueueDescription, QueueFigures, RemovalEntry,
-    SessionDescription, StreamFigures, Traffic, UserAccess,
+    Activity, AppliedPolicies, BlockedKey, ChannelDescription, ConnectionDescription, ConsumerDescription, Contents,
+    DelayFigures, DeliveryCounts, ExchangeDescription, FragmentDemand, KeyFigures, ObjectCounts, QueueDescription,
+    QueueFigures, RemovalEntry, SessionDescription, StreamFigures, Traffic, UserAccess,
 };
 pub use memory::{MemoryUse, VhostBlock};
 pub use move_command::{

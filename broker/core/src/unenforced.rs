@@ -1,6 +1,7 @@
 //! Warnings about arguments and policy keys that the broker stores but does not act on.
 
 use bytes::Bytes;
+use understudy_protocol::FieldTable;
 use understudy_record::ExchangeKind;
 
 use crate::arguments::{
@@ -9,6 +10,10 @@ use crate::arguments::{
     MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_DEDUPLICATION, MESSAGE_TTL, OVERFLOW, QUEUE_TYPE, REPLICATE,
     SINGLE_ACTIVE_CONSUMER,
 };
+use crate::bounds::EXTENDED_RECORDS_SINCE;
+use crate::policy::keys;
+use crate::queue::ordering::rules as ordering;
+use crate::queue::{Queue, retry};
 use crate::routing::consistent_hash::{HASH_HEADER, HASH_PROPERTY};
 use crate::routing::delay::{DELAYED_TYPE, MAX_DELAYED, routing_kind};
 
@@ -20,6 +25,8 @@ const ENFORCED_ON_BOTH: [&str; 6] =
 const ENFORCED_ON_EXCHANGES: &[&str] = &[ALTERNATE_EXCHANGE, crate::command::BRIDGE_ID];
 
 const ENFORCED_ON_QUEUES: &[&str] = &[
+    arguments::AUTO_DELETE,
+    arguments::OWNER,
     CONSUMER_TIMEOUT,
     DEAD_LETTER_EXCHANGE,
     DEAD_LETTER_ROUTING_KEY,
@@ -53,7 +60,39 @@ pub(crate) fn exchange_arguments_without_effect(kind: ExchangeKind, arguments: &
 
 pub(crate) fn queue_arguments_without_effect(arguments: &Bytes) -> Option<String> {
     let is_stream = arguments::is_stream(&arguments::decode(arguments)?);
-    arguments_without_effect(arguments, if is_stream { ENFORCED_ON_STREAMS } else { ENFORCED_ON_QUEUES })
+    let of_queues: Vec<&str> = [ENFORCED_ON_QUEUES, &arguments::DELIVERY_SETTINGS].concat();
+    arguments_without_effect(arguments, if is_stream { ENFORCED_ON_STREAMS } else { &of_queues })
+}
+
+/// One sentence for each cause by which some of the queue's arguments or policy keys do nothing.
+pub(crate) fn settings_without_effect(queue: &Queue, cluster_version: u32) -> Vec<String> {
+    let table: FieldTable = arguments::decode(&queue.spec.arguments).unwrap_or_default();
+    let setting = |name: &str| table.get(name).or_else(|| queue.policies.settings().value(keys::of_argument(name)));
+    let is_unused = |mode: &str, others: &[&str]| match setting(mode) {
+        Some(value) => value.as_str() != Some("disabled"),
+        None => others.iter().any(|name| setting(name).is_some()),
+    };
+    let causes: [(bool, &str); 4] = [
+        (
+            queue.rules.asks_at_least_once && !queue.rules.dead_letters_at_least_once(),
+            "the dead-letter strategy 'at-least-once' has no effect without a dead-letter exchange and the overflow \
+             mode 'reject-publish'",
+        ),
+        (
+            queue.rules.retry.is_none() && is_unused(retry::TYPE, &[retry::MAX, retry::MULTIPLIER, retry::JITTER]),
+            "delayed retry has no effect without a valid type and a 'delayed-retry-min' above 0",
+        ),
+        (
+            queue.rules.retry.is_some() && cluster_version < EXTENDED_RECORDS_SINCE,
+            "delayed retry has no effect below cluster version 6; upgrade all replicas",
+        ),
+        (
+            !queue.is_ordered() && is_unused(ordering::MODE, &[ordering::KEY]),
+            "the ordering key has no effect without 'ordering' set to serial or consumer",
+        ),
+    ];
+    let causes = causes.into_iter().filter(|(applies, _)| *applies).map(|(_, cause)| cause.to_owned());
+    queue_arguments_without_effect(&queue.spec.arguments).into_iter().chain(causes).collect()
 }
 
 fn arguments_without_effect(arguments: &Bytes, enforced: &[&str]) -> Option<String> {

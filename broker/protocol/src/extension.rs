@@ -59,6 +59,8 @@ pub enum Extension {
     Credit { consumer_tag: ShortStr, credit: Credit },
     /// Returns messages as if they had not been delivered, even during a transaction.
     Release { tags: Vec<DeliveryTag> },
+    /// A release that the application has asked for, which delayed retry may defer. An older broker only releases them.
+    Decline { tags: Vec<DeliveryTag> },
     /// Sets headers of these unsettled deliveries' messages at once, even during a transaction. An older broker ignores it.
     Annotate { tags: Vec<DeliveryTag>, headers: FieldTable },
     /// The session reports the channel's returned publishes as `basic.nack` with `requeue`. The broker never sees this.

@@ -27,6 +27,18 @@ pub enum ExtendedRecord {
     Annotations { queue: QueueId, message: Index, headers: Bytes },
     /// These queues have refused the next message, and take it only for its dead letter. They do not remember its key.
     Refusers { queues: Vec<QueueId> },
+    /// Replaces the deferrals of queued messages. A staged one takes effect with the next requeue or transaction. Backups
+    /// receive it only if the queue's messages are replicated. Also a snapshot piece.
+    Defer { queue: QueueId, messages: Vec<Deferral>, is_staged: bool, is_replicated: bool },
+}
+
+/// When a requeued message may be delivered again, and how many of its requeues were failures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deferral {
+    pub message: Index,
+    /// 0 means at once.
+    pub due_ms: u64,
+    pub failures: u32,
 }
 
 /// What a request to seal or unseal does about the [claim](ExtendedRecord::SealClaimant) on the seal.
@@ -50,10 +62,12 @@ impl ExtendedRecord {
     pub(crate) const SEAL_CLAIMANT: u8 = 135;
     pub(crate) const ANNOTATIONS: u8 = 136;
     const REFUSERS: u8 = 137;
+    pub(crate) const DEFER: u8 = 138;
+    pub(crate) const DEFER_HERE: u8 = 139;
 
     /// Whether backups receive a placeholder instead.
     pub(crate) fn is_local(&self) -> bool {
-        matches!(self, Self::QueueKey { is_replicated: false, .. })
+        matches!(self, Self::QueueKey { is_replicated: false, .. } | Self::Defer { is_replicated: false, .. })
     }
 
     pub(crate) fn write(&self, w: &mut Writer<'_>) {
@@ -72,6 +86,10 @@ impl ExtendedRecord {
             Self::SealClaimant { standby: Some(store) } => w.u8(Self::SEAL_CLAIMANT).bool(true).u128(store.0),
             Self::Annotations { queue, message, headers } => {
                 w.u8(Self::ANNOTATIONS).u64(queue.0.0).u64(message.0).bytes(headers)
+            }
+            Self::Defer { queue, messages, is_staged, is_replicated } => {
+                w.u8(if *is_replicated { Self::DEFER } else { Self::DEFER_HERE }).u64(queue.0.0).bool(*is_staged);
+                w.list(messages, |w, it| _ = w.u64(it.message.0).varint(it.due_ms).u32(it.failures))
             }
         };
     }
@@ -95,6 +113,13 @@ impl ExtendedRecord {
             }
             Self::ANNOTATIONS => Self::Annotations { queue: r.queue()?, message: r.index()?, headers: r.bytes()? },
             Self::REFUSERS => Self::Refusers { queues: (0..r.count(8)?).map(|_| r.queue()).collect::<Result<_, _>>()? },
+            Self::DEFER | Self::DEFER_HERE => {
+                let (queue, is_staged) = (r.queue()?, r.bool()?);
+                let messages = (0..r.count(13)?)
+                    .map(|_| Ok(Deferral { message: r.index()?, due_ms: r.varint()?, failures: r.u32()? }));
+                let messages: Vec<Deferral> = messages.collect::<Result<_, RecordError>>()?;
+                Self::Defer { queue, messages, is_staged, is_replicated: tag == Self::DEFER }
+            }
             tag => return Err(RecordError::UnknownTag { tag }),
         })
     }

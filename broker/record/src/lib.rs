@@ -41,7 +41,7 @@ pub use admin::{
 pub use alarms::{Alarms, Shortage};
 pub use body::{Body, Rope};
 pub use cursor::BacklogCursor;
-pub use extended::{ExtendedRecord, SealClaim};
+pub use extended::{Deferral, ExtendedRecord, SealClaim};
 pub use frame::{FRAME_HEADER_BYTES, Frame, FrameError, FrameKind, MAX_BODY_BYTES, MAX_META_BYTES, peek_header};
 pub use ids::{
     Epoch, Identity, Index, LogId, Member, ParseIdError, Position, ProcessId, QueueId, ReplicaName, ShortStr, StoreId,

@@ -288,7 +288,8 @@ impl Record {
 
     /// Whether [`Self::for_followers`] replaces a record with this tag.
     pub(crate) fn is_local(tag: u8) -> bool {
-        (Self::FIRST_HERE..=Self::LAST_HERE).contains(&tag) || tag == ExtendedRecord::QUEUE_KEY_HERE
+        (Self::FIRST_HERE..=Self::LAST_HERE).contains(&tag)
+            || [ExtendedRecord::QUEUE_KEY_HERE, ExtendedRecord::DEFER_HERE].contains(&tag)
     }
     #[cfg(feature = "made-up-version")]
     pub(crate) const MADE_UP: u8 = 255;

@@ -308,9 +308,11 @@ impl BasePiece {
             }
             5 => Self::TopologyEnd,
             Self::STREAM => Self::Stream(StreamRecord::read(&mut r)?),
-            tag @ (ExtendedRecord::DISPLACED | ExtendedRecord::SEAL_CLAIMANT | ExtendedRecord::ANNOTATIONS) => {
-                ExtendedRecord::read(tag, &mut r)?.into()
-            }
+            tag @ (ExtendedRecord::DISPLACED
+            | ExtendedRecord::SEAL_CLAIMANT
+            | ExtendedRecord::ANNOTATIONS
+            | ExtendedRecord::DEFER
+            | ExtendedRecord::DEFER_HERE) => ExtendedRecord::read(tag, &mut r)?.into(),
             Self::BRANCH => Self::Branch(Box::new(BranchRecord::read(&mut r)?)),
             Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },

@@ -333,6 +333,24 @@ pub enum ExtraVariant {
     ShovelIgnoresReceipts,
     /// The annotations of a `modified` outcome are not logged.
     UnloggedAnnotations,
+    /// A new primary delivers deferred messages at once.
+    ForgetDeferrals,
+    /// A new primary lets each deferred message wait for a whole delay again.
+    RestartDelays,
+    /// A snapshot omits the deferrals.
+    SnapshotWithoutDeferrals,
+    /// An ordering key passes to another consumer before the previous settlement is committed.
+    FreeKeyBeforeCommit,
+    /// A new primary delivers before it knows the keys of the claimed and deferred messages.
+    DeliverBeforeScan,
+    /// A message that waits for a retry does not block its ordering key.
+    OvertakeDeferred,
+    /// A new owner gets a key's messages while the previous one still holds some.
+    IgnoreKeyHolder,
+    /// The owners of ordering keys do not depend on the consumers' tickets.
+    OwnersWithoutTickets,
+    /// The scan for ordering keys stops at the first blocked one.
+    StopAtBlockedKey,
 }
 
 impl ExtraVariant {
@@ -385,6 +403,15 @@ impl ExtraVariant {
         Self::UncountedDeadLetters,
         Self::ShovelIgnoresReceipts,
         Self::UnloggedAnnotations,
+        Self::ForgetDeferrals,
+        Self::RestartDelays,
+        Self::SnapshotWithoutDeferrals,
+        Self::FreeKeyBeforeCommit,
+        Self::DeliverBeforeScan,
+        Self::OvertakeDeferred,
+        Self::IgnoreKeyHolder,
+        Self::OwnersWithoutTickets,
+        Self::StopAtBlockedKey,
     ];
 
     /// Enables this variant on this thread.

@@ -91,18 +91,10 @@ impl<'a> Fields<'a> {
     }
 
     fn original(message: &'a Candidate, sections: &'a [u8]) -> Self {
-        let find = |code: u64, name: &str| -> Option<Encoded<'a>> {
-            let mut rest: &[u8] = sections;
-            // Only the annotations precede these two sections.
-            std::iter::from_fn(|| Encoded::take(&mut rest)?.described())
-                .take(3)
-                .find(|(descriptor, _)| descriptor.as_unsigned() == Some(code) || descriptor.as_text() == Some(name))
-                .map(|(_, section)| section)
-        };
-        let application: Encoded<'a> = find(0x74, "amqp:application-properties:map").unwrap_or(Encoded::NULL);
+        let application: Encoded<'a> = section(sections, 0x74, "amqp:application-properties:map");
         Self {
             stored: message.properties(),
-            properties: Section::Original(find(0x73, "amqp:properties:list").unwrap_or(Encoded::NULL)),
+            properties: Section::Original(properties_section(sections)),
             application: application.entries().map(|(key, value)| (key.content, decode(value))).collect(),
         }
     }
@@ -140,6 +132,24 @@ impl<'a> Fields<'a> {
             _ => return None,
         }))
     }
+}
+
+/// The `group-id` in the [envelope](understudy_protocol::envelope) of an AMQP 1.0 message.
+pub fn group_id(envelope: &[u8]) -> Option<&str> {
+    let position: usize = PROPERTIES.iter().position(|name| *name == "group-id")?;
+    properties_section(split_envelope(envelope)?.1).items().nth(position)?.as_text()
+}
+
+fn properties_section(sections: &[u8]) -> Encoded<'_> {
+    section(sections, 0x73, "amqp:properties:list")
+}
+
+/// Finds the properties or the application properties. Only the annotations precede these two.
+fn section<'a>(mut sections: &'a [u8], code: u64, name: &str) -> Encoded<'a> {
+    std::iter::from_fn(|| Encoded::take(&mut sections)?.described())
+        .take(3)
+        .find(|(descriptor, _)| descriptor.as_unsigned() == Some(code) || descriptor.as_text() == Some(name))
+        .map_or(Encoded::NULL, |(_, section)| section)
 }
 
 /// As in RabbitMQ, strings, symbols, binaries and UUIDs are all bytes, and timestamps and characters are integers.

@@ -17,6 +17,7 @@ mod token;
 use understudy_protocol::FieldTable;
 
 pub use crate::candidate::Candidate;
+pub use crate::fields::group_id;
 use crate::fields::{Field, Fields};
 use crate::operation::{Operation, evaluate};
 use crate::parser::Dialect;

@@ -67,6 +67,9 @@ fn describe(request: &AdminRequest) -> Option<String> {
             let what: &str = if *is_exchange { "delayed messages of exchange" } else { "dead letters of queue" };
             format!("purge {what} '{name}' in '{vhost}'")
         }
+        AdminRequest::RetryNow { vhost, queue, messages } => {
+            format!("retry {} messages of queue '{queue}' in '{vhost}' now", messages.len())
+        }
         AdminRequest::GiveUp { records } => {
             format!("give up the messages of the damaged records {:?}", Vec::from_iter(records.iter().map(|it| it.0)))
         }

@@ -316,9 +316,7 @@ impl Connection {
         drop(flow);
         let admits_workers: Option<bool> = shared.memory.block_of(&self.vhost).map(|block| block.admits_workers);
         match admits_workers.map_or(admission, |admits| self.flow_control.admission_in_block(admission, admits)) {
-            Admission::Blocked if self.flow_control.has_transit_room(has_margin) => {
-                Admission::Finishing
-            }
+            Admission::Blocked if self.flow_control.has_transit_room(has_margin) => Admission::Finishing,
             admission => admission,
         }
     }

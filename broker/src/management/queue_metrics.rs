@@ -14,11 +14,12 @@ use crate::config::Config;
 /// A metric's name, its help text, and the function that reads its value from a queue.
 type Metric = (&'static str, &'static str, fn(&QueueSample) -> u64);
 
-const GAUGES: [Metric; 4] = [
+const GAUGES: [Metric; 5] = [
     ("queue_messages_ready", "Messages ready for delivery in the queue", |queue| queue.figures.ready),
     ("queue_messages_unacknowledged", "Messages of the queue that are delivered but not yet acknowledged", |queue| {
         queue.figures.unacknowledged
     }),
+    ("queue_messages_delayed", "Messages of the queue that wait for a retry", QueueSample::waiting_retries),
     ("queue_consumers", "Consumers of the queue", |queue| queue.figures.consumers),
     (
         "queue_oldest_message_age_seconds",

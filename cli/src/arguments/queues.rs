@@ -107,7 +107,9 @@ pub(crate) enum QueueCommand {
     Pause(OneQueue),
     /// Let a paused queue deliver again
     Resume(OneQueue),
-    /// Delete a queue's ready messages; unacknowledged messages stay
+    /// Deliver the messages that wait for a delayed retry now
+    Retry(OneQueue),
+    /// Delete a queue's ready messages and waiting retries; unacknowledged messages stay
     Purge {
         #[command(flatten)]
         queue: OneQueue,

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use fe2o3_amqp_types::definitions::Fields;
 use understudy_protocol::envelope::{ENVELOPE_HEADER, Summary};
+use understudy_protocol::extension::DELIVERY_TIME;
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Publish, stream};
 use understudy_record::ShortStr;
 
@@ -107,7 +108,12 @@ pub(crate) fn to_headers(annotations: &Fields) -> FieldTable {
         Value::take(&mut &encoded[..]).filter(|it| encoded.len() <= MAX_METADATA_BYTES && it.is_valid());
     let own =
         map.iter().flat_map(|map| map.entries()).filter(|(key, _)| !key.as_text().is_some_and(is_delivery_annotation));
-    let headers: FieldTable = own.filter_map(to_entry).collect();
+    // A timestamp of AMQP 0-9-1 has only seconds.
+    let convert = |(key, value): (Value<'_>, Value<'_>)| match to_milliseconds(value) {
+        Some(time) if key.as_text() == Some(DELIVERY_TIME) => Some((ShortStr::from_static(DELIVERY_TIME), time.into())),
+        _ => to_entry((key, value)),
+    };
+    let headers: FieldTable = own.filter_map(convert).collect();
     if headers.to_bytes().len() <= MAX_PROPERTIES_BYTES { headers } else { FieldTable::new() }
 }
 

@@ -54,6 +54,8 @@ pub(super) enum Verdict {
     /// Counts as a failed delivery.
     Requeue,
     Release,
+    /// A release by the client on an attached link.
+    Decline,
 }
 
 /// How a transaction is committed.
@@ -95,11 +97,15 @@ impl Verdict {
         }
     }
 
+    fn is_release(self) -> bool {
+        matches!(self, Self::Release | Self::Decline)
+    }
+
     pub(super) fn outcome(self) -> Outcome {
         match self {
             Self::Accept => Outcome::Accepted(Accepted {}),
             Self::Reject => Outcome::Rejected(Rejected { error: None }),
-            Self::Release => Outcome::Released(Released {}),
+            Self::Release | Self::Decline => Outcome::Released(Released {}),
             Self::Requeue => Outcome::Modified(Modified {
                 delivery_failed: Some(true),
                 undeliverable_here: None,
@@ -187,13 +193,16 @@ impl Settlements {
     /// Only a delivery's first verdict counts.
     pub(super) fn settle(&mut self, tag: DeliveryTag, verdict: Verdict) {
         if let Some(release) = self.open.remove(&tag) {
-            self.verdicts.push((tag, if verdict == Verdict::Release { release } else { verdict }));
+            let is_replaced: bool = verdict.is_release() && release != Verdict::Release;
+            self.verdicts.push((tag, if is_replaced { release } else { verdict }));
         }
     }
 
     /// Unless the client has settled the delivery, the server does so once the verdict is committed.
     pub(super) fn apply(&mut self, delivery: Unsettled, verdict: Verdict, is_settled: bool) {
-        self.settle(delivery.tag, verdict);
+        // Qpid JMS releases its prefetched messages after the detach. No application has seen those.
+        let is_declined: bool = verdict == Verdict::Release && matches!(delivery.holder, Holder::Link(_));
+        self.settle(delivery.tag, if is_declined { Verdict::Decline } else { verdict });
         self.receipts.extend((!is_settled).then_some((delivery.id(), verdict)));
     }
 
@@ -236,7 +245,7 @@ impl Settlements {
             }
         };
         messages.into_iter().for_each(|message| broker.push(Event::Publish(channel, message)));
-        let undoable = self.verdicts.iter().filter(|(_, it)| discharge.is_some() && *it != Verdict::Release);
+        let undoable = self.verdicts.iter().filter(|(_, it)| discharge.is_some() && !it.is_release());
         let settled: Vec<DeliveryTag> = undoable.map(|(tag, _)| *tag).collect();
         self.send_verdicts(channel, broker);
         broker.send(channel, last);
@@ -274,7 +283,7 @@ impl Settlements {
 
     /// One acknowledgement covers the accepted deliveries that precede all open ones, and all that a rollback could reopen.
     fn send_verdicts(&mut self, channel: ChannelId, broker: &mut Broker) {
-        let (mut released, mut accepted_up_to) = (Vec::new(), None);
+        let (mut released, mut declined, mut accepted_up_to) = (Vec::new(), Vec::new(), None);
         let undoable = self.commits.iter().flat_map(|commit| &commit.settled);
         let first_open: Option<DeliveryTag> = self.open.keys().take(1).chain(undoable).min().copied();
         for (delivery_tag, verdict) in std::mem::take(&mut self.verdicts) {
@@ -284,6 +293,7 @@ impl Settlements {
                 }
                 Verdict::Accept => broker.send(channel, basic::Ack { delivery_tag, multiple: false }),
                 Verdict::Release => released.push(delivery_tag),
+                Verdict::Decline => declined.push(delivery_tag),
                 Verdict::Reject | Verdict::Requeue => {
                     broker.send(channel, basic::Reject { delivery_tag, requeue: verdict == Verdict::Requeue });
                 }
@@ -291,6 +301,9 @@ impl Settlements {
         }
         if !released.is_empty() {
             broker.send(channel, Extension::Release { tags: released });
+        }
+        if !declined.is_empty() {
+            broker.send(channel, Extension::Decline { tags: declined });
         }
         if let Some(delivery_tag) = accepted_up_to {
             broker.send(channel, basic::Ack { delivery_tag, multiple: true });

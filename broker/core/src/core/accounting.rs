@@ -1,10 +1,10 @@
 //! The methods that account for messages: what a queue holds, what has left it, and what would be lost.
 
-use understudy_record::{Destination, Index, QueueId, ShortStr};
+use understudy_record::{Deferral, Destination, Index, QueueId, ShortStr};
 
 use crate::balance::{Balance, Departures};
 use crate::core::{Core, Role};
-use crate::inspection::{Contents, RemovalEntry};
+use crate::inspection::{Contents, KeyFigures, RemovalEntry};
 use crate::primary::Primary;
 use crate::queue::rules::DeadLetterTo;
 use crate::routing::exchange::Exchange;
@@ -34,6 +34,32 @@ impl Core {
     /// The oldest message that [`AdminRequest::PurgeWaiting`](crate::AdminRequest::PurgeWaiting) would remove.
     pub fn oldest_waiting(&self, id: QueueId) -> Option<Index> {
         self.state().queue(id)?.waiting().next()
+    }
+
+    /// The queue's oldest messages after an index that wait for a retry.
+    pub fn waiting_retries(&self, id: QueueId, after: Index, count: usize) -> Vec<Deferral> {
+        self.state().queue(id).into_iter().flat_map(|queue| queue.waits_after(after)).take(count).collect()
+    }
+
+    /// `None` unless the message waits for a retry.
+    pub fn waiting_retry(&self, id: QueueId, message: Index) -> Option<Deferral> {
+        self.state().queue(id).filter(|queue| queue.is_waiting(message))?.deferral(message)
+    }
+
+    /// The number of the queue's messages that wait for a retry.
+    pub fn count_retries(&self, id: QueueId) -> u64 {
+        self.state().queue(id).map_or(0, |queue| queue.waiting_retries() as u64)
+    }
+
+    /// Why some of the queue's arguments or policy keys do nothing, as sentences with unescaped names.
+    pub fn settings_without_effect(&self, id: QueueId) -> Vec<String> {
+        let queue = self.state().queue(id);
+        queue.map(|queue| crate::unenforced::settings_without_effect(queue, self.cluster_version())).unwrap_or_default()
+    }
+
+    /// `None` unless the queue has ordering keys. Visits all blocked keys, and lists at most `count`.
+    pub fn key_figures(&self, id: QueueId, count: usize) -> Option<KeyFigures> {
+        self.state().queue(id)?.key_figures(count)
     }
 
     /// The deletions and purges since the last call. They may not be committed yet.

@@ -123,7 +123,7 @@ impl Core {
     pub fn fragment_counts(&self, queue: &SpreadObject) -> Option<FragmentCounts> {
         let (primary, queue) = (self.primary()?, self.primary()?.fragment_of(queue)?);
         Some(FragmentCounts {
-            ready: queue.ready() as u64,
+            ready: queue.length() as u64,
             consumers: primary.consumers().count(queue.id) as u64,
             is_unconsumed: queue.is_auto_delete() && !queue.had_consumer,
         })

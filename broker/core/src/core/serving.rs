@@ -74,9 +74,14 @@ impl Core {
         self.on_primary(|primary| primary.note_stall(stall));
     }
 
-    /// Grows whenever a session gives up its holds.
+    /// Whether a message waits for the commit of an acknowledgement, which should therefore be written at once.
+    pub fn is_commit_awaited(&self) -> bool {
+        self.primary().is_some_and(Primary::is_commit_awaited)
+    }
+
+    /// Grows whenever a hold ends, or another cause of [`Self::must_wait`] may have.
     pub fn lifted_holds(&self) -> u64 {
-        self.primary().map_or(0, |primary| primary.sessions().lifts())
+        self.primary().map_or(0, |primary| primary.sessions().lifts() + primary.continuations())
     }
 
     /// The number of clients' sessions, and of those that this primary is waiting for.

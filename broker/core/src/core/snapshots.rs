@@ -136,13 +136,13 @@ impl Core {
             .collect()
     }
 
-    /// For a checkpoint's topology: the logged rejections of unreplicated queues.
+    /// For a checkpoint's topology: the logged rejections and deferrals of unreplicated queues.
     pub fn unreplicated_rejections(&self) -> Vec<BasePiece> {
         self.state()
             .queues()
             .oldest_first()
             .filter(|queue| !queue.is_replicated())
-            .flat_map(Queue::rejection_pieces)
+            .flat_map(|queue| queue.rejection_pieces().into_iter().chain(queue.deferral_pieces()))
             .collect()
     }
 

@@ -4,7 +4,9 @@ use understudy_protocol::stream::interval_ms;
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::ShortStr;
 
-use crate::arguments::{DEAD_LETTER_STRATEGIES, Overflow, REPLICATE, replicate_named};
+use crate::arguments::{
+    DEAD_LETTER_STRATEGIES, DELIVERY_SETTINGS, Overflow, REPLICATE, check_delivery_setting, replicate_named,
+};
 use crate::bounds::MAX_POLICY_VALUES;
 
 /// With the value [`TOPIC`], AMQP 1.0 takes the matching plain names for topics.
@@ -120,7 +122,9 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
     for (name, value) in definition.iter() {
         let key = std::str::from_utf8(name.as_bytes()).unwrap_or_default();
         let invalid = |what: &str| Some(format!("{} is not a valid {what}", term(value)));
-        let verdict = if operator && !OPERATORS.contains(&key) {
+        let verdict = if let Some(checked) = check_delivery_setting(&format!("x-{key}"), value) {
+            Ok(checked.err().and_then(|allowed| invalid(&format!("{key} value; {allowed}"))))
+        } else if operator && !OPERATORS.contains(&key) {
             Err(())
         } else if let Some((_, least, what)) = NUMBERS.iter().find(|(known, ..)| *known == key) {
             Ok(if value.as_int().is_some_and(|value| value >= *least) { None } else { invalid(what) })
@@ -181,9 +185,18 @@ fn term(value: &FieldValue) -> String {
     }
 }
 
-/// The policy key for [`REPLICATE`]: the argument's name without `x-`.
+/// The policy key with the same meaning.
+pub(crate) fn of_argument(name: &str) -> &str {
+    name.trim_start_matches("x-")
+}
+
 pub(crate) fn replicate_key() -> &'static str {
-    REPLICATE.trim_start_matches("x-")
+    of_argument(REPLICATE)
+}
+
+/// The first key that needs cluster version 6.
+pub(crate) fn delivery_setting(definition: &FieldTable) -> Option<&'static str> {
+    DELIVERY_SETTINGS.into_iter().map(of_argument).find(|key| definition.contains(key))
 }
 
 #[cfg(test)]

@@ -154,12 +154,15 @@ impl Policy {
             ApplyTo::Streams => target == Target::Stream,
         };
         let none_of = |keys: &[&str]| !keys.iter().any(|key| self.definition.contains(key));
+        // One policy must be able to give a classic queue its retries, their limit and a dead-letter queue.
+        let has_delivery_setting = || keys::delivery_setting(&self.definition).is_some();
         applies
             && match target {
                 Target::Exchange => true,
+                Target::Classic if has_delivery_setting() => true,
                 Target::Classic => none_of(&NOT_OF_CLASSIC) && (is_version_4 || none_of(&[LEADER_LOCATOR])),
                 Target::Quorum => none_of(&NOT_OF_QUORUM),
-                Target::Stream => none_of(&NOT_OF_STREAM),
+                Target::Stream => none_of(&NOT_OF_STREAM) && !has_delivery_setting(),
             }
     }
 
@@ -390,6 +393,12 @@ impl<'a> Settings<'a> {
 
     pub(crate) fn number(self, key: &str) -> Option<u64> {
         self.values(key).filter_map(FieldValue::as_int).filter_map(|value| u64::try_from(value).ok()).min()
+    }
+
+    /// The lower of two whole numbers, or else the operator policy's value.
+    pub(crate) fn value(self, key: &str) -> Option<&'a FieldValue> {
+        let least: Option<&FieldValue> = self.values(key).min_by_key(|value| value.as_int());
+        least.filter(|value| value.as_int().is_some()).or_else(|| self.values(key).last())
     }
 
     /// The operator policy's value overrides the policy's.

@@ -31,6 +31,7 @@ use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::consumers::marks::Marks;
 use crate::primary::features::ack_timeouts::AckTimeouts;
 use crate::primary::features::dead_letters::DeadLetters;
+use crate::primary::features::deferrals::Deferrals;
 use crate::primary::features::expiry::Expiries;
 use crate::primary::features::fragments::Fragments;
 use crate::primary::features::length_limits::LengthLimits;
@@ -81,6 +82,7 @@ pub(crate) struct Primary {
     moves: Moves,
     transfers: Transfers,
     retries: Retries,
+    deferrals: Deferrals,
     expiries: Expiries,
     length_limits: LengthLimits,
     shares: Shares,
@@ -101,6 +103,12 @@ pub(crate) struct Primary {
     last_purges: HashMap<QueueId, Index>,
     /// The end of the log at the promotion.
     inherited_up_to: Index,
+    /// The last record whose commit lets a message follow its predecessor with the same ordering key.
+    awaited_commit: Index,
+    /// The last message that a `basic.get` has had to read from the log for its ordering key.
+    scan_gate: Index,
+    /// Counts the events, other than those of sessions, after which a waiting command may continue.
+    continuations: u64,
 }
 
 impl Primary {
@@ -130,6 +138,7 @@ impl Primary {
             moves: Moves::default(),
             transfers: Transfers::default(),
             retries: Retries::default(),
+            deferrals: Deferrals::default(),
             expiries: Expiries::default(),
             length_limits: LengthLimits::default(),
             shares: Shares::default(),
@@ -147,6 +156,9 @@ impl Primary {
             membership: None,
             last_purges: HashMap::new(),
             inherited_up_to: state.last_index(),
+            awaited_commit: Index(0),
+            scan_gate: Index(0),
+            continuations: 0,
             state,
             cx,
         }
@@ -167,6 +179,10 @@ impl Primary {
 
     pub(crate) fn sessions(&self) -> &Sessions {
         &self.sessions
+    }
+
+    pub(crate) fn continuations(&self) -> u64 {
+        self.continuations
     }
 
     pub(crate) fn consumers(&self) -> &Consumers {

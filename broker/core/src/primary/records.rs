@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{
-    Binding, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, Settled, Stamp, VhostId,
+    Binding, Deferral, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, Settled, Stamp, VhostId,
 };
 
 use crate::balance::Departure;
@@ -12,6 +12,7 @@ use crate::bounds::{DELIVERY_MARKS_SINCE, EXPIRING_SINCE, SEEN_PER_RECORD};
 use crate::context::Context;
 use crate::effect::Outputs;
 use crate::queue::Queue;
+use crate::queue::deferred::DEFERRALS_PER_RECORD;
 use crate::routing::batch::RoutedMessage;
 use crate::state::State;
 use crate::state::error::ApplyError;
@@ -23,11 +24,17 @@ pub(crate) struct Settling {
     pub(crate) queue: QueueId,
     pub(crate) removed: Vec<(Index, Departure)>,
     pub(crate) requeued: Vec<Index>,
+    /// For some of the requeued messages, in their order.
+    pub(crate) deferred: Vec<Deferral>,
 }
 
 impl Settling {
+    pub(crate) fn new(queue: QueueId) -> Self {
+        Self { queue, removed: Vec::new(), requeued: Vec::new(), deferred: Vec::new() }
+    }
+
     pub(crate) fn removing(queue: QueueId, messages: impl IntoIterator<Item = Index>, departure: Departure) -> Self {
-        Self { queue, removed: messages.into_iter().map(|index| (index, departure)).collect(), requeued: Vec::new() }
+        Self { queue, removed: messages.into_iter().map(|index| (index, departure)).collect(), ..Self::new(queue) }
     }
 }
 
@@ -84,7 +91,7 @@ impl State {
     }
 
     /// Counts the messages that are about to leave. The result must be written next, in a transaction.
-    pub(super) fn settle(&mut self, Settling { queue, removed, requeued }: Settling) -> Settled {
+    pub(super) fn settle(&mut self, Settling { queue, removed, requeued, .. }: Settling) -> Settled {
         Settled { queue, dequeued: self.count_removed(queue, &removed), requeued }
     }
 
@@ -122,6 +129,16 @@ impl State {
             true => self.write(Record::RequeueHere { queue, messages }, out),
             false => self.write(Record::Requeue { queue, messages }, out),
         }
+    }
+
+    /// Staged deferrals precede their command's stamp, because a backup may get only a placeholder for them.
+    pub(super) fn write_deferrals(&mut self, id: QueueId, deferrals: &[Deferral], is_staged: bool, out: &mut Outputs) {
+        let stamp: Option<Stamp> = self.take_armed_stamp();
+        for messages in deferrals.chunks(DEFERRALS_PER_RECORD) {
+            let record = self.queue(id).map(|queue| queue.defer_record(messages, is_staged));
+            record.into_iter().for_each(|record| _ = self.write(record.into(), out));
+        }
+        stamp.into_iter().for_each(|stamp| self.arm_stamp(stamp));
     }
 
     pub(super) fn write_purge(&mut self, queue: QueueId, up_to: Index, except: Vec<Index>, out: &mut Outputs) {

@@ -95,15 +95,19 @@ impl Queue {
 
     /// Hands out any ready message. Returns the number of messages that it overtakes.
     pub(crate) fn claim(&mut self, index: Index) -> usize {
+        self.note_key_taken(index);
         let lane = self.lane_of_mut(index);
         let before = lane.returned.len();
-        lane.forget_ahead();
+        if lane.cursor < index.0 {
+            lane.forget_ahead();
+        }
         lane.hand_out_early(index);
         lane.returned.len().saturating_sub(before)
     }
 
     /// Makes a message that was handed out ready again, without counting that as a requeue.
     pub(crate) fn take_back(&mut self, index: Index) {
+        self.forget_requested_time(index);
         self.lane_of_mut(index).take_back(index);
         self.note_returned(index);
     }

@@ -19,7 +19,7 @@ pub(super) struct Copied {
 #[derive(Debug, Default)]
 pub(crate) struct CopiedChanges {
     pub(crate) removed: Vec<Index>,
-    /// How often each message was requeued.
+    /// How often each message was requeued. 0 if only its deferral has changed.
     pub(crate) returned: BTreeMap<Index, u32>,
     pub(crate) retained: BTreeSet<Index>,
 }
@@ -60,6 +60,11 @@ impl Queue {
 
     pub(crate) fn note_retained(&mut self, index: Index) {
         self.copied.iter_mut().filter(|it| index <= it.up_to).for_each(|it| _ = it.changes.retained.insert(index));
+    }
+
+    pub(crate) fn note_deferral_changed(&mut self, index: Index) {
+        let copied = self.copied.iter_mut().filter(|it| index <= it.up_to);
+        copied.for_each(|it| _ = it.changes.returned.entry(index).or_default());
     }
 
     /// The changes since the last call.

@@ -27,6 +27,8 @@ impl Footprint {
                 + queue.upper_lanes.iter().filter(|lane| lane.len() > 0).count() as u64 * COLLECTION_BYTES
                 + queue.retained.len() as u64 * TREE_ENTRY_BYTES
                 + queue.annotation_bytes()
+                + queue.deferral_bytes()
+                + queue.ordering_bytes()
                 + queue.stream.as_ref().map_or(0, |stream| stream.memory_bytes()),
             keys: queue.remembered() as u64 * KEY_BYTES,
             stored: queue.bytes(),

@@ -35,6 +35,7 @@ impl QueueImage {
         if scope == SnapshotScope::Local || queue.is_replicated() {
             further.extend(queue.key_pieces());
             further.extend(queue.rejection_pieces());
+            further.extend(queue.deferral_pieces());
         }
         further.extend(queue.had_consumer.then_some(BasePiece::Consumed { queue: queue.id }));
         further.extend(queue.retained_pieces());
@@ -86,6 +87,11 @@ impl Queue {
         let all: Vec<Rejection> = self.rejected.values().copied().collect();
         let piece = |rejections: &[Rejection]| BasePiece::Rejections { rejections: rejections.to_vec() };
         all.chunks(REJECTIONS_PER_PIECE).map(piece).collect()
+    }
+
+    pub(crate) fn deferral_pieces(&self) -> impl Iterator<Item = BasePiece> {
+        let all = self.deferrals_after(Index(0)).filter(|_| !ExtraVariant::SnapshotWithoutDeferrals.is_enabled());
+        self.defer_records(all).into_iter().map(BasePiece::from)
     }
 
     /// Visits every retained message.

@@ -7,6 +7,7 @@ pub(crate) mod balance;
 pub(crate) mod claims;
 pub(crate) mod copied;
 pub(crate) mod deadlines;
+pub(crate) mod deferred;
 pub(crate) mod detach;
 pub(crate) mod entry;
 pub(crate) mod evict;
@@ -18,11 +19,13 @@ pub(crate) mod lane_mark;
 pub(crate) mod length;
 pub(crate) mod marks;
 pub(crate) mod oldest_first;
+pub(crate) mod ordering;
 pub(crate) mod position;
 pub(crate) mod property_sizes;
 pub(crate) mod read_ahead;
 pub(crate) mod residency;
 pub(crate) mod retained;
+pub(crate) mod retry;
 pub(crate) mod rules;
 pub(crate) mod scan;
 pub(crate) mod snapshot;
@@ -48,8 +51,10 @@ use crate::policy::selection::{Applied, Settings};
 use crate::queue::annotations::Annotations;
 use crate::queue::claims::Restraints;
 use crate::queue::copied::Copied;
+use crate::queue::deferred::Deferred;
 use crate::queue::entry::Entry;
 use crate::queue::lane::Lane;
+use crate::queue::ordering::Ordering;
 use crate::queue::position::Returns;
 use crate::queue::residency::{Listed, ReadAheadDepth};
 use crate::queue::retained::Retained;
@@ -95,6 +100,9 @@ pub(crate) struct Queue {
     returns: Option<Box<Returns>>,
     stream: Option<Box<Stream>>,
     annotations: Option<Box<Annotations>>,
+    deferred: Option<Box<Deferred>>,
+    /// Only on the primary, once an ordered queue is consumed.
+    ordering: Option<Box<Ordering>>,
 }
 
 /// The effects of records that refer to snapshot messages which have not arrived yet.
@@ -136,6 +144,8 @@ impl Queue {
             copied: None,
             returns: None,
             annotations: None,
+            deferred: None,
+            ordering: None,
         }
     }
 
@@ -228,8 +238,9 @@ impl Queue {
         self.lanes().map(Lane::ready_bytes).sum()
     }
 
+    /// The messages that are handed out, except those that wait for a retry.
     pub(crate) fn unacked(&self) -> usize {
-        self.lanes().map(Lane::unacked).sum()
+        self.lanes().map(Lane::unacked).sum::<usize>() - self.waiting_retries()
     }
 
     /// The number of deduplication keys.
@@ -286,6 +297,7 @@ impl Queue {
     }
 
     pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
+        self.forget_deferral(index);
         let removed = self.take_entry(index);
         self.rejected.remove(&index);
         self.forget_annotations(index);
@@ -311,6 +323,7 @@ impl Queue {
 
     /// The first step of retaining a message. Unlike [`Self::remove`], it keeps the deduplication key.
     pub(crate) fn remove_from_lane(&mut self, index: Index) -> Option<Entry> {
+        self.note_key_removed(index);
         self.lane_of_mut(index).remove(index)
     }
 
@@ -328,6 +341,8 @@ impl Queue {
 
     /// Requeues a delivered message at its original position. `syncs` has the positions of the snapshots being sent.
     pub(crate) fn give_back(&mut self, index: Index, syncs: &BTreeMap<Index, usize>) {
+        self.count_failure(index);
+        self.forget_requested_time(index);
         if self.lane_of_mut(index).give_back(index) || self.retained.count_return(index) {
             self.note_returned(index);
             self.copied.iter_mut().for_each(|copied| copied.note_returned(index));
@@ -341,16 +356,19 @@ impl Queue {
 
     pub(crate) fn purge(&mut self, up_to: Index, except: &[Index], mut gone: impl FnMut(Index, Entry)) {
         let except: HashSet<Index> = except.iter().copied().collect();
+        self.purge_deferrals(up_to, &except);
         let (mut keys, mut unreplicated, mut copied) = (self.keys.take(), self.unreplicated, self.copied.take());
+        let mut ordering: Option<Box<Ordering>> = self.ordering.take();
         self.lanes_mut().for_each(|lane| {
             lane.purge(up_to, &except, &mut |index, entry| {
                 keys.iter_mut().for_each(|keys| keys.left(index));
+                ordering.iter_mut().for_each(|ordering| ordering.note_purged(index));
                 unreplicated.note_removed(&entry);
                 copied.iter_mut().for_each(|copied| copied.note_removed(index, &entry));
                 gone(index, entry);
             });
         });
-        (self.keys, self.unreplicated, self.copied) = (keys, unreplicated, copied);
+        (self.keys, self.unreplicated, self.copied, self.ordering) = (keys, unreplicated, copied, ordering);
         self.rejected.retain(|index, _| *index > up_to || except.contains(index));
         self.forget_annotations_if(|queue, index| {
             let will_be_retained: bool = queue.backlog.as_ref().is_some_and(|it| it.retained.contains_key(&index));
@@ -384,11 +402,13 @@ impl Queue {
 
     /// `index` must be the result of [`Self::peek`] or [`Self::peek_least`], or [`Self::pass_over`] must have reached it.
     pub(crate) fn hand_out(&mut self, index: Index) {
+        self.note_key_taken(index);
         self.lane_of_mut(index).hand_out(index);
     }
 
     /// Hands out a message out of order. Call it before any read-ahead. Returns `false` if the message is in no lane.
     pub(crate) fn hand_out_early(&mut self, index: Index) -> bool {
+        self.note_key_taken(index);
         let lane = self.lanes_mut().find(|lane| lane.entries.contains(index.0));
         lane.map(|lane| lane.hand_out_early(index)).is_some()
     }
@@ -407,7 +427,7 @@ impl Queue {
         self.lane_of(index).is_ready(index) && self.retained.entry(index).is_none()
     }
 
-    /// In index order.
+    /// In index order, including those that wait for a retry.
     pub(crate) fn unacked_indexes(&self) -> Vec<Index> {
         let handed_out = self.lanes().flat_map(|lane| {
             let below = lane.entries.iter().take_while(|(key, _)| *key <= lane.cursor);
@@ -446,7 +466,10 @@ impl Queue {
         self.lanes().for_each(Lane::assert_consistent);
         self.assert_unreplicated_counted();
         self.keys.iter().for_each(|keys| keys.assert_consistent(|index| self.contains(index)));
-        assert_eq!(self.unacked(), self.unacked_indexes().len(), "unacked of queue {}", self.id);
+        self.assert_deferrals_consistent();
+        self.assert_ordering_consistent();
+        let handed_out: usize = self.unacked() + self.waiting_retries();
+        assert_eq!(handed_out, self.unacked_indexes().len(), "unacked of queue {}", self.id);
     }
 }
 
@@ -485,128 +508,4 @@ fn merged<'a, I: Iterator<Item = (u64, &'a Entry)>>(
 }
 
 #[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use understudy_protocol::FieldTable;
-    use understudy_record::Body;
-    use understudy_record::HeldMessage;
-
-    use super::*;
-    use crate::queue::snapshot::Arrival;
-
-    fn message() -> Message {
-        let body = Body::new(Bytes::from_static(b"four"));
-        Message {
-            exchange: ShortStr::EMPTY,
-            routing_key: ShortStr::EMPTY,
-            properties: Bytes::new(),
-            persistent: true,
-            parts: None,
-            body,
-        }
-    }
-
-    fn queue(indexes: impl IntoIterator<Item = u64>) -> Queue {
-        let name = ShortStr::from_static("q");
-        let spec = QueueSpec {
-            name,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
-            replicate: Replicate::All,
-            deduplicates: false,
-            arguments: Bytes::new(),
-        };
-        let mut queue = Queue::new(VhostId::DEFAULT, QueueId(Index(1)), spec);
-        indexes
-            .into_iter()
-            .for_each(|index| queue.push(Index(index), Entry::resident(Arc::new(message()), 4), 0, None));
-        queue
-    }
-
-    fn hand_out(queue: &mut Queue) -> Option<u64> {
-        let index = queue.peek()?.0;
-        queue.hand_out(index);
-        queue.assert_consistent();
-        Some(index.0)
-    }
-
-    /// A requeued message returns to its original position.
-    #[test]
-    fn what_comes_back_goes_to_its_old_place() {
-        let mut queue = queue([2, 3, 5]);
-        assert_eq!((hand_out(&mut queue), hand_out(&mut queue)), (Some(2), Some(3)));
-        queue.give_back(Index(3), &BTreeMap::new());
-        queue.give_back(Index(2), &BTreeMap::new());
-        assert_eq!((queue.ready(), queue.unacked()), (3, 0));
-        assert_eq!((hand_out(&mut queue), hand_out(&mut queue)), (Some(2), Some(3)));
-        assert_eq!(queue.entries().next().unwrap().1.delivery_count, 1);
-        assert_eq!((hand_out(&mut queue), hand_out(&mut queue)), (Some(5), None));
-        assert!(queue.remove(Index(3)).is_some() && queue.remove(Index(3)).is_none());
-        queue.assert_consistent();
-        assert_eq!((queue.ready(), queue.unacked(), queue.bytes()), (0, 2, 8));
-    }
-
-    #[test]
-    fn a_purge_spares_what_is_handed_out() {
-        let mut queue = queue([2, 3, 4, 9]);
-        hand_out(&mut queue);
-        let except = queue.unacked_indexes();
-        let mut gone = Vec::new();
-        queue.purge(Index(4), &except, |index, _| gone.push(index.0));
-        assert_eq!(gone, [3, 4]);
-        queue.assert_consistent();
-        assert_eq!((queue.ready(), queue.unacked()), (1, 1));
-    }
-
-    fn arrive(queue: &mut Queue, index: u64, delivery_count: u32) -> Arrival {
-        let message = HeldMessage { index: Index(index), delivery_count, bytes: 4, ..HeldMessage::default() };
-        queue.arrive(message, None, false)
-    }
-
-    /// A record about a snapshot message that has not arrived yet takes effect when the message arrives.
-    #[test]
-    fn early_records_wait_for_their_messages() {
-        let spec = queue([]).spec;
-        let mut queue = Queue::awaiting_backlog(VhostId::DEFAULT, QueueId(Index(1)), spec, Index(10));
-        queue.push(Index(12), Entry::stored(4, 0, false), 0, None);
-        queue.remove(Index(7));
-        queue.give_back(Index(6), &BTreeMap::new());
-        queue.purge(Index(4), &[Index(3)], |_, _| {});
-        assert_eq!(arrive(&mut queue, 9, 0), Arrival::Added(4));
-        assert_eq!(arrive(&mut queue, 9, 0), Arrival::OutOfPlace, "twice");
-        assert_eq!(arrive(&mut queue, 7, 0), Arrival::AlreadyGone);
-        assert_eq!(arrive(&mut queue, 6, 2), Arrival::Added(4));
-        assert_eq!(arrive(&mut queue, 4, 0), Arrival::AlreadyGone);
-        assert_eq!(arrive(&mut queue, 3, 0), Arrival::Added(4));
-        queue.backlog_done();
-        assert_eq!(arrive(&mut queue, 2, 0), Arrival::OutOfPlace, "after the end");
-        let counts: Vec<_> = queue.entries().map(|(index, entry)| (index.0, entry.delivery_count)).collect();
-        assert_eq!(counts, [(3, 0), (6, 3), (9, 0), (12, 0)]);
-        queue.assert_consistent();
-    }
-
-    /// A requeued message keeps its position within its priority.
-    #[test]
-    fn the_highest_priority_comes_first() {
-        let mut spec = queue([]).spec;
-        spec.arguments = FieldTable::new().with("x-max-priority", 5).to_bytes().slice(4..);
-        let mut queue = Queue::new(VhostId::DEFAULT, QueueId(Index(1)), spec);
-        for (index, priority) in [(2, 0), (3, 5), (4, 200), (5, 1), (6, 0)] {
-            queue.push(Index(index), Entry::stored(4, 0, false), priority, None);
-        }
-        assert_eq!(queue.entries().map(|(index, _)| index.0).collect::<Vec<_>>(), [2, 3, 4, 5, 6]);
-        let newest: Vec<_> = queue.entries_down_from(Index(6)).map(|(index, _)| index.0).collect();
-        assert_eq!(newest, [5, 4, 3, 2]);
-        assert_eq!(queue.entries_from(Index(4)).map(|(index, _)| index.0).collect::<Vec<_>>(), [4, 5, 6]);
-        assert_eq!((hand_out(&mut queue), hand_out(&mut queue), hand_out(&mut queue)), (Some(3), Some(4), Some(5)));
-        queue.give_back(Index(5), &BTreeMap::new());
-        queue.give_back(Index(3), &BTreeMap::new());
-        assert_eq!((hand_out(&mut queue), hand_out(&mut queue), hand_out(&mut queue)), (Some(3), Some(5), Some(2)));
-        assert_eq!((queue.ready(), queue.unacked_indexes().len(), queue.priority_of(Index(4))), (1, 4, 5));
-        assert!(queue.remove(Index(4)).is_some() && queue.remove(Index(4)).is_none());
-        queue.hand_out_from_start();
-        queue.assert_consistent();
-        assert_eq!(queue.peek_least().map(|(index, _)| index), Some(Index(2)));
-    }
-}
+mod tests;

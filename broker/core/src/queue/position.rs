@@ -89,11 +89,18 @@ impl Queue {
     }
 
     pub(super) fn note_returned(&mut self, index: Index) {
+        self.note_key_returned(index);
         if let Some(Returns { total, latest }) = self.returns.as_deref_mut() {
             latest.drain(..usize::from(latest.len() == MAX_RETURNS));
             latest.push_back(index);
             *total += 1;
         }
+    }
+
+    /// Whether the ready message can be handed out without [`Self::pass_over`].
+    pub(crate) fn is_within_reach(&self, index: Index) -> bool {
+        let lane = self.lane_of(index);
+        lane.entries.next_after(lane.cursor).is_none_or(|(next, _)| index.0 <= next)
     }
 
     /// Moves the cursor towards a ready message, so that it can be handed out of order. It stays ready, like those before it.

@@ -13,6 +13,8 @@ use crate::arguments::{
 use crate::command::is_reply_queue;
 use crate::policy::keys;
 use crate::policy::selection::{Settings, Target};
+use crate::queue::ordering::rules::{Mode, OrderingRules};
+use crate::queue::retry::RetryRules;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueRules {
@@ -24,6 +26,8 @@ pub(crate) struct QueueRules {
     overflow: Overflow,
     /// A message requeued more often than this leaves the queue. There is no default limit, as before RabbitMQ 4.
     pub(crate) delivery_limit: Option<u32>,
+    pub(crate) retry: Option<Box<RetryRules>>,
+    pub(crate) ordering: Option<Box<OrderingRules>>,
     /// Only one consumer receives messages, until it is cancelled.
     pub(crate) single_active_consumer: bool,
     /// In milliseconds. A message can set a shorter TTL.
@@ -116,6 +120,7 @@ impl QueueRules {
             };
             return Self { stream: Some(Box::new(stream)), consumer_timeout, ..Self::default() };
         }
+        let setting = |name: &str| table.get(name).or_else(|| settings.value(keys::of_argument(name)));
         let mode = table.get(REPLICATE).and_then(FieldValue::as_str).and_then(arguments::replicate_named);
         Self {
             limits: Limits::new(length, bytes, overflow),
@@ -123,6 +128,8 @@ impl QueueRules {
             overflow,
             dead_letter: exchange.map(|exchange| Box::new(DeadLetterTo { exchange, routing_key })),
             delivery_limit: delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX)),
+            retry: RetryRules::of(|name| setting(name)).map(Box::new),
+            ordering: OrderingRules::of(|name| setting(name)).map(Box::new),
             single_active_consumer: flag(SINGLE_ACTIVE_CONSUMER),
             is_quorum: by_policy,
             asks_full_replication: mode.or_else(|| settings.replicate()) == Some(Replicate::All),
@@ -139,7 +146,12 @@ impl QueueRules {
 
     /// Whether consumers expect to be told a message's delivery count.
     pub(crate) fn counts_deliveries(&self) -> bool {
-        self.is_quorum || self.delivery_limit.is_some()
+        self.is_quorum || self.delivery_limit.is_some() || self.retry.is_some()
+    }
+
+    /// Whether each ordering key belongs to one of several consumers.
+    pub(crate) fn has_key_owners(&self) -> bool {
+        self.ordering.as_ref().is_some_and(|it| it.mode == Mode::Consumer) && !self.single_active_consumer
     }
 
     pub(crate) fn target(&self) -> Target {

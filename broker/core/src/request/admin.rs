@@ -30,6 +30,8 @@ pub enum AdminRequest {
     /// Purges one slice of the messages up to this index that wait for no consumer: the delayed messages of an exchange, or
     /// the retained dead letters of a queue. Changes nothing once none is left.
     PurgeWaiting { vhost: ShortStr, name: ShortStr, is_exchange: bool, up_to: Index },
+    /// Ends the delay of those of these messages that wait for a retry.
+    RetryNow { vhost: ShortStr, queue: ShortStr, messages: Vec<Index> },
     /// Removes the messages that need these records, at most [`RECORDS_PER_LOOKUP`](crate::RECORDS_PER_LOOKUP), from all
     /// queues. The caller has found the records unreadable.
     GiveUp { records: Vec<Index> },

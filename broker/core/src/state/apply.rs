@@ -49,6 +49,7 @@ impl State {
                 }
                 self.staged = Vec::new();
                 self.staged_for_streams = Vec::new();
+                self.staged_deferrals = Vec::new();
                 self.seen = Vec::new();
                 self.parts.discard_all();
                 self.begin_epoch_of_branches();
@@ -90,6 +91,7 @@ impl State {
                 let unknown = ApplyError::UnknownQueue { index, queue: *queue };
                 let queue = self.queues.get_mut(queue).ok_or(unknown)?;
                 messages.iter().for_each(|message| queue.give_back(*message, &self.open_snapshots));
+                self.apply_staged_deferrals();
             }
             Record::Purge { queue, up_to, except } | Record::PurgeHere { queue, up_to, except } => {
                 if self.is_unreplicated(*queue) && matches!(record, Record::Purge { .. }) {
@@ -100,6 +102,7 @@ impl State {
                 let (remembered, length) = (queue.remembered(), queue.len());
                 let (tally, parts) = (&mut self.tally, &mut self.parts);
                 queue.purge(*up_to, except, |index, entry| release(tally, parts, index, &entry));
+                self.freeing.extend(queue.stamp_removals(index).then_some((queue.id, index)));
                 self.work.add(length - queue.len() + except.len());
                 if !queue.is_replicated() && matches!(record, Record::Purge { .. }) {
                     // A new primary lacks the queue's messages, so a republished one must not count as a duplicate.
@@ -255,6 +258,7 @@ impl State {
                 release(&mut self.tally, &mut self.parts, *message, &entry);
             }
         }
+        self.freeing.extend(queue.stamp_removals(index).then_some((queue.id, index)));
         self.remembered -= remembered - queue.remembered();
         Ok(())
     }

@@ -3,6 +3,7 @@
 use understudy_record::{BasePiece, ExtendedRecord, HeldKey, Index, QueueId, StoreId};
 
 use crate::bounds::{KEY_BYTES, KEYS_PER_HORIZON, MAX_DISPLACED};
+use crate::memory::TREE_ENTRY_BYTES;
 use crate::state::State;
 use crate::state::error::ApplyError;
 use crate::state::incoming::Deadlines;
@@ -30,9 +31,27 @@ impl State {
                 self.grown_bytes += headers.len() as u64;
             }
             ExtendedRecord::Refusers { ref queues } => self.refusers.clone_from(queues),
+            ExtendedRecord::Defer { queue: id, ref messages, is_staged, .. } => {
+                let queue = self.known_queue_mut(index, id)?;
+                match is_staged {
+                    true => self.staged_deferrals.extend(messages.iter().map(|deferral| (id, *deferral))),
+                    false => messages.iter().for_each(|deferral| {
+                        queue.set_deferral(*deferral);
+                        queue.note_deferral_changed(deferral.message);
+                    }),
+                }
+                self.grown_bytes += messages.len() as u64 * TREE_ENTRY_BYTES;
+            }
             _ => unreachable!("the core handles every kind that the record crate decodes"),
         }
         Ok(())
+    }
+
+    #[inline]
+    pub(super) fn apply_staged_deferrals(&mut self) {
+        for (id, deferral) in std::mem::take(&mut self.staged_deferrals) {
+            self.queues.get_mut(&id).into_iter().for_each(|queue| queue.set_deferral(deferral));
+        }
     }
 
     /// The deadlines that the previous record has set for the message at `index`.

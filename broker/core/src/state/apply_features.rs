@@ -67,6 +67,7 @@ impl State {
         let queue = self.queues.get_mut(&id).ok_or(ApplyError::UnknownQueue { index, queue: id })?;
         for (message, reason) in messages.iter().copied() {
             queue.rejected.remove(&message);
+            queue.forget_deferral(message);
             if let Some(keys) = queue.keys.as_mut().filter(|_| reason == Reason::MaxLength) {
                 let before: usize = keys.len();
                 keys.refused(message);
@@ -84,6 +85,7 @@ impl State {
             queue.note_retained(message);
             queue.retained.set_property_size(message, property_bytes);
         }
+        self.freeing.extend(queue.stamp_removals(index).then_some((id, index)));
         Ok(())
     }
 

@@ -101,6 +101,9 @@ impl State {
         if rules != queue.rules {
             self.changed_rules.push((id, rules.expires != queue.rules.expires));
         }
+        if rules.ordering != queue.rules.ordering {
+            queue.end_ordering();
+        }
         (queue.rules, queue.policies) = (rules, policies);
         self.counts.add(queue);
     }

@@ -54,6 +54,7 @@ impl State {
                     release(&mut self.tally, &mut self.parts, *message, &entry);
                 }
             }
+            self.freeing.extend(queue.stamp_removals(index).then_some((queue.id, index)));
             self.remembered -= remembered - queue.remembered();
             requeued.iter().for_each(|message| queue.give_back(*message, &self.open_snapshots));
         }
@@ -63,6 +64,7 @@ impl State {
                 Arriving { bytes, parts: parts.as_ref(), placement, properties: &properties, resident: message };
             self.take_in(index, &targets, &[], arriving);
         }
+        self.apply_staged_deferrals();
         self.commit_stream_changes();
         self.branches.apply_staged_decision();
         Ok(())

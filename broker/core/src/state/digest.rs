@@ -75,7 +75,12 @@ impl State {
             let queue = match &piece {
                 BasePiece::Keys { of: KeyedBy::Queue(queue), .. } => Some(*queue),
                 BasePiece::Stream(record) => Some(record.queue),
-                piece if let Some(ExtendedRecord::Annotations { queue, .. }) = piece.extended() => Some(*queue),
+                piece
+                    if let Some(ExtendedRecord::Annotations { queue, .. } | ExtendedRecord::Defer { queue, .. }) =
+                        piece.extended() =>
+                {
+                    Some(*queue)
+                }
                 BasePiece::Rejections { rejections } => rejections.first().map(|rejection| rejection.queue),
                 _ => None,
             };
@@ -94,7 +99,10 @@ impl State {
                 BasePiece::Keys { of, keys } => writeln!(out, "{of:?} remembers {keys:?}")?,
                 BasePiece::Parts { parts, .. } => writeln!(out, "unclaimed {parts:?}")?,
                 BasePiece::Rejections { rejections } => writeln!(out, "{rejections:?}")?,
-                ref piece if let Some(record @ ExtendedRecord::Annotations { .. }) = piece.extended() => {
+                ref piece
+                    if let Some(record @ (ExtendedRecord::Annotations { .. } | ExtendedRecord::Defer { .. })) =
+                        piece.extended() =>
+                {
                     writeln!(out, "{record:?}")?
                 }
                 BasePiece::Marks { .. }

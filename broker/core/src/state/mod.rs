@@ -73,6 +73,8 @@ pub(crate) struct State {
     deleted_routes: Vec<DeletedRoutes>,
     /// The queues whose rules the last policy change affected, each with whether `expires` changed.
     changed_rules: Vec<(QueueId, bool)>,
+    /// The queues in which the commit of a record frees an ordering key, until the primary has seen them.
+    freeing: Vec<(QueueId, Index)>,
     work: Work,
     /// The estimated size of the records that this primary has written.
     written_bytes: u64,
@@ -106,6 +108,8 @@ pub(crate) struct State {
     /// The messages of the transaction that awaits its decision record.
     staged: Vec<Staged>,
     staged_for_streams: Vec<StreamRecord>,
+    /// They take effect with the next requeue or transaction.
+    staged_deferrals: Vec<(QueueId, understudy_record::Deferral)>,
     /// Deduplication keys that passed exchanges and await their message's record.
     seen: Vec<SeenKey>,
     /// The last deadlines that a record has set, with the index of their message.
@@ -160,6 +164,7 @@ pub(crate) struct QueueCounts {
     /// The local queues of bindings to proxy queues.
     pub(crate) bridges: usize,
     pub(crate) streams: usize,
+    pub(crate) ordered: usize,
 }
 
 impl QueueCounts {
@@ -179,6 +184,7 @@ impl QueueCounts {
             (&mut self.deduplicating, queue.keys.is_some()),
             (&mut self.internal, queue.is_internal()),
             (&mut self.streams, queue.is_stream()),
+            (&mut self.ordered, queue.is_ordered()),
             (&mut self.bridges, crate::command::bridged_name(&queue.spec.name).is_some()),
         ];
         counts.into_iter().filter_map(|(count, is_used)| is_used.then_some(count))
@@ -284,6 +290,7 @@ impl State {
     pub(crate) fn is_amid_transaction(&self) -> bool {
         !self.staged.is_empty()
             || !self.staged_for_streams.is_empty()
+            || !self.staged_deferrals.is_empty()
             || !self.seen.is_empty()
             || !self.refusers.is_empty()
             || self.deadlines_of(self.last_index.next()).is_some()
@@ -381,6 +388,10 @@ impl State {
     pub(crate) fn pinned_parts(&mut self) -> Vec<PartRef> {
         self.free_deleted(usize::MAX);
         self.parts.pinned()
+    }
+
+    pub(crate) fn take_freeing(&mut self) -> Vec<(QueueId, Index)> {
+        std::mem::take(&mut self.freeing)
     }
 
     pub(crate) fn take_changed_rules(&mut self) -> Vec<(QueueId, bool)> {

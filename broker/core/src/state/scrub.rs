@@ -192,6 +192,9 @@ impl State {
             if let Some(expires) = queue.expires(index) {
                 digest = digest.word(expires.get());
             }
+            if let Some(deferral) = queue.deferral(index) {
+                digest = digest.word(deferral.due_ms).word(deferral.failures.into());
+            }
             if let Some(reason) = queue.retained.reason(index) {
                 digest = digest.bytes(reason.name().as_bytes());
             }

@@ -152,7 +152,21 @@ impl Story {
     pub(crate) fn taken_over_by(&self, mut core: Core) -> Self {
         let log = self.log[..core.last_index().0 as usize].to_vec();
         core.set_cluster_version(DELIVERY_MARKS_SINCE);
-        let mut next = Self { auto_commit: true, log, ..self.successor(core) };
+        Self { auto_commit: true, log, ..self.successor(core) }.take_over()
+    }
+
+    /// The same at this story's cluster version, with a clock that differs by `ahead_ms`.
+    pub(crate) fn failed_over(&self, mut core: Core, ahead_ms: i64) -> Self {
+        let log = self.log[..core.last_index().0 as usize].to_vec();
+        core.set_cluster_version(self.core.cluster_version());
+        let time = Time { wall_ms: self.time.wall_ms.saturating_add_signed(ahead_ms), ..self.time };
+        let mut next = Self { auto_commit: true, log, time, ..self.successor(core) };
+        next.core.set_time(time);
+        next.take_over()
+    }
+
+    fn take_over(self) -> Self {
+        let mut next = self;
         let mut out = Outputs::default();
         next.core.append(epoch_start(), &mut out);
         next.core.promote(&mut out);

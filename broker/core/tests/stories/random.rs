@@ -260,9 +260,11 @@ struct World {
 }
 
 impl World {
-    fn new() -> Self {
+    /// A quarter of the histories use an earlier cluster version.
+    fn new(events: &[Event]) -> Self {
+        let version = if events.len().is_multiple_of(4) { understudy_core::DELIVERY_MARKS_SINCE } else { 6 };
         let mut core = promoted(Core::new(1));
-        core.set_cluster_version(understudy_core::DELIVERY_MARKS_SINCE);
+        core.set_cluster_version(version);
         Self {
             scrub: core.begin_scrub(),
             core,
@@ -535,7 +537,7 @@ proptest! {
 
     #[test]
     fn replicas_agree_whatever_clients_do(events in proptest::collection::vec(event(), 1..250)) {
-        let mut world = World::new();
+        let mut world = World::new(&events);
         events.into_iter().for_each(|event| world.happen(event));
         world.finish_sync();
         world.finish_checkpoint();
@@ -562,7 +564,7 @@ proptest! {
         world.plain.promote(&mut out);
         world.plain.assert_consistent();
         if exclusive == 0 {
-            prop_assert_eq!((world.plain.stats().messages_ready + retained) as u64, messages);
+            prop_assert_eq!((world.plain.stats().messages_ready + retained) as u64 + world.plain.queues().iter().map(|it| world.plain.count_retries(it.0)).sum::<u64>(), messages);
         }
     }
 
@@ -573,7 +575,7 @@ proptest! {
         places in proptest::collection::vec(any::<usize>(), 8),
         messages in 1..5_usize,
     ) {
-        let mut world = World::new();
+        let mut world = World::new(&events);
         events.into_iter().for_each(|event| world.happen(event));
         let mut altered: Vec<_> = places.into_iter().filter_map(|place| world.altered(place)).collect();
         let (mut pass, mut out) = (world.core.begin_scrub(), Outputs::default());
@@ -588,7 +590,7 @@ proptest! {
     #[test]
     fn the_same_history_gives_the_same_records_and_effects(events in proptest::collection::vec(event(), 1..100)) {
         let stories = [events.clone(), events].map(|events| {
-            let mut world = World::new();
+            let mut world = World::new(&events);
             events.into_iter().for_each(|event| world.happen(event));
             world.story
         });

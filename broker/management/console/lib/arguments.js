@@ -18,6 +18,16 @@ const LIMITS = list({
   "delivery-limit": ["integer", 20, "Drops or dead-letters a message after this many requeues."],
 });
 
+const RETRY = list({
+  "delayed-retry-min": ["milliseconds", 1000, "A requeued message waits at least this long."],
+  "delayed-retry-max": ["milliseconds", 60_000, "The delay grows with each failure, up to this value."],
+  "delayed-retry-type": ["text", "failed", "Which requeues wait: failed, returned, all or disabled."],
+  "delayed-retry-multiplier": ["number", 2, "Multiplies the delay after each failure."],
+  "delayed-retry-jitter": ["number", 0.2, "Lengthens each delay at random, by up to this fraction."],
+  ordering: ["text", "serial", "Keeps the messages of each key in order: serial or consumer."],
+  "ordering-key": ["text", "customer", "The header with the key, or @routing-key. The default is the group ID."],
+});
+
 const DEAD_LETTERS = list({
   "dead-letter-exchange": ["text", "dead-letters", "The exchange for rejected, expired and dropped messages."],
   "dead-letter-routing-key": ["text", "failed", "Replaces the routing key of dead letters."],
@@ -75,7 +85,7 @@ const UPSTREAMS = list({
 });
 
 export const QUEUE = [
-  ...prefixed([...LIMITS, ...DEAD_LETTERS, ...TIMEOUT, ...REPLICATION]),
+  ...prefixed([...LIMITS, ...RETRY, ...DEAD_LETTERS, ...TIMEOUT, ...REPLICATION]),
   ...DELIVERY,
   ...DEDUPLICATION,
 ];
@@ -101,16 +111,16 @@ const QUORUM_ONLY = ["delivery-limit", "dead-letter-strategy"];
  * @type {(target: string, operator: boolean) => Argument[]}
  */
 export function policyKeys(target, operator) {
-  const ofQueues = [...LIMITS, ...DEAD_LETTERS, ...TIMEOUT, ...REPLICATION, ...UPSTREAMS].map((it) =>
-    QUORUM_ONLY.includes(it.key) ? { ...it, meaning: `${it.meaning} Quorum queues only.` } : it,
+  const ofQueues = [...LIMITS, ...RETRY, ...DEAD_LETTERS, ...TIMEOUT, ...REPLICATION, ...UPSTREAMS].map((it) =>
+    QUORUM_ONLY.includes(it.key) ? { ...it, meaning: `${it.meaning} Classic queues also need delayed retry or ordering in this policy.` } : it,
   );
   const keys = {
-    classic_queues: ofQueues.filter(({ key }) => !QUORUM_ONLY.includes(key)),
+    classic_queues: ofQueues,
     quorum_queues: ofQueues,
     streams: [...RETENTION, ...TIMEOUT],
     queues: [...ofQueues, ...RETENTION],
     exchanges: [...ALTERNATE, ...DELAY, ...ADDRESS, ...REPLICATION, ...UPSTREAMS],
   }[target] ?? [...ofQueues, ...RETENTION, ...ALTERNATE, ...DELAY, ...ADDRESS];
   const distinct = keys.filter((it) => it === keys.find(({ key }) => key === it.key));
-  return operator ? distinct.filter((it) => LIMITS.some(({ key }) => key === it.key)) : distinct;
+  return operator ? distinct.filter((it) => [...LIMITS, ...RETRY].some(({ key }) => key === it.key)) : distinct;
 }

@@ -86,6 +86,9 @@
  * @property {number} [oldest_message_age_seconds]
  * @property {boolean} [oldest_message_age_is_lower_bound]
  * @property {number} dead_letters_waiting
+ * @property {number} [messages_delayed] Those that wait for a retry. Absent instead of 0.
+ * @property {Ordering} [ordering]
+ * @property {string[]} [setting_warnings]
  * @property {Contents} [contents]
  * @property {Balance} [message_balance]
  * @property {string} [pause_warning]
@@ -99,6 +102,10 @@
 /** @typedef {{messages: number, dead_letters: number, delayed: number, prepared: number, links?: number}} Contents */
 
 /** @typedef {{inherited: number, entered: number, held: number, left: Record<string, Record<string, number>>}} Balance */
+
+/** @typedef {{key: string, messages: number, behind: "delivery" | "retry"}} BlockedKey */
+
+/** @typedef {{mode: string, blocked_key_count: number, blocked_keys: BlockedKey[]}} Ordering */
 
 /** @typedef {{name: string, offset: number, lag: number}} StoredOffset */
 
@@ -116,7 +123,7 @@
  * @typedef {object} Message
  * @property {string} id
  * @property {number} [time_ms] When it arrived, in a stream.
- * @property {"ready" | "unacknowledged" | "dead-letter"} state
+ * @property {"ready" | "unacknowledged" | "delayed" | "dead-letter"} state
  * @property {number} delivery_count
  * @property {boolean} redelivered
  * @property {string} exchange

@@ -9,6 +9,7 @@ import { confirmAction, FormDialog, openDialog } from "../components/dialog.js";
 import { History } from "../components/history.js";
 import { Messages } from "../components/messages.js";
 import { Card, Figures, PageHeader, Pending } from "../components/page.js";
+import { BlockedKeys, RetryButton } from "../components/retries.js";
 import { StoredOffsets } from "../components/stream.js";
 import { Table } from "../components/table.js";
 import { facts, fieldList, flagBadges, nameText } from "../components/values.js";
@@ -100,7 +101,8 @@ function Actions({ queue }) {
     confirmAction({
       title: "Purge queue",
       text: html`Permanently delete all ready messages in ${set && "every fragment of "}${nameText(name)}?
-        It has ${count(messages_ready)} now.`,
+        It has ${count(messages_ready)} now.
+        ${queue.messages_delayed && `This also deletes ${plural(queue.messages_delayed, "waiting retry", "waiting retries")}.`}`,
       action: "Purge",
       run: () => request("DELETE", `${target}/contents`),
       done: `Purged the queue ${name}.`,
@@ -139,6 +141,7 @@ function Actions({ queue }) {
     ${set && html`<${FragmentSelector} queue=${queue} />`}
     ${mayRemove && write && transfers}
     ${mayChange && states.map((state) => html`<${PauseButton} queue=${queue} state=${state} />`)}
+    ${read && queue.messages_delayed && html`<${RetryButton} queue=${queue} />`}
     ${mayRemove && html`<${Button} kind="danger" onClick=${purge}>Purge<//>`}
     ${read && queue.dead_letters_waiting > 0 && html`<${Button} kind="danger" onClick=${purgeLetters}>Purge dead letters<//>`}
     ${mayChange && html`<${Button} kind="danger" onClick=${remove}>Delete<//>`}`;
@@ -163,6 +166,7 @@ function Summary({ queue }) {
   <//>`;
   return html`<${History} target=${path`queues/${queue.vhost}/${queue.name}/history`} figures=${queue} />
     ${queue.fragments && fragments}
+    ${queue.ordering && html`<${BlockedKeys} ordering=${queue.ordering} />`}
     ${queue.stream && html`<${StoredOffsets} stream=${queue.stream} />`}
     ${queue.message_balance && html`<${MessageBalance} balance=${queue.message_balance} />`}
     <${Card} title="Settings">${settings}<//>`;
@@ -181,6 +185,7 @@ function Details({ queue }) {
     ...(stream
       ? { "First offset": count(stream.first_offset), "Next offset": count(stream.next_offset) }
       : { Unacknowledged: count(queue.messages_unacknowledged) }),
+    ...(queue.messages_delayed && { "Waiting for retry": count(queue.messages_delayed) }),
     "Oldest message": queue.oldest_message_age_is_lower_bound ? `at least ${age}` : age,
     Size: bytes(queue.message_bytes),
     Consumers: count(queue.consumers),
@@ -199,6 +204,7 @@ function Details({ queue }) {
   const bindings = html`<${Bindings} title="Bindings" target=${path`queues/${vhost}/${name}/bindings`}
     add=${{ vhost, queue: name }} />`;
   return html`${queue.diagnosis && html`<${Diagnosis} finding=${queue.diagnosis} />`}
+    ${queue.setting_warnings?.map((text) => html`<p key=${text} class="callout warn">Note that ${nameText(text)}.</p>`)}
     <${Figures} items=${figures} />
     <nav class="tabs" aria-label="Queue">${tabs}</nav>
     ${tab === "summary" && html`<div class="stack"><${Summary} queue=${queue} /></div>`}

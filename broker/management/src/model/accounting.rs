@@ -7,9 +7,9 @@ use understudy_core::{Balance, Contents};
 pub(crate) fn contents(all: &[Contents]) -> Value {
     let sum = |count: fn(&Contents) -> u64| all.iter().map(count).sum::<u64>();
     json!({
-        "messages": sum(|it| it.ready + it.unacknowledged + it.dead_letters + it.delayed + it.prepared),
+        "messages": sum(|it| it.ready + it.unacknowledged + it.dead_letters + it.delayed + it.retrying + it.prepared),
         "ready": sum(|it| it.ready), "unacknowledged": sum(|it| it.unacknowledged),
-        "dead_letters": sum(|it| it.dead_letters), "delayed": sum(|it| it.delayed), "prepared": sum(|it| it.prepared),
+        "dead_letters": sum(|it| it.dead_letters), "delayed": sum(|it| it.delayed + it.retrying), "prepared": sum(|it| it.prepared),
         "consumers": sum(|it| it.consumers), "links": sum(|it| it.links),
     })
 }

@@ -27,6 +27,8 @@ view! {
         messages: u64,
         messages_ready: u64,
         messages_unacknowledged: u64,
+        /// Those that wait for a retry. Absent instead of 0.
+        messages_delayed: u64,
         messages_details: Value,
         messages_ready_details: Value,
         messages_unacknowledged_details: Value,
@@ -50,6 +52,9 @@ view! {
         /// Why its dead letters would reach no queue.
         dead_letter_fault: String,
         pause_warning: String,
+        /// Why some of its arguments or policy keys do nothing.
+        setting_warnings: Vec<String>,
+        ordering: Value,
         diagnosis: Diagnosis,
     }
 }
@@ -131,6 +136,7 @@ impl Merge for QueueView {
             messages,
             messages_ready,
             messages_unacknowledged,
+            messages_delayed,
             messages_details,
             messages_ready_details,
             messages_unacknowledged_details,
@@ -152,7 +158,8 @@ impl Merge for QueueView {
             diagnosis: _,
             // A spread queue is in no single set.
             set: _,
-            // A spread virtual host has no streams or branches.
+            // A spread virtual host has no streams, branches or ordering keys.
+            ordering: _,
             stream: _,
             xa_branches: _,
             // Settings, and the fields of later releases, come from the first fragment.
@@ -168,11 +175,13 @@ impl Merge for QueueView {
             policy: _,
             operator_policy: _,
             effective_policy_definition: _,
+            setting_warnings: _,
             rest: _,
         } = other;
         self.messages.merge(messages);
         self.messages_ready.merge(messages_ready);
         self.messages_unacknowledged.merge(messages_unacknowledged);
+        self.messages_delayed.merge(messages_delayed);
         self.messages_details.merge(messages_details);
         self.messages_ready_details.merge(messages_ready_details);
         self.messages_unacknowledged_details.merge(messages_unacknowledged_details);

@@ -128,6 +128,7 @@ fn table() -> Vec<Route> {
         DELETE "queues/{vhost}/{name}" Member queues::delete;
         DELETE "queues/{vhost}/{name}/contents" Member queues::purge;
         DELETE "queues/{vhost}/{name}/dead-letters" Member waiting::purge::<false>;
+        PUT "queues/{vhost}/{name}/retry" Member waiting::retry_now;
         PUT "queues/{vhost}/{name}/pause" Member pausing::set::<true>;
         PUT "queues/{vhost}/{name}/resume" Member pausing::set::<false>;
         GET "queues/{vhost}/{name}/bindings" Viewer bindings::of_queue;

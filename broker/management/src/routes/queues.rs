@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
-use understudy_core::{AdminCommand, Command, Contents, Core, QueueDescription, QueueFigures};
+use understudy_core::{AdminCommand, BlockedKey, Command, Contents, Core, KeyFigures, QueueDescription, QueueFigures};
 use understudy_definitions::{from_arguments, from_table};
 use understudy_record::{QueueId, Replicate, ShortStr};
 
@@ -22,6 +22,9 @@ use crate::state::sample::{COUNTERS, Counts, QueueSample, Rates};
 
 /// Of [`COUNTERS`].
 const ALWAYS_SHOWN: usize = 3;
+
+/// The blocked ordering keys that a queue's details name.
+const LISTED_KEYS: usize = 20;
 
 /// Fields that are read only for the queues on the requested page.
 const UNSORTABLE: [&str; 8] =
@@ -79,6 +82,10 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     queue.last_loss_seconds =
         Field::optional(sample.balance().lost.map(|(_, at)| unix_millis().saturating_sub(at) / 1000));
     queue.dead_letter_fault = Field::optional(sample.dead_letter_fault().map(str::to_owned));
+    let inspect = move |core: &Core| (core.key_figures(id, LISTED_KEYS), core.settings_without_effect(id));
+    let (keys, warnings): (Option<KeyFigures>, Vec<String>) = call.primary().inspect(inspect).await?;
+    queue.ordering = Field::optional(keys.as_ref().map(ordering));
+    queue.setting_warnings = Field::optional(Some(warnings).filter(|all| !all.is_empty()));
     if let Some(stream) = queue.stream.as_mut() {
         streams::add_stored_offsets(&call, id, stream).await?;
     }
@@ -156,7 +163,7 @@ pub(super) fn totals<'a>(queues: impl Iterator<Item = &'a QueueSample> + Clone) 
         [((*name).to_owned(), count.into()), (format!("{name}_details"), json!({"rate": rate}))]
     });
     ObjectFigures {
-        messages: count(depth).into(),
+        messages: queues.clone().map(QueueSample::depth).sum::<u64>().into(),
         messages_ready: count(|queue| queue.ready).into(),
         messages_unacknowledged: count(|queue| queue.unacknowledged).into(),
         message_stats: Field::Present(stats.collect()),
@@ -222,6 +229,7 @@ fn view(queue: &QueueSample) -> QueueView {
         messages_unacknowledged,
         message_stats,
         message_bytes: queue.figures.bytes.into(),
+        messages_delayed: Field::optional(Some(queue.waiting_retries()).filter(|count| *count > 0)),
         dead_letters_waiting: queue.figures.retained.into(),
         oldest_message_age_seconds: Field::optional(queue.oldest_age.map(|age| age.as_secs())),
         oldest_message_age_is_lower_bound: Field::optional(queue.is_age_lower_bound().then_some(true)),
@@ -251,8 +259,12 @@ fn add_settings(view: &mut QueueView, QueueDescription { spec, is_quorum, polici
     view.effective_policy_definition = from_table(&policies.definition).into();
 }
 
-fn depth(queue: &QueueFigures) -> u64 {
-    queue.ready + queue.unacknowledged
+fn ordering(figures: &KeyFigures) -> Value {
+    let describe = |key: &BlockedKey| json!({"key": key.name, "messages": key.messages, "behind": if key.is_delivered { "delivery" } else { "retry" }});
+    json!({
+        "mode": if figures.is_serial { "serial" } else { "consumer" }, "scan_full": figures.is_scan_full,
+        "blocked_key_count": figures.blocked_keys, "blocked_keys": Vec::from_iter(figures.blocked.iter().map(describe)),
+    })
 }
 
 impl Row for QueueSample {
@@ -275,7 +287,7 @@ impl Row for QueueSample {
         match path {
             "name" => self.name().into(),
             "vhost" => Value::Null,
-            "messages" => depth(&self.figures).into(),
+            "messages" => self.depth().into(),
             "messages_ready" => self.figures.ready.into(),
             "messages_unacknowledged" => self.figures.unacknowledged.into(),
             "message_bytes" => self.figures.bytes.into(),

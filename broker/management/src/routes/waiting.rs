@@ -1,7 +1,8 @@
-//! The messages that wait for no consumer: an exchange's delayed messages, and a queue's retained dead letters.
+//! The messages that wait for no consumer: an exchange's delayed messages, and a queue's waiting retries and
+//! retained dead letters.
 
 use serde_json::{Value, json};
-use understudy_core::{AdminRequest, BrowsePage, ConnectionInfo, Core};
+use understudy_core::{AdminRequest, BrowsePage, ConnectionInfo, Core, MESSAGES_PER_SLICE};
 use understudy_record::{Index, QueueId, ShortStr};
 
 use super::browse;
@@ -44,6 +45,21 @@ pub(super) async fn purge<const IS_EXCHANGE: bool>(call: Call) -> Result<Respons
         if call.primary().inspect(move |core| core.oldest_waiting(id)).await?.is_none_or(|oldest| oldest > up_to) {
             return Ok(response::no_content());
         }
+    }
+}
+
+/// Ends the delays of the messages that wait for a retry, in slices. Each is retried once, even if it fails again meanwhile.
+pub(super) async fn retry_now(call: Call) -> Result<Response> {
+    let id: QueueId = find::<false>(&call).await?;
+    let (vhost, queue): (ShortStr, ShortStr) = (call.name("vhost")?, call.name("name")?);
+    let (mut after, up_to): (Index, Index) = (Index(0), call.primary().inspect(Core::last_index).await?);
+    loop {
+        let waiting = call.primary().inspect(move |core| core.waiting_retries(id, after, MESSAGES_PER_SLICE)).await?;
+        let messages: Vec<Index> = waiting.iter().map(|it| it.message).take_while(|index| *index <= up_to).collect();
+        let Some(&last) = messages.last() else { return Ok(response::no_content()) };
+        let request: AdminRequest = AdminRequest::RetryNow { vhost: vhost.clone(), queue: queue.clone(), messages };
+        call.api().host().apply_request(call.user().name(), call.client_address(), request).await?;
+        after = last;
     }
 }
 

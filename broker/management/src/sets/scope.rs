@@ -95,7 +95,7 @@ pub(crate) fn of(method: &Method, path: &str) -> Option<Scope> {
         ("GET", ["queues"] | ["queues", "detailed"]) => All(List(Queues)),
         ("GET", ["queues", _]) => summed(List(Queues)),
         ("GET", ["queues", _, _]) => summed(Object(Queues)),
-        ("PUT", ["queues", _, _, "pause" | "resume"]) => summed(Each),
+        ("PUT", ["queues", _, _, "pause" | "resume" | "retry"]) => summed(Each),
         ("DELETE", ["queues", _, _, "dead-letters"] | ["exchanges", _, _, "delayed"]) => summed(Each),
         ("GET", ["queues", _, _, "history"]) => summed(History),
         ("GET", ["understudy", "history"]) => All(History),

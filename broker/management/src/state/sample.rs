@@ -40,6 +40,7 @@ pub struct QueueSample {
     is_paused: bool,
     is_nearly_full: bool,
     is_fragment: bool,
+    waiting_retries: u64,
     deliveries: DeliveryCounts,
     balance: Balance,
     /// Why its dead letters would reach no queue.
@@ -73,6 +74,7 @@ impl QueueSample {
             is_paused: false,
             is_nearly_full: false,
             is_fragment: false,
+            waiting_retries: 0,
             deliveries: DeliveryCounts::default(),
             balance: Balance::default(),
             dead_letter_fault: None,
@@ -93,6 +95,15 @@ impl QueueSample {
     /// The messages from a stream's lowest stored offset to its end, or 0 without a stored offset.
     pub fn max_lag(&self) -> u64 {
         self.stream.as_deref().and_then(|(figures, lowest)| figures.next_offset.checked_sub((*lowest)?)).unwrap_or(0)
+    }
+
+    pub fn waiting_retries(&self) -> u64 {
+        self.waiting_retries
+    }
+
+    /// The messages that are ready, unacknowledged or waiting for a retry.
+    pub(crate) fn depth(&self) -> u64 {
+        self.figures.ready + self.figures.unacknowledged + self.waiting_retries
     }
 
     pub fn deliveries(&self) -> DeliveryCounts {
@@ -137,6 +148,7 @@ impl QueueSample {
     pub(crate) fn read(core: &Core, id: QueueId) -> Option<Self> {
         let figures: QueueFigures = core.queue_figures(id)?;
         let sample: Self = Self {
+            waiting_retries: core.count_retries(id),
             deliveries: core.queue_deliveries(id)?,
             balance: core.balance(id).unwrap_or_default(),
             dead_letter_fault: core.dead_letter_fault(id).map(String::into_boxed_str),

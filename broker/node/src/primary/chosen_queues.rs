@@ -68,7 +68,11 @@ impl ChosenQueues {
                 true
             }
             BasePiece::Stream(record) => self.contains(record.queue, core),
-            _ if let Some(ExtendedRecord::Annotations { queue, .. }) = piece.extended() => self.contains(*queue, core),
+            _ if let Some(ExtendedRecord::Annotations { queue, .. } | ExtendedRecord::Defer { queue, .. }) =
+                piece.extended() =>
+            {
+                self.contains(*queue, core)
+            }
             BasePiece::Rejections { rejections } => {
                 rejections.retain(|rejection| self.contains(rejection.queue, core));
                 !rejections.is_empty()
@@ -80,8 +84,11 @@ impl ChosenQueues {
     /// `None` if the record is sent as it is.
     fn replacement(&mut self, record: Record, core: &Core) -> Option<Record> {
         match record {
-            _ if let Some(ExtendedRecord::QueueKey { queue, .. } | ExtendedRecord::Annotations { queue, .. }) =
-                record.extended() =>
+            _ if let Some(
+                ExtendedRecord::QueueKey { queue, .. }
+                | ExtendedRecord::Annotations { queue, .. }
+                | ExtendedRecord::Defer { queue, .. },
+            ) = record.extended() =>
             {
                 (!self.contains(*queue, core)).then_some(Record::Withheld)
             }

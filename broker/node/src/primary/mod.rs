@@ -481,7 +481,10 @@ impl PrimaryRole {
 
     /// Whether the core's new records are to wait for more, until [`Self::wakes_at`].
     pub(crate) fn holds_records(&mut self, cx: &Context) -> bool {
-        !self.is_giving_up_role(cx) && !cx.shutdown.is_requested() && self.linger.holds(cx.now, &self.out.records)
+        !self.is_giving_up_role(cx)
+            && !cx.shutdown.is_requested()
+            && !cx.core.is_commit_awaited()
+            && self.linger.holds(cx.now, &self.out.records)
     }
 
     pub(crate) fn wakes_at(&self) -> Option<Duration> {

@@ -115,6 +115,7 @@ fn weigh(record: &Record) -> (usize, usize) {
         }
         Record::Seen { keys, .. } => (keys.len(), keys.iter().map(|key| key.exchange.as_bytes().len()).sum()),
         record if let Some(ExtendedRecord::Annotations { headers, .. }) = record.extended() => (0, headers.len()),
+        record if let Some(ExtendedRecord::Defer { messages, .. }) = record.extended() => (2 * messages.len(), 0),
         Record::QueueDeclare(spec) => (0, spec.arguments.len()),
         Record::ExchangeDeclare(spec) => (0, spec.arguments.len()),
         Record::Bind(binding) | Record::Unbind(binding) => (0, binding.arguments.len()),

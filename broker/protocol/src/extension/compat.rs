@@ -19,6 +19,9 @@ impl Extension {
                 tags: DeliveryTag::decode_all(tags.as_bytes()?)?,
                 headers: FieldTable::from_bytes(table.get("headers")?.as_bytes()?).ok()?,
             },
+            "release" if table.contains("declined") => {
+                Self::Decline { tags: DeliveryTag::decode_all(table.get("tags")?.as_bytes()?)? }
+            }
             "release" => Self::Release { tags: DeliveryTag::decode_all(table.get("tags")?.as_bytes()?)? },
             "identify" => Self::Identify {
                 link: number(table, "link").and_then(|it| it.try_into().ok()),
@@ -60,6 +63,9 @@ impl From<Extension> for Method {
         let arguments = match extension {
             Extension::Credit { consumer_tag, credit } => credit.add_to(kind("credit").with("consumer", consumer_tag)),
             Extension::Release { tags } => kind("release").with("tags", DeliveryTag::encode_all(tags)),
+            Extension::Decline { tags } => {
+                kind("release").with("tags", DeliveryTag::encode_all(tags)).with("declined", true)
+            }
             // To a broker of release 0.2.0, it is a release of nothing.
             Extension::Annotate { tags, headers } => kind("release")
                 .with("tags", Bytes::new())

@@ -906,12 +906,25 @@ fn extended_records() {
     let annotations = ExtendedRecord::Annotations { queue: queue(5), message: Index(6), headers: "h".into() };
     check_record(&annotations.clone().into(), &expect!["88050000000000000006000000000000\n000100000068\n"]);
     check_piece(&annotations.into(), &expect!["88050000000000000006000000000000\n000100000068\n"]);
+    let messages = vec![understudy_record::Deferral { message: Index(6), due_ms: 7, failures: 2 }];
+    let defer = |is_replicated| ExtendedRecord::Defer {
+        queue: queue(5),
+        messages: messages.clone(),
+        is_staged: true,
+        is_replicated,
+    };
+    let expected = expect!["8a050000000000000001010000000600\n0000000000000702000000\n"];
+    check_record(&defer(true).into(), &expected);
+    check_piece(&defer(true).into(), &expected);
+    check_piece(&defer(false).into(), &expect!["8b050000000000000001010000000600\n0000000000000702000000\n"]);
     let claimed = ExtendedRecord::SealClaimant { standby: Some(StoreId(5)) };
     let expected = expect!["87010500000000000000000000000000\n0000\n"];
     check_record(&claimed.clone().into(), &expected);
     check_piece(&claimed.into(), &expected);
 
-    for (record, followed) in [(keyed(true), keyed(true)), (keyed(false), Record::Withheld)] {
+    for (record, followed) in
+        [(keyed(true), keyed(true)), (keyed(false), Record::Withheld), (defer(false).into(), Record::Withheld)]
+    {
         let frame = Frame::record(Position::new(Epoch(1), Index(9)), Index(0), &record, &mut BytesMut::new());
         assert_eq!(frame.since().unwrap().0, 6);
         assert_eq!(frame.for_followers().unwrap().decode_record(), Ok(followed));

@@ -30,7 +30,8 @@ impl Session {
                 };
                 self.send_once(id, carrier);
             }
-            Some(Extension::Release { tags }) => self.release(id, tags),
+            Some(Extension::Release { tags }) => self.release(id, tags, |tags| Extension::Release { tags }),
+            Some(Extension::Decline { tags }) => self.release(id, tags, |tags| Extension::Decline { tags }),
             // Each is repeated with the settlements or the transaction that it belongs to.
             Some(Extension::Xa(XaRequest::Start { .. }) | Extension::Annotate { .. }) => {
                 self.send(id, Command::Settle { method: carrier.into(), deliveries: Vec::new() }, true)
@@ -121,11 +122,11 @@ impl Session {
 
     /// The deliveries are forgotten at once. The broker does not log a release, so another client may hold
     /// the messages under the same identities by the time of a resume.
-    fn release(&mut self, id: ChannelId, mut tags: Vec<DeliveryTag>) {
+    fn release(&mut self, id: ChannelId, mut tags: Vec<DeliveryTag>, command: fn(Vec<DeliveryTag>) -> Extension) {
         let Some(channel) = self.channels.get_mut(&id) else { return };
         tags.retain(|tag| channel.deliveries.take(*tag, false).is_some());
         for tags in tags.chunks(Claim::PER_METHOD) {
-            self.send_once(id, Extension::Release { tags: tags.to_vec() });
+            self.send_once(id, command(tags.to_vec()));
         }
     }
 }

@@ -10,8 +10,9 @@ use crate::output;
 const TAGS: &str = "administrator monitoring policymaker management impersonator protected";
 /// The keys that have an effect.
 const POLICY_KEYS: &str = "alternate-exchange consumer-timeout dead-letter-exchange dead-letter-routing-key \
-    dead-letter-strategy delivery-limit expires federation-upstream federation-upstream-pattern federation-upstream-set \
-    max-age max-length max-length-bytes message-ttl overflow proxy-upstream stream-max-segment-size-bytes \
+    dead-letter-strategy delayed-retry-jitter delayed-retry-max delayed-retry-min delayed-retry-multiplier \
+    delayed-retry-type delivery-limit expires federation-upstream federation-upstream-pattern federation-upstream-set \
+    max-age max-length max-length-bytes message-ttl ordering ordering-key overflow proxy-upstream stream-max-segment-size-bytes \
     understudy-replicate";
 
 /// Patterns for the term that ends the refusal of an argument or a message, and their replacements.

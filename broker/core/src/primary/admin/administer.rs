@@ -45,6 +45,11 @@ impl Primary {
                 let vhost = self.served(self.planner().writable_vhost(&vhost)?)?;
                 self.purge_waiting(vhost, &name, is_exchange, up_to, out);
             }
+            AdminRequest::RetryNow { vhost, queue, messages } => {
+                let vhost = self.served(self.planner().writable_vhost(&vhost)?)?;
+                let id: Option<QueueId> = self.state.queue_named(vhost, &queue).map(|queue| queue.id);
+                id.into_iter().for_each(|id| self.retry_now(id, &messages, out));
+            }
             AdminRequest::GiveUp { records } => self.give_up(&records, out),
         }
         Ok(())

@@ -45,7 +45,7 @@ impl Primary {
                     let new = NewBlock { queue: id, block, message: tombstones(block) };
                     write_blocks(vec![new], None, vec![replaced], &mut self.state, out)
                 }
-                None if is_letter || queue.is_ready(index) => {
+                None if is_letter || queue.is_ready(index) || queue.is_waiting(index) => {
                     self.retries.forget(id, [index]);
                     self.state.write_dequeue(id, vec![index], Departure::GivenUp, out)
                 }

@@ -9,12 +9,14 @@ use understudy_record::{
 use crate::admin_command::{AdminCommand, Limit, LimitOf, Refusal, refused};
 use crate::arguments;
 use crate::bounds::{
-    ADMINISTRATION_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_INTERNAL_PARAMETERS, MAX_PARAMETERS,
-    MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
+    ADMINISTRATION_SINCE, EXTENDED_RECORDS_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS,
+    MAX_INTERNAL_PARAMETERS, MAX_PARAMETERS, MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES,
+    MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
 };
-use crate::policy::keys::check_definition;
+use crate::policy::keys::{check_definition, delivery_setting, of_argument};
 use crate::policy::selection::PolicyChange;
 use crate::primary::connections::access::{check_pattern, check_topic_pattern};
+use crate::queue::ordering::rules::OrderingRules;
 use crate::state::State;
 use crate::state::accounts::{GUEST, User};
 use crate::state::parameters::{SHOVEL_RUN, is_internal_component, shovel_run_name};
@@ -229,7 +231,16 @@ impl Planner<'_> {
         }
         self.state.check_policy_pattern(&policy.pattern, self.cluster_version).or_else(refused)?;
         policy.definition = arguments::sorted(&policy.definition).or_else(|failure| refused(failure.text()))?;
-        check_definition(&arguments::decode(&policy.definition).unwrap_or_default(), operator).or_else(refused)?;
+        let definition = arguments::decode(&policy.definition).unwrap_or_default();
+        check_definition(&definition, operator).or_else(refused)?;
+        if let Some(key) = delivery_setting(&definition).filter(|_| self.cluster_version < EXTENDED_RECORDS_SINCE) {
+            return refused(format!(
+                "{key} needs cluster version {EXTENDED_RECORDS_SINCE}; upgrade all replicas first"
+            ));
+        }
+        if here.is_spread() && OrderingRules::of(|name| definition.get(of_argument(name))).is_some() {
+            return refused("a spread virtual host does not support ordering keys; use one that a single set serves");
+        }
         if here.policies.iter().any(|(of, known)| of == operator && *known == policy) {
             return Ok(Vec::new());
         }

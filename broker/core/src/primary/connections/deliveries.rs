@@ -47,9 +47,13 @@ impl Settlement {
         if requeue { Self::returned_by(origin) } else { Self::Reject }
     }
 
+    pub(crate) fn of_reject(origin: Origin, requeue: bool) -> Self {
+        if requeue { Self::Requeue(RequeueReason::ConsumerFailed.on(origin.connection)) } else { Self::Reject }
+    }
+
     /// The client has asked for a requeue.
     pub(crate) fn returned_by(origin: Origin) -> Self {
-        Self::Requeue(RequeueReason::ConsumerFailed.on(origin.connection))
+        Self::Requeue(RequeueReason::Returned.on(origin.connection))
     }
 }
 

@@ -4,8 +4,12 @@ use crate::command::ConnectionId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequeueReason {
-    /// The consumer returned the message, closed or lost its channel, made an error, or did not acknowledge in time.
+    /// The consumer rejected the message, closed or lost its channel, or made an error.
     ConsumerFailed,
+    /// `basic.nack`, `basic.recover` or the consumer timeout. It is a failure too, unless the queue has a type of delayed retry.
+    Returned,
+    /// An AMQP 1.0 client has released the message. It is [`Self::Released`] unless the queue delays it.
+    Declined,
     /// The broker, an administrator, a gateway or a proxy ended the connection: a seal, a move, a drain or a forced close.
     Interrupted,
     /// A link or an administrator's request held the message, and no application has tried to process it.
@@ -20,11 +24,11 @@ impl RequeueReason {
         if connection.rules().processes_messages { self } else { Self::Unprocessed }
     }
 
-    /// Whether the requeue raises the delivery count, and can reach the delivery limit.
+    /// Whether the requeue always raises the delivery count.
     pub(crate) fn counts(self) -> bool {
         match self {
-            Self::ConsumerFailed => true,
-            Self::Interrupted | Self::Unprocessed | Self::Released => false,
+            Self::ConsumerFailed | Self::Returned => true,
+            Self::Declined | Self::Interrupted | Self::Unprocessed | Self::Released => false,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! selectors and browsers.
 
 mod credit;
+mod key_owners;
 pub(crate) mod progress;
 mod searches;
 mod single_active;
@@ -78,7 +79,7 @@ struct Consumer {
     unacked: u32,
     meter: Meter,
     turn: Turn,
-    /// The default unless its queue has a single active consumer.
+    /// The default unless its queue has a single active consumer, or owners for its ordering keys.
     ticket: ConsumerTicket,
     link_credit: Option<Box<Credit>>,
     search: Option<Box<Search>>,
@@ -109,6 +110,8 @@ struct QueueConsumers {
     /// Set on queues with `x-single-active-consumer`.
     single_active: Option<SingleActive>,
     last_ticket: u32,
+    /// Counts the changes to `all`.
+    version: u64,
     /// Its entries in [`Consumers::draining`].
     draining: usize,
     /// It was active already, and waits only because a failover has undone its predecessor's last settlements.
@@ -281,7 +284,9 @@ impl Consumers {
         self.last_id.0 += 1;
         let (id, queue_id) = (self.last_id, spec.queue);
         let queue = self.queues.entry(queue_id).or_default();
-        let ticket = if rules.single_active_consumer { queue.take_ticket(restored) } else { ConsumerTicket::default() };
+        let has_tickets: bool = rules.single_active_consumer || rules.has_key_owners();
+        queue.version += 1;
+        let ticket = if has_tickets { queue.take_ticket(restored) } else { ConsumerTicket::default() };
         queue.all.insert(id, spec.priority, ticket.number());
         queue.exclusive = spec.exclusive;
         queue.ordinary += usize::from(!spec.in_session);
@@ -305,6 +310,7 @@ impl Consumers {
             return None;
         }
         queue.all.remove(id, consumer.spec.priority, consumer.ticket.number());
+        queue.version += 1;
         queue.ordinary -= usize::from(!consumer.spec.in_session);
         queue.pulls -= usize::from(!consumer.spec.origin.connection.rules().counts_as_use);
         let (was_last, was_active) = (queue.all.is_empty(), queue.single_active == Some(SingleActive::Active(id)));

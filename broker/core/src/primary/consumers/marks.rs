@@ -94,7 +94,7 @@ impl Marks {
     /// The `redelivered` flag and the delivery count to report for a message that has been requeued `returns` times.
     pub(crate) fn redelivery(&self, state: &State, queue: &Queue, index: Index, returns: u32) -> (bool, u32) {
         if returns > 0 {
-            return (true, returns);
+            return (true, queue.failures(index, returns).max(queue.rules.is_quorum.into()));
         }
         let is_unseen = || state.session_table().tracked_above(queue.id).is_some_and(|above| index > above);
         let inherited = index <= self.flag_up_to || index <= queue.mark_of(index).inherited() && !is_unseen();

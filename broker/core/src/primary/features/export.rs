@@ -280,10 +280,13 @@ fn add_changes(
     let queue = of.id;
     let repeat =
         |(index, count): (Index, u32)| std::iter::repeat_n(index, count.min(MAX_MOVED_DELIVERY_COUNT) as usize);
+    let deferrals = of.defer_records(returned.keys().filter_map(|index| of.deferral(*index)));
     let returned: Vec<_> = returned.into_iter().flat_map(repeat).collect();
     let retained: Vec<_> = retained.into_iter().filter_map(|index| Some((index, of.retained.reason(index)?))).collect();
     let dequeues = removed.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Dequeue { queue, messages: it.to_vec() });
     let requeues = returned.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Requeue { queue, messages: it.to_vec() });
     let retains = retained.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Retain { queue, messages: it.to_vec() });
-    items.extend(dequeues.chain(requeues).chain(retains).map(TransferItem::from));
+    items.extend(
+        dequeues.chain(requeues).chain(deferrals.into_iter().map(Record::from)).chain(retains).map(TransferItem::from),
+    );
 }

@@ -1,6 +1,6 @@
 //! Drops the oldest messages of queues that are over `x-max-length` or `x-max-length-bytes` with the overflow `drop-head`.
 //!
-//! Only ready messages count, as in RabbitMQ, and the byte limit counts bodies only. Messages are dropped at the end of a step,
+//! Only ready messages and waiting retries count, as in RabbitMQ, and the byte limit counts bodies only. Messages are dropped at the end of a step,
 //! when no consumer would take them, so a message that is consumed at once displaces no other. An uncommitted message is
 //! dropped only if no consumer waits for its commit. The drop is then replicated together with the publish.
 //!
@@ -100,8 +100,8 @@ impl LengthLimits {
         let Some(excess) = self.excesses.get_mut(&queue.id) else { return };
         excess.count_added(queue);
         excess.ends_at_unacked = queue.unacked().saturating_add(returned);
-        let messages = (queue.ready() as u64).saturating_sub(excess.added_messages);
-        if returned == 0 || !excess.limits.are_passed(messages, queue.ready_bytes().saturating_sub(excess.added_bytes))
+        let messages = (queue.length() as u64).saturating_sub(excess.added_messages);
+        if returned == 0 || !excess.limits.are_passed(messages, queue.length_bytes().saturating_sub(excess.added_bytes))
         {
             self.forget_queue(queue.id);
         }
@@ -140,7 +140,7 @@ impl LengthLimits {
                 return false;
             };
             let Demand { detached_credit, may_take_at_commit } = demand(id);
-            if queue.ready() <= detached_credit {
+            if detached_credit > 0 && queue.ready() <= detached_credit {
                 self.keep_excess(std::iter::once(queue), state);
                 return false;
             }
@@ -172,6 +172,7 @@ impl LengthLimits {
         self.update_excess(queue);
         let mut dropped = Vec::new();
         while dropped.len() < most && self.must_drop(queue) {
+            queue.prepare_drop();
             let Some((index, entry)) = queue.peek_least().filter(|(index, _)| *index <= up_to) else { break };
             if let Some(excess) = self.excesses.get_mut(&queue.id) {
                 let bytes = u64::from(entry.bytes() - queue.property_size(index));
@@ -188,8 +189,8 @@ impl LengthLimits {
 
     fn must_drop(&self, queue: &Queue) -> bool {
         let Some(excess) = self.excesses.get(&queue.id) else { return queue.is_too_long() };
-        let is_over = excess.added_messages > 0 && excess.limits.are_passed(queue.ready() as u64, 0)
-            || excess.added_bytes > 0 && excess.limits.are_passed(0, queue.ready_bytes());
+        let is_over = excess.added_messages > 0 && excess.limits.are_passed(queue.length() as u64, 0)
+            || excess.added_bytes > 0 && excess.limits.are_passed(0, queue.length_bytes());
         is_over && !is_broken(Variant::UnboundedExcess)
     }
 

@@ -150,7 +150,11 @@ impl Loads {
             }
         }
         letters.into_iter().for_each(|pending| pending.fill_batch(queue, cx.committed, &mut batch));
-        for index in std::mem::take(&mut loads.to_search).into_iter().filter(|index| queue.is_wanted(*index)) {
+        // The scan of an ordered queue also needs the messages that are handed out.
+        let is_missing = |index: &Index| {
+            queue.is_wanted(*index) || queue.is_ordered() && queue.entry(*index).is_some_and(|it| !it.is_resident())
+        };
+        for index in std::mem::take(&mut loads.to_search).into_iter().filter(is_missing) {
             loads.is_for_search = true;
             if !batch.add(index, queue.entry(index).map_or(0, Entry::memory_bytes)) || batch.is_half_full() {
                 break;

@@ -4,6 +4,7 @@
 
 pub(crate) mod ack_timeouts;
 pub(crate) mod dead_letters;
+pub(crate) mod deferrals;
 pub(crate) mod expiry;
 pub(crate) mod export;
 pub(crate) mod fragments;

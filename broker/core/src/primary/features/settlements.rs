@@ -3,13 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use understudy_record::{DeathReason as Reason, Index, QueueId};
+use understudy_record::{DeathReason as Reason, Deferral, Index, QueueId};
 
 use crate::balance::Departure;
+use crate::bounds::EXTENDED_RECORDS_SINCE;
+use crate::context::Context;
 use crate::primary::connections::deliveries::Settlement;
+use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::features::dead_letters::DeadLetters;
 use crate::primary::records::Settling;
 use crate::queue::Queue;
+use crate::queue::retry::MAX_DELAY_MS;
 use crate::state::State;
 
 #[derive(Debug, Default)]
@@ -20,23 +24,58 @@ pub(crate) struct Settlements(BTreeMap<QueueId, Settling>);
 pub(crate) enum Fate {
     Dequeued(Departure),
     Requeued,
+    /// Requeued with a delay, or without counting as a failure.
+    Deferred(Deferral),
     DeadLettered(Reason),
 }
 
 impl Fate {
-    pub(crate) fn of(queue: &Queue, index: Index, settlement: Settlement) -> Self {
-        let dies = |reason| match queue.rules.dead_letter {
-            Some(_) => Self::DeadLettered(reason),
-            None => Self::Dequeued(Departure::Dropped(reason)),
-        };
-        let is_reached = |limit| queue.entry(index).is_some_and(|entry| entry.delivery_count >= limit);
+    #[inline]
+    pub(crate) fn of(queue: &Queue, index: Index, settlement: Settlement, cx: &Context) -> Self {
         match settlement {
             Settlement::Dequeue => Self::Dequeued(Departure::Acknowledged),
-            Settlement::Reject => dies(Reason::Rejected),
-            Settlement::Requeue(reason) if reason.counts() && queue.rules.delivery_limit.is_some_and(is_reached) => {
-                dies(Reason::DeliveryLimit)
+            Settlement::Reject => Self::death(queue, Reason::Rejected),
+            Settlement::Requeue(reason) if reason.counts() || reason == RequeueReason::Declined => {
+                Self::of_requeue(queue, index, reason, cx)
             }
             Settlement::Requeue(_) => Self::Requeued,
+        }
+    }
+
+    /// Whether the message stays in its queue.
+    pub(crate) fn is_requeue(self) -> bool {
+        matches!(self, Self::Requeued | Self::Deferred(_))
+    }
+
+    fn death(queue: &Queue, reason: Reason) -> Self {
+        match queue.rules.dead_letter {
+            Some(_) => Self::DeadLettered(reason),
+            None => Self::Dequeued(Departure::Dropped(reason)),
+        }
+    }
+
+    fn of_requeue(queue: &Queue, index: Index, reason: RequeueReason, cx: &Context) -> Self {
+        let Some(earlier) = queue.entry(index).map(|it| queue.failures(index, it.delivery_count)) else {
+            return Self::Requeued;
+        };
+        let retry = queue.rules.retry.as_deref().filter(|_| cx.cluster_version >= EXTENDED_RECORDS_SINCE);
+        let is_failure: bool = match reason {
+            RequeueReason::Returned => !retry.is_some_and(|it| it.has_returns()),
+            reason => reason.counts(),
+        };
+        if is_failure && queue.rules.delivery_limit.is_some_and(|limit| earlier >= limit) {
+            return Self::death(queue, Reason::DeliveryLimit);
+        }
+        let (failures, now_ms): (u32, u64) = (earlier.saturating_add(is_failure.into()), cx.time.wall_ms);
+        let delay_ms: Option<u64> = match queue.requested_time(index) {
+            Some(due_ms) => Some(due_ms.saturating_sub(now_ms).min(MAX_DELAY_MS)).filter(|ms| *ms > 0),
+            None => retry.and_then(|it| it.delay_ms(is_failure, failures, (index, now_ms))),
+        };
+        match delay_ms {
+            // The clock is rounded down, so one more millisecond keeps the retry from being early.
+            Some(ms) => Self::Deferred(Deferral { message: index, due_ms: now_ms + ms + 1, failures }),
+            None if reason.counts() && !is_failure => Self::Deferred(Deferral { message: index, due_ms: 0, failures }),
+            None => Self::Requeued,
         }
     }
 }
@@ -50,11 +89,13 @@ impl Settlements {
         settlement: Settlement,
         state: &State,
         dead_letters: &mut DeadLetters,
+        cx: &Context,
     ) {
-        match state.queue(id).map(|queue| Fate::of(queue, index, settlement)) {
+        match state.queue(id).map(|queue| Fate::of(queue, index, settlement, cx)) {
             Some(Fate::DeadLettered(reason)) => dead_letters.add(id, index, reason),
             Some(Fate::Dequeued(departure)) => self.remove(id, index, departure),
             Some(Fate::Requeued) => self.requeue(id, index),
+            Some(Fate::Deferred(deferral)) => self.defer(id, deferral),
             None => {}
         }
     }
@@ -67,8 +108,13 @@ impl Settlements {
         self.of(queue).requeued.push(index);
     }
 
+    pub(crate) fn defer(&mut self, queue: QueueId, deferral: Deferral) {
+        self.requeue(queue, deferral.message);
+        self.of(queue).deferred.push(deferral);
+    }
+
     fn of(&mut self, queue: QueueId) -> &mut Settling {
-        self.0.entry(queue).or_insert_with(|| Settling { queue, removed: Vec::new(), requeued: Vec::new() })
+        self.0.entry(queue).or_insert_with(|| Settling::new(queue))
     }
 
     pub(crate) fn dequeues(&self, queue: QueueId, index: Index) -> bool {

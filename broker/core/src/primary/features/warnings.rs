@@ -11,7 +11,7 @@ use crate::primary::features::router::Obstacle;
 use crate::queue::Queue;
 use crate::routing::batch::RoutingBatch;
 use crate::state::State;
-use crate::unenforced::queue_arguments_without_effect;
+use crate::unenforced::settings_without_effect;
 
 /// Clients can cause warnings, so they must not be able to flood the log.
 const MAX_WARNINGS_PER_MINUTE: usize = 100;
@@ -57,12 +57,7 @@ impl Warnings {
         if queue.is_exclusive() {
             return;
         }
-        let arguments = queue_arguments_without_effect(&queue.spec.arguments);
-        let strategy = (queue.rules.asks_at_least_once && !queue.rules.dead_letters_at_least_once()).then_some(
-            "the dead-letter strategy 'at-least-once' has no effect without a dead-letter exchange and the overflow \
-             mode 'reject-publish'",
-        );
-        arguments.as_deref().into_iter().chain(strategy).for_each(|warning| self.warn(object, warning, cx));
+        settings_without_effect(queue, cx.cluster_version).iter().for_each(|warning| self.warn(object, warning, cx));
     }
 
     pub(crate) fn report_retained(&mut self, id: QueueId, obstacle: Obstacle, state: &State, cx: &Context) {

@@ -13,6 +13,7 @@ impl Primary {
         // Clients see a transaction whole or not at all.
         self.cx.advance_commit(self.transactions.round_down(committed), confirmable);
         self.consumers.handle_committed(before, self.cx.committed);
+        self.continuations += u64::from(self.scan_gate > before);
         self.sessions.release(&self.cx, out);
         self.closes.emit_forced(self.cx.committed, out);
         self.load_committed(out);

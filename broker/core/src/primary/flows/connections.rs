@@ -70,12 +70,16 @@ impl Primary {
     /// Closes the channel or, for a hard error, the connection. A channel error may report that something exists or does not,
     /// so it waits for the commit of the topology.
     pub(in crate::primary) fn fail(&mut self, origin: Origin, error: AmqpError, out: &mut Outputs) {
-        self.state.take_armed_stamp();
-        self.write_batch(out);
         let reason = match error.code {
             ReplyCode::ConnectionForced => RequeueReason::Interrupted,
             _ => RequeueReason::ConsumerFailed,
         };
+        self.fail_for(reason, origin, error, out);
+    }
+
+    pub(super) fn fail_for(&mut self, reason: RequeueReason, origin: Origin, error: AmqpError, out: &mut Outputs) {
+        self.state.take_armed_stamp();
+        self.write_batch(out);
         if error.code.is_hard() || origin.channel == ChannelId::CONNECTION {
             if !self.defer_release(origin.connection, reason, out) {
                 self.close_channels(origin.connection, reason, out);
@@ -138,6 +142,10 @@ impl Primary {
     pub(in crate::primary) fn remove_consumer(&mut self, consumer: ConsumerId) -> Option<QueueId> {
         let is_pull = self.consumers.is_pull(consumer);
         let (id, stops_delivering) = self.consumers.remove(consumer)?;
+        if self.state.queue(id).is_some_and(|queue| queue.rules.has_key_owners()) {
+            // Its keys have new owners.
+            self.consumers.wake(id);
+        }
         if stops_delivering {
             self.marks.withdraw(self.state.queue(id)?);
         }

@@ -24,7 +24,11 @@ impl Primary {
         self.assert_handed_out_have_owners();
         state.assert_balanced();
         let kept = self.expiries.queue_ids().chain(self.length_limits.queue_ids()).chain(self.unused.queue_ids());
-        for id in kept.chain(self.fragments.queue_ids()).chain(self.warnings.queue_ids()).chain(self.last_purges.keys())
+        for id in kept
+            .chain(self.deferrals.queue_ids())
+            .chain(self.fragments.queue_ids())
+            .chain(self.warnings.queue_ids())
+            .chain(self.last_purges.keys())
         {
             assert!(state.queue(*id).is_some(), "a component keeps deleted queue {id}");
         }
@@ -46,7 +50,13 @@ impl Primary {
         }
         for queue in state.queues().values() {
             let holds = self.sessions.count_holds(queue.id) + usize::from(state.vhost(queue.vhost).is_staged());
-            assert_eq!(queue.holds(), holds, "the holds of queue {}", queue.id);
+            self.deferrals.assert_watches(queue);
+            assert_eq!(
+                queue.holds(),
+                holds + usize::from(self.deferrals.hold(queue.id)),
+                "the holds of queue {}",
+                queue.id
+            );
             assert!(queue.is_held() || queue.has_whole_directory(), "the directory of stream {}", queue.id);
         }
         for Queue { id, .. } in

@@ -21,6 +21,7 @@ impl Primary {
         Contents {
             ready: queue.available() as u64,
             unacknowledged: queue.unacked() as u64,
+            retrying: queue.waiting_retries() as u64,
             dead_letters: queue.retained.len() as u64,
             consumers: self.consumers.count(queue.id) as u64,
             links: self.link_use(queue).links,

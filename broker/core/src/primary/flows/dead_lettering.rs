@@ -236,7 +236,7 @@ impl Primary {
         self.warnings.report_dropped(batch, &self.state, &self.cx);
         if !gone.is_empty() {
             self.retries.forget(id, gone.iter().map(|(index, _)| *index));
-            let settling: Settling = Settling { queue: id, removed: gone, requeued: Vec::new() };
+            let settling: Settling = Settling { removed: gone, ..Settling::new(id) };
             self.report_losses(&settling);
             if letters.is_empty() || self.cx.cluster_version < TRANSACTIONS_SINCE {
                 // Without transactions, a failover between these records leaves the messages and their letters.

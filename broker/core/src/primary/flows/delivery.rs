@@ -16,9 +16,11 @@ use crate::inspection::Handout;
 use crate::primary::Primary;
 use crate::primary::connections::deliveries::Unacked;
 use crate::primary::connections::origin::ConsumerId;
+use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::features::pulled_ttl::with_remaining_ttl;
 use crate::primary::flows::searching::{Found, Searched};
+use crate::queue::Queue;
 
 /// A step of a search counts as this many delivered bytes.
 const BYTES_PER_SEARCH_STEP: u64 = 32;
@@ -58,6 +60,7 @@ impl Primary {
         if self.unacked_limits.is_review_due() {
             self.review_unacked();
         }
+        let more_retries = self.continue_deferrals(out);
         self.run_queues(out);
         let more_to_remove = self.retention.remove_due(&mut self.state, &self.cx, out);
         self.loads.drop_searched(&self.consumers, &self.cx);
@@ -74,11 +77,13 @@ impl Primary {
             self.warnings.warn("slow request", &wait, &self.cx);
         }
         self.consumers.end_drains(&self.state, &self.connections, self.cx.committed, out);
+        self.await_free_keys();
         self.renew_marks(out);
         self.report_progress(out);
         have_expired
             || more_to_release
             || more_to_revoke
+            || more_retries
             || more_to_drop
             || more_to_remove
             || self.may_pack()
@@ -104,19 +109,25 @@ impl Primary {
         let is_expired =
             |index: &Index| self.expiries.is_expired(queue, *index, &self.consumers, &self.dead_letters, &self.cx);
         let Some(index) = queue.peek().map(|(index, _)| index).filter(is_expired) else { return false };
-        match queue.rules.dead_letter {
-            Some(_) => self.dead_letters.add(id, index, Reason::Expired),
-            None => self.settlements.remove(id, index, Departure::Dropped(Reason::Expired)),
-        }
+        self.note_expired(id, index);
         self.state.hand_out(id, index);
         true
+    }
+
+    /// The caller must hand the message out.
+    pub(super) fn note_expired(&mut self, id: QueueId, index: Index) {
+        match self.state.queue(id).is_some_and(|queue| queue.rules.dead_letter.is_some()) {
+            true => self.dead_letters.add(id, index, Reason::Expired),
+            false => self.settlements.remove(id, index, Departure::Dropped(Reason::Expired)),
+        }
     }
 
     /// Stops after the work of one full channel. The next check finds the others again.
     fn close_overdue_channels(&mut self, out: &mut Outputs) {
         let end: usize = self.state.work().units().saturating_add(MAX_UNACKED_PER_CHANNEL);
         for (origin, timeout) in self.ack_timeouts.overdue(&mut self.connections, &self.state, &self.cx) {
-            self.fail(origin, error::acknowledgement_timed_out(origin.channel, timeout).of(MethodId::NONE), out);
+            let error = error::acknowledgement_timed_out(origin.channel, timeout).of(MethodId::NONE);
+            self.fail_for(RequeueReason::Returned, origin, error, out);
             if self.state.work().units() >= end {
                 break;
             }
@@ -128,6 +139,9 @@ impl Primary {
         while messages > 0 && bytes > 0 {
             let Some(id) = self.consumers.begin_turn() else { break };
             let searched = &mut Searched::default();
+            if self.state.queue(id).is_some_and(Queue::is_ordered) {
+                searched.steps += self.prepare_keys(id);
+            }
             let (taken, end) = self.take_turn(id, MAX_DELIVERIES_PER_TURN.min(messages), &mut bytes, searched, out);
             bytes = bytes.saturating_sub(searched.steps as u64 * BYTES_PER_SEARCH_STEP);
             messages -= taken;
@@ -137,7 +151,7 @@ impl Primary {
             }
             let Some(queue) = self.state.queue(id) else { continue };
             if !queue.is_stream() {
-                let delivered = taken.saturating_sub(searched.browsed);
+                let delivered = taken.saturating_sub(searched.browsed) + searched.overtaken;
                 self.marks.note_delivered(queue, delivered, Some(end == TurnEnd::Unmarked), &self.cx);
                 let is_limited: bool = end == TurnEnd::Idle && queue.peek().is_some();
                 self.consumers.note_run(id, taken, (end != TurnEnd::Share).then_some(is_limited));
@@ -199,7 +213,7 @@ impl Primary {
             return Ok(0);
         }
         let (consumer, searches) = self.consumers.next_ready(id, &mut self.connections).ok_or(TurnEnd::Idle)?;
-        if searches {
+        if searches || queue.is_ordered() {
             return self.run_searches(id, searched, out);
         }
         let message = entry.message().ok_or(TurnEnd::Stored)?.clone();
@@ -214,11 +228,18 @@ impl Primary {
             .map(|()| bytes)
     }
 
-    /// Sets searches aside until one makes progress, or an ordinary consumer is next.
+    /// Sets searches and the consumers of an ordered queue aside until one makes progress, or an ordinary consumer is next.
     #[inline(never)]
     fn run_searches(&mut self, id: QueueId, searched: &mut Searched, out: &mut Outputs) -> Result<u32, TurnEnd> {
-        while let (consumer, true) = self.consumers.next_ready(id, &mut self.connections).ok_or(TurnEnd::Idle)? {
-            match self.search(id, consumer, searched, out) {
+        let is_ordered: bool = self.state.queue(id).is_some_and(Queue::is_ordered);
+        loop {
+            let (consumer, searches) = self.consumers.next_ready(id, &mut self.connections).ok_or(TurnEnd::Idle)?;
+            let found: Option<Found> = match searches {
+                true => self.search(id, consumer, searched, out),
+                false if is_ordered => self.find_by_key(id, consumer, searched, out),
+                false => break,
+            };
+            match found {
                 None => self.consumers.set_aside(consumer),
                 Some(Found::Progress(bytes)) => return Ok(bytes),
                 Some(Found::Match(index, message)) => {

@@ -25,10 +25,11 @@ impl Primary {
     /// Other publishers must not use up the margin that workers need to drain a blocked virtual host. A connection that stops by
     /// credit bounds its own publishes. If they waited here, so would the acknowledgements behind them.
     fn lacks_room(&self, id: ConnectionId) -> bool {
-        let Some(connection) = self.connections.get(id).filter(|it| !it.failed && !id.rules().stops_by_credit) else { return false };
+        let Some(connection) = self.connections.get(id).filter(|it| !it.failed && !id.rules().stops_by_credit) else {
+            return false;
+        };
         self.shares.is_full(connection.vhost, &self.cx)
-            || self.shares.blocks().contains_key(&connection.vhost)
-                && !(id.is_internal() || connection.is_worker())
+            || self.shares.blocks().contains_key(&connection.vhost) && !(id.is_internal() || connection.is_worker())
     }
 
     pub(crate) fn delivery_bytes(&self) -> u64 {

@@ -21,6 +21,7 @@ impl Primary {
         let Some(gets) = self.loads.receive(id, messages, &mut self.state, &mut self.dead_letters, &self.cx) else {
             return;
         };
+        self.continuations += u64::from(self.state.queue(id).is_some_and(|queue| queue.is_ordered()));
         self.dead_letters.wake(id);
         self.watch_stream(id, Index(0));
         gets.into_iter().for_each(|get| self.answer_get(id, get, Index(0), out));

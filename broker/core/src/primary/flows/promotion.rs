@@ -35,6 +35,8 @@ impl Primary {
             self.resume_rejections(out);
         }
         self.resume_displaced(out);
+        Vec::from_iter(self.state.queues().ids()).into_iter().for_each(|id| self.inherit_deferrals(id));
+        self.continue_deferrals(out);
         if is_broken(Variant::ReleaseAtPromotion) {
             for queue in self.state.queues().oldest_first().filter(|queue| queue.is_internal()) {
                 queue.due(u64::MAX).for_each(|index| self.dead_letters.add(queue.id, index, Reason::Expired));

@@ -19,6 +19,8 @@ pub(super) struct Searched {
     pub(super) is_stalled: bool,
     /// Messages that browsers have examined.
     pub(super) browsed: usize,
+    /// Messages that the cursor has passed in an ordered queue. They use up the marks' look-ahead.
+    pub(super) overtaken: usize,
     /// Their work, in the steps of a selector.
     pub(super) steps: usize,
 }
@@ -83,15 +85,25 @@ impl Primary {
 
     /// Moves the cursor and the delivery mark towards the message. Returns whether it may be delivered, or `None` if it has
     /// to wait. The two move together, because a renewal of the marks ignores ready messages behind the cursor.
-    fn reach(&mut self, id: QueueId, index: Index, searched: &mut Searched, out: &mut Outputs) -> Option<bool> {
+    pub(super) fn reach(
+        &mut self,
+        id: QueueId,
+        index: Index,
+        searched: &mut Searched,
+        out: &mut Outputs,
+    ) -> Option<bool> {
         let is_marked = self.marks.gate(self.state.queue(id)?, index).is_some();
         if !is_marked && self.cx.in_switchover {
             self.marks.wait_for_switchover(id);
             searched.is_stalled = true;
             return None;
         }
-        let (passed, has_arrived) = self.state.queue_mut(id)?.pass_over(index);
+        let queue = self.state.queue_mut(id)?;
+        // Passing over messages restarts the read-ahead.
+        let (passed, has_arrived) =
+            if is_marked && queue.is_within_reach(index) { (0, true) } else { queue.pass_over(index) };
         searched.steps += passed;
+        searched.overtaken += if queue.is_ordered() { passed } else { 0 };
         if !is_marked {
             self.marks.raise_to_cursor(id, &mut self.state, &self.cx, out);
         }

@@ -2,13 +2,14 @@
 
 use understudy_protocol::stream::offset_of_index;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Index, QueueId, Record, Rejection, SeenKey, Settled};
+use understudy_record::{Deferral, Index, QueueId, Record, Rejection, SeenKey, Settled};
 
 use crate::bounds::MAX_MESSAGES_PER_RECORD;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::connections::deliveries::Settlement;
 use crate::primary::connections::requeue::RequeueReason;
+use crate::primary::features::settlements::Fate;
 use crate::primary::records::Settling;
 use crate::routing::batch::RoutedMessage;
 use crate::routing::delay::adjust_delay;
@@ -50,7 +51,7 @@ impl Primary {
     pub(in crate::primary) fn write_transaction(
         &mut self,
         mut routed: Vec<RoutedMessage>,
-        settled: Vec<Settling>,
+        mut settled: Vec<Settling>,
         rejections: Vec<Rejection>,
         mut seen: Vec<SeenKey>,
         out: &mut Outputs,
@@ -60,6 +61,10 @@ impl Primary {
             only.seen.splice(..0, seen);
             return Some(self.write_publish(only, out));
         }
+        let deferred = settled.iter_mut().filter(|it| !it.deferred.is_empty());
+        let deferred: Vec<(QueueId, Vec<Deferral>)> =
+            deferred.map(|it| (it.queue, std::mem::take(&mut it.deferred))).collect();
+        deferred.iter().for_each(|(id, deferrals)| self.state.write_deferrals(*id, deferrals, true, out));
         self.state.write_time(&routed, &self.cx, out);
         let is_release = |it: &Settling| self.state.queue(it.queue).is_some_and(|queue| queue.is_internal());
         let is_split =
@@ -86,6 +91,7 @@ impl Primary {
         };
         let decision = self.state.write(record, out);
         self.transactions.note_written(first, decision);
+        deferred.iter().for_each(|(id, deferrals)| self.withhold_deferred(*id, deferrals));
         requeued.into_iter().for_each(|id| self.note_requeued(id));
         for (index, targets) in published {
             targets.into_iter().for_each(|id| self.note_published(id, index));
@@ -96,8 +102,16 @@ impl Primary {
     pub(in crate::primary) fn note_settled(&mut self, id: QueueId, index: Index, settlement: Settlement) {
         match settlement {
             _ if offset_of_index(index).is_some() => {}
-            Settlement::Requeue(reason) if !reason.counts() => self.take_back(id, index, reason),
-            _ => self.settlements.note(id, index, settlement, &self.state, &mut self.dead_letters),
+            Settlement::Requeue(reason)
+                if !reason.counts()
+                    && self
+                        .state
+                        .queue(id)
+                        .is_none_or(|it| Fate::of(it, index, settlement, &self.cx) == Fate::Requeued) =>
+            {
+                self.take_back(id, index, reason)
+            }
+            _ => self.settlements.note(id, index, settlement, &self.state, &mut self.dead_letters, &self.cx),
         }
     }
 
@@ -108,7 +122,7 @@ impl Primary {
     /// If a session held the message, the session's end must be in the log already, unless it has released the message.
     fn take_back(&mut self, id: QueueId, index: Index, reason: RequeueReason) {
         let Some(queue) = self.state.queue_mut(id) else { return };
-        if reason != RequeueReason::Released {
+        if !matches!(reason, RequeueReason::Released | RequeueReason::Declined) {
             queue.flag_up_to_cursor();
         }
         queue.take_back(index);
@@ -146,18 +160,24 @@ impl Primary {
             self.watch_stream(id, Index(0));
             let Some(queue) = self.state.queue(id) else { continue };
             self.length_limits.watch(queue);
+            self.consumers.wake(id);
             if expires_changed {
                 self.unused.note_expires_changed(queue, &self.consumers, &self.cx);
             }
         }
     }
 
-    fn write_settlement(&mut self, Settling { queue, removed, requeued }: Settling, out: &mut Outputs) {
+    fn write_settlement(&mut self, Settling { queue, removed, requeued, deferred }: Settling, out: &mut Outputs) {
         for messages in removed.chunks(MAX_MESSAGES_PER_RECORD) {
             self.state.write_removed(queue, messages, out);
         }
+        let mut deferred = deferred.into_iter().peekable();
         for messages in requeued.chunks(MAX_MESSAGES_PER_RECORD) {
+            let own: Vec<Deferral> =
+                messages.iter().filter_map(|index| deferred.next_if(|it| it.message == *index)).collect();
+            self.state.write_deferrals(queue, &own, true, out);
             self.state.write_requeue(queue, messages.to_vec(), out);
+            self.withhold_deferred(queue, &own);
             self.note_requeued(queue);
         }
     }

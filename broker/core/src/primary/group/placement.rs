@@ -3,14 +3,18 @@
 
 use std::collections::BTreeSet;
 
+use understudy_protocol::FieldTable;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Admin, QueueId, Record, ShortStr, VhostId, VhostPlacement, VhostRole};
 
 use crate::admin_command::{Refusal, refused};
+use crate::arguments;
 use crate::bounds::{MAX_GROUP_STATE_BYTES, SETTINGS_SINCE};
 use crate::effect::Outputs;
 use crate::error;
+use crate::policy::keys::of_argument;
 use crate::primary::Primary;
+use crate::queue::ordering::rules::OrderingRules;
 use crate::state::vhost::Vhost;
 use crate::transfer::Assignment;
 
@@ -131,6 +135,15 @@ impl Primary {
         if !vhost.is_empty() {
             return refused(format!(
                 "virtual host '{name}' has queues or exchanges; spread a new virtual host, and move the messages with a shovel"
+            ));
+        }
+        let orders = |definition: FieldTable| OrderingRules::of(|name| definition.get(of_argument(name))).is_some();
+        if let Some((_, policy)) =
+            vhost.policies.iter().find(|(_, it)| arguments::decode(&it.definition).is_some_and(orders))
+        {
+            return refused(format!(
+                "a spread virtual host does not support ordering keys; remove the policy '{}'",
+                policy.name
             ));
         }
         if self.awaits_branches(id) != Ok(false) {

@@ -11,6 +11,7 @@ use understudy_record::{
 
 use crate::arguments;
 use crate::balance::Departure;
+use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::bounds::STREAMS_SINCE;
 use crate::compat::queue_pause::QueuePause;
 use crate::effect::Outputs;
@@ -19,6 +20,7 @@ use crate::primary::features::transfers::{Import, ImportedQueue};
 use crate::queue::Queue;
 use crate::state::parameters::SHOVEL_RUN;
 use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
+use understudy_record::Deferral;
 
 const RESTARTED: &str = "the target no longer has this attempt's copy; its primary may have changed";
 
@@ -136,6 +138,7 @@ impl Primary {
             true => self.finish_arrivals(vhost, &import, out).map_err(unexpected),
             false => Err("the copy differs from the source in its number of queues or messages".to_owned()),
         };
+        import.queues.values().filter(|_| outcome.is_ok()).for_each(|queue| self.inherit_deferrals(queue.id));
         self.transfers.put_import(vhost, import);
         self.forget_transfers(vhost, out);
         outcome
@@ -200,6 +203,16 @@ impl Primary {
                 if let Some(index) = queue.messages.get(message) {
                     self.write_annotations(queue.id, *index, headers.clone(), out);
                 }
+            }
+            ref record if let Some(ExtendedRecord::Defer { queue, messages, .. }) = record.extended() => {
+                if self.cx.cluster_version < EXTENDED_RECORDS_SINCE {
+                    return Err(format!(
+                        "delayed retries need cluster version {EXTENDED_RECORDS_SINCE}; upgrade the target's replicas first"
+                    ));
+                }
+                let queue = queue_of(import, *queue)?;
+                let own = |it: &Deferral| Some(Deferral { message: *queue.messages.get(&it.message)?, ..*it });
+                self.state.write_deferrals(queue.id, &Vec::from_iter(messages.iter().filter_map(own)), false, out);
             }
             Record::Marks { marks } => self.import_marks(import, marks, out)?,
             Record::Stream(record) => self.import_stream_change(import, record, out)?,

@@ -1,7 +1,8 @@
 //! Stores the annotations of an AMQP 1.0 `modified` outcome.
 
 use bytes::Bytes;
-use understudy_protocol::{DeliveryTag, FieldTable};
+use understudy_protocol::extension::DELIVERY_TIME;
+use understudy_protocol::{DeliveryTag, FieldTable, FieldValue};
 use understudy_record::variant::ExtraVariant;
 use understudy_record::{ExtendedRecord, Index, QueueId};
 
@@ -23,6 +24,7 @@ impl Primary {
             return;
         };
         let Some(queue) = self.state.queue(id).filter(|it| !it.is_stream() && it.contains(index)) else { return };
+        let due_ms: Option<i64> = added.get(DELIVERY_TIME).and_then(FieldValue::as_int);
         let (headers, before): (Bytes, Option<&Bytes>) =
             (queue.merge_annotations(index, added), queue.annotations_of(index));
         self.state.work().add(1 + headers.len() / BYTES_PER_UNIT);
@@ -34,6 +36,12 @@ impl Primary {
             self.warnings.warn(&format!("{object} ignores the annotations of a modified outcome"), &cause, &self.cx);
         } else if before != Some(&headers) && !headers.is_empty() {
             self.write_annotations(id, index, headers, out);
+        }
+        if let Some(due_ms) = due_ms.filter(|_| self.cx.cluster_version >= EXTENDED_RECORDS_SINCE) {
+            self.state
+                .queue_mut(id)
+                .into_iter()
+                .for_each(|queue| queue.request_time(index, due_ms.max(0).cast_unsigned()));
         }
     }
 

@@ -127,6 +127,13 @@ impl Primary {
         let credit = Credit::of_arguments(&table).filter(|_| origin.connection.rules().uses_credit);
         let search = credit.map_or(Ok(None), |credit| self.new_search(vhost, credit, &table))?;
         let is_browser = search.as_ref().is_some_and(Search::is_browser);
+        // A consumer that resumes has subscribed before the queue was ordered.
+        if search.is_some() && !is_browser && queue.is_ordered() && ticket.is_none() {
+            let queue: String = error::queue(vhost_name, &name);
+            return Err(error::precondition_failed(format!(
+                "{queue} has ordering keys, so a consumer cannot have a selector"
+            )));
+        }
         if self.consumers.has_exclusive(id) && !is_browser
             || exclusive && (queue.rules.single_active_consumer || self.consumers.has_any(id))
         {
@@ -208,10 +215,13 @@ impl Primary {
         }
         let in_session = self.note_taker(origin, id, out)?;
         self.expire_head(id, usize::MAX);
+        let is_ordered: bool = self.state.queue(id).is_some_and(|queue| queue.is_ordered());
+        let by_key: Option<Index> = is_ordered.then(|| self.next_for_get(id, out)).flatten();
         let channel = self.connections.channel(origin);
         let Some(queue) = self.state.queue(id) else { return Ok(()) };
+        let next = if is_ordered { by_key.and_then(|index| Some((index, queue.entry(index)?))) } else { queue.peek() };
         let is_full = if no_ack { channel.deliveries.has_too_many_unreported() } else { channel.is_full() };
-        let Some((index, entry)) = queue.peek().filter(|_| !is_full && !self.state.is_paused(id)) else {
+        let Some((index, entry)) = next.filter(|_| !is_full && !self.state.is_paused(id)) else {
             queue.traffic.note_handout(Handout::EmptyGet, false);
             self.traffic.note_handout(Handout::EmptyGet, false);
             self.reply_after(self.state.last_index(), origin, EffectKind::BasicGetEmpty, out);
@@ -237,6 +247,9 @@ impl Primary {
         let get = Get { queue: id, index, no_ack, delivery_tag, redelivered, delivery_count, message_count };
         queue.traffic.note_handout(kind, redelivered);
         self.traffic.note_handout(kind, redelivered);
+        while is_ordered
+            && self.state.queue_mut(id).is_some_and(|it| !it.is_within_reach(index) && !it.pass_over(index).1)
+        {}
         self.state.hand_out(id, index);
         let gate = self.marks.gate_for_get(id, index, &mut self.state, &self.cx, out).map(|gate| gate.max(earliest));
         // A get that waits for a switchover, or a no-ack get that waits for its mark, is treated like one of a stored message,

@@ -24,6 +24,7 @@ use crate::primary::methods::equivalence::{assert_same_exchange, assert_same_que
 use crate::primary::methods::exchange_types::check_exchange_type;
 use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default_exchange};
 use crate::primary::methods::selective::{replication, replication_of_exclusive};
+use crate::queue::ordering::rules::OrderingRules;
 use crate::routing::delay::routing_kind;
 use crate::unenforced::exchange_arguments_without_effect;
 
@@ -215,13 +216,13 @@ impl Primary {
             let id = self.unlocked_queue(vhost, &name, Some(origin))?.id;
             self.write_last_letters(id, out);
             let (queue, vhost) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
-            if if_empty && (queue.available() > 0 || self.has_commitments(queue)) {
+            if if_empty && (queue.available() + queue.waiting_retries() > 0 || self.has_commitments(queue)) {
                 return Err(error::not_empty(vhost, &name));
             }
             if if_unused && (self.consumers.count(id) > 0 || self.is_bound_bridge(queue)) {
                 return Err(error::in_use(error::queue(vhost, &name)));
             }
-            message_count = amqp_count(queue.available());
+            message_count = amqp_count(queue.available() + queue.waiting_retries());
             self.arm_stamp(origin, || vec![OutcomeKind::Applied { count: message_count }]);
             cancels = self.write_queue_delete(id, Some(origin.connection), out);
         }
@@ -286,6 +287,9 @@ impl Primary {
             return Err(error::too_many_queues(here.name(), name, limit));
         }
         refuse_proxy(by, self.state.proxy_upstream(vhost, Target::Classic, name), object)?;
+        if here.is_spread() && OrderingRules::of(|name| table.get(name)).is_some() {
+            return Err(self.unsupported(vhost, "ordering keys", "use a vhost that a single set serves"));
+        }
         arguments::check_queue(table, object)
     }
 

@@ -81,9 +81,11 @@ impl Primary {
             Command::QueuePurge { queue, .. } => {
                 self.permitted_queue(origin, command, queue).is_some_and(|id| self.purge_slice(origin, id, out))
             }
-            Command::BasicGet { queue, .. } if self.expiries.are_due(&self.cx) => {
-                let id = self.permitted_queue(origin, command, queue);
-                id.is_some_and(|id| self.expire_head(id, MAX_EXPIRED_PER_STEP) == MAX_EXPIRED_PER_STEP)
+            Command::BasicGet { queue, .. } if self.expiries.are_due(&self.cx) || self.state.counts().ordered > 0 => {
+                self.permitted_queue(origin, command, queue).is_some_and(|id| {
+                    self.expire_head(id, MAX_EXPIRED_PER_STEP) == MAX_EXPIRED_PER_STEP
+                        || self.state.queue(id).is_some_and(|queue| queue.is_ordered()) && self.scan_for_get(id, out)
+                })
             }
             Command::Session(SessionCommand::Restore(Restore::Claims { claims, .. })) => {
                 self.approach_claims(origin, claims)
@@ -195,7 +197,7 @@ impl Primary {
                 return self.settle(origin, delivery_tag, multiple, Settlement::of_nack(origin, requeue));
             }
             Command::BasicReject { delivery_tag, requeue } => {
-                return self.settle(origin, delivery_tag, false, Settlement::of_nack(origin, requeue));
+                return self.settle(origin, delivery_tag, false, Settlement::of_reject(origin, requeue));
             }
             Command::BasicRecoverAsync { requeue } => return self.recover(origin, requeue),
             Command::BasicRecover { requeue } => {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use understudy_protocol::MethodId;
 use understudy_protocol::extension::{Answer, Credit, Extension, MAX_ANNOTATED, QueueInfo};
+use understudy_protocol::{DeliveryTag, MethodId};
 use understudy_record::{Destination, Index, ShortStr};
 
 use crate::arguments;
@@ -33,7 +33,12 @@ impl Primary {
         let (gate, answer) = match extension {
             Some(Extension::Credit { consumer_tag, credit }) => {
                 // The consumer's queue may just have been deleted.
-                if let Some(id) = self.connections.channel(origin).consumers.get(&consumer_tag) {
+                if let Some(id) = &self.connections.channel(origin).consumers.get(&consumer_tag).copied() {
+                    // A drain waits for the commit of earlier settlements that free ordering keys.
+                    let queue = self.consumers.queue_of(*id).filter(|_| credit.drain().is_some());
+                    if let Some(queue) = queue.filter(|it| self.state.queue(*it).is_some_and(|it| it.is_ordered())) {
+                        self.write_settled_of(queue, out);
+                    }
                     self.consumers.set_credit(*id, credit, self.state.last_index());
                     if credit.drain().is_some()
                         && self.state.vhost(caller.vhost).is_spread()
@@ -52,10 +57,14 @@ impl Primary {
             }
             // The connection's task has noted it.
             Some(Extension::Identify { .. }) => return Ok(()),
-            Some(Extension::Release { tags }) => {
-                self.state.work().add(tags.len());
-                let released = Settlement::Requeue(RequeueReason::Released);
-                return tags.into_iter().try_for_each(|tag| self.settle_now(origin, tag, false, released));
+            Some(Extension::Release { tags }) => return self.release(origin, tags, RequeueReason::Released),
+            Some(Extension::Decline { tags }) => {
+                let is_link: bool = !origin.connection.rules().processes_messages;
+                return self.release(
+                    origin,
+                    tags,
+                    if is_link { RequeueReason::Released } else { RequeueReason::Declined },
+                );
             }
             Some(Extension::Annotate { tags, headers }) => {
                 tags.into_iter().take(MAX_ANNOTATED).for_each(|tag| self.annotate(origin, tag, &headers, out));
@@ -87,6 +96,11 @@ impl Primary {
         };
         self.reply_after(gate, origin, EffectKind::answer(answer), out);
         Ok(())
+    }
+
+    fn release(&mut self, origin: Origin, tags: Vec<DeliveryTag>, reason: RequeueReason) -> Result<(), Failure> {
+        self.state.work().add(tags.len());
+        tags.into_iter().try_for_each(|tag| self.settle_now(origin, tag, false, Settlement::Requeue(reason)))
     }
 
     /// Refuses a consumer with a credit. Other links share its channel, which therefore stays open.

@@ -1,4 +1,4 @@
-//! `queue.purge`: removes all ready messages. Unacknowledged ones and retained dead letters stay. An administrator purges
+//! `queue.purge`: removes all ready messages and waiting retries. Unacknowledged ones and retained dead letters stay. An administrator purges
 //! those dead letters, and delayed messages, separately.
 
 use understudy_record::{Index, OutcomeKind, QueueId, ShortStr, VhostId};
@@ -21,6 +21,11 @@ impl Primary {
         let id = self.resolve_queue(caller, name)?;
         self.refuse_stream(id, "queue.purge")?;
         self.write_settled_of(id, out);
+        while let Some(queue) = self.state.queue_mut(id)
+            && let Some((_, index)) = queue.next_retry()
+        {
+            queue.end_wait(index);
+        }
         let Some(queue) = self.state.queue(id) else { return Ok(0) };
         let purged = std::mem::take(&mut self.connections.channel(caller.origin).purged_ahead) + queue.ready();
         let applied = || vec![OutcomeKind::Applied { count: amqp_count(purged) }];
@@ -78,32 +83,35 @@ impl Primary {
 
     /// Purges the oldest ready messages of a long queue. Returns `false` if the rest is for [`Self::purge`].
     pub(super) fn purge_slice(&mut self, origin: Origin, id: QueueId, out: &mut Outputs) -> bool {
-        if self.state.queue(id).is_none_or(|queue| queue.ready() <= MESSAGES_PER_SLICE || queue.is_stream()) {
+        if self.state.queue(id).is_none_or(|queue| queue.length() <= MESSAGES_PER_SLICE || queue.is_stream()) {
             return false;
         }
         self.write_settled_of(id, out);
-        self.write_purge_slice(id, out);
-        self.connections.channel(origin).purged_ahead += MESSAGES_PER_SLICE;
+        self.connections.channel(origin).purged_ahead += self.write_purge_slice(id, out);
         true
     }
 
-    /// Removes [`MESSAGES_PER_SLICE`] ready messages, or all if there are fewer.
-    fn write_purge_slice(&mut self, id: QueueId, out: &mut Outputs) {
-        let Some(queue) = self.state.queue(id).filter(|queue| queue.ready() > 0) else { return };
+    /// Removes [`MESSAGES_PER_SLICE`] messages, or all if there are fewer, and returns their number. Waiting retries go first.
+    fn write_purge_slice(&mut self, id: QueueId, out: &mut Outputs) -> usize {
+        let Some(queue) = self.state.queue(id).filter(|queue| queue.length() > 0) else { return 0 };
+        let count: usize = queue.length().min(MESSAGES_PER_SLICE);
         if let Some((up_to, except)) = first_slice(queue) {
             self.state.write_purge(id, up_to, except, out);
         } else {
-            let messages: Vec<Index> = queue.ready_indexes(MESSAGES_PER_SLICE);
+            let mut messages: Vec<Index> = queue.waits_after(Index(0)).map(|it| it.message).take(count).collect();
+            messages.extend(queue.ready_indexes(count - messages.len()));
+            messages.sort_unstable();
             self.state.work().add(messages.len());
             self.state.write_dequeue(id, messages, Departure::Purged, out);
         }
         self.last_purges.insert(id, self.state.last_index());
+        count
     }
 }
 
 /// The last of the oldest [`MESSAGES_PER_SLICE`] ready messages, and the unacknowledged ones before it if all fit a record.
 fn first_slice(queue: &Queue) -> Option<(Index, Vec<Index>)> {
-    if queue.unacked() > MAX_MESSAGES_PER_RECORD {
+    if queue.unacked() > MAX_MESSAGES_PER_RECORD || queue.waiting_retries() > 0 {
         return None;
     }
     let mut except = Vec::new();

@@ -100,7 +100,7 @@ impl Primary {
         while let Some((queue, change)) = self.offsets.pop_change() {
             self.state.write(Record::Stream(StreamRecord::staged(queue, change)), out);
             // The transaction then has a decision record, even if it does nothing else.
-            settled.push(Settling { queue, removed: Vec::new(), requeued: Vec::new() });
+            settled.push(Settling::new(queue));
         }
         self.warnings.report_dropped(&batch, &self.state, &self.cx);
         let (mut promised, mut selector_steps) = (BTreeMap::new(), MAX_SELECTOR_STEPS);
@@ -287,8 +287,8 @@ impl Primary {
         for (id, index, settlement) in deliveries {
             self.count_acknowledgement(id, settlement);
             let Some(queue) = self.state.queue(id).filter(|queue| !queue.is_stream()) else { continue };
-            let fate = Fate::of(queue, index, settlement);
-            if fate != Fate::Requeued && self.state.counts().deduplicating > 0 {
+            let fate = Fate::of(queue, index, settlement, &self.cx);
+            if !fate.is_requeue() && self.state.counts().deduplicating > 0 {
                 batch.leave(id, index);
             }
             let reason: Reason = match fate {
@@ -299,6 +299,10 @@ impl Primary {
                 }
                 Fate::Requeued => {
                     settled.requeue(id, index);
+                    continue;
+                }
+                Fate::Deferred(deferral) => {
+                    settled.defer(id, deferral);
                     continue;
                 }
             };

@@ -108,6 +108,13 @@ impl Primary {
         self.release_deliveries(origin, was_at_limit, deliveries);
         self.stamp_answer(origin, answer.code);
         if prepares && decision == Decision::Commit {
+            for (id, index, _) in &branch.spec.settlements {
+                self.state
+                    .queue_mut(*id)
+                    .filter(|it| it.is_ordered())
+                    .into_iter()
+                    .for_each(|it| it.note_holder(*index, None));
+            }
             Arc::new(branch).records().for_each(|record| _ = self.state.write(Record::Branch(Box::new(record)), out));
         } else {
             self.write_effects(&branch, decision, out);

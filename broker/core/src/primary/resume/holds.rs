@@ -17,9 +17,10 @@ use crate::routing::cc_bcc;
 use crate::routing::exchange::Routed;
 
 impl Primary {
-    /// Whether the command's result would depend on messages that a session may still claim.
+    /// Whether the command's result would depend on messages that a session may still claim, or that are not examined yet.
     pub(crate) fn must_wait(&self, origin: Origin, command: &Command) -> bool {
-        if !self.sessions.has_holds() {
+        let may_scan: bool = self.state.counts().ordered > 0 && matches!(command, Command::BasicGet { .. });
+        if !self.sessions.has_holds() && !self.deferrals.hold_any() && !may_scan {
             return false;
         }
         let Some(connection) = self.connections.get(origin.connection).filter(|it| !it.failed) else { return false };
@@ -27,7 +28,8 @@ impl Primary {
         let is_held = |name: &ShortStr| {
             let queue =
                 self.state.queue_named(connection.vhost, if name.is_empty() { &channel.last_queue } else { name });
-            queue.is_some_and(|queue| !self.connections.is_locked(queue.id, Some(origin)) && queue.delays_request())
+            let queue = queue.filter(|queue| !self.connections.is_locked(queue.id, Some(origin)));
+            queue.is_some_and(|queue| queue.delays_request() || may_scan && self.awaits_scan(queue))
         };
         let may_refuse = |id: &QueueId, messages: usize, bytes: u64| {
             self.state

@@ -17,6 +17,7 @@ use crate::primary::connections::deliveries::Unacked;
 use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::methods::consume::ConsumeRequest;
 use crate::primary::resume::commands::MAX_NUMBER;
+use crate::queue::ordering::Taker;
 
 impl Primary {
     pub(super) fn restore(&mut self, caller: Caller, restore: Restore, out: &mut Outputs) -> Result<(), Failure> {
@@ -159,6 +160,11 @@ impl Primary {
         };
         unacked.consumer.into_iter().for_each(|id| channel.prefetch.note_delivered(id));
         channel.deliveries.claim(tag, unacked, no_ack, self.cx.time.steady);
+        let last_index: Index = self.state.last_index();
+        if let Some(queue) = self.state.queue_mut(unacked.queue).filter(|queue| queue.is_ordered()) {
+            queue.begin_ordering(last_index);
+            queue.note_holder(unacked.index, unacked.consumer.map(|id| Taker(id.0)));
+        }
         Ok(())
     }
 
@@ -166,11 +172,13 @@ impl Primary {
     fn hand_out_claimed(&mut self, DeliveryId { queue: id, index, requeues }: DeliveryId) -> bool {
         let Some(queue) = self.state.queue(id) else { return false };
         let is_unsettled = queue.entry(index).is_some_and(|entry| entry.delivery_count == requeues)
-            && queue.is_ready(index)
+            && (queue.is_ready(index) || queue.is_waiting(index))
             && !self.dead_letters.is_pending(id, index);
         if !is_unsettled || !self.marks.may_have_delivered(queue, index) {
             return false;
         }
+        // A message that waits was due by the clock of an earlier primary.
+        self.state.queue_mut(id).into_iter().for_each(|queue| queue.end_wait(index));
         let overtaken = self.state.queue_mut(id).map_or(0, |queue| queue.claim(index));
         self.state.work().add(1 + overtaken);
         self.state.note_evictable(id);

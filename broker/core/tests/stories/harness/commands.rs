@@ -161,6 +161,10 @@ pub(crate) fn nack(tag: u64, multiple: bool, requeue: bool) -> Command {
     Command::BasicNack { delivery_tag: DeliveryTag(tag), multiple, requeue }
 }
 
+pub(crate) fn reject(tag: u64) -> Command {
+    Command::BasicReject { delivery_tag: DeliveryTag(tag), requeue: true }
+}
+
 pub(crate) fn qos(prefetch_count: u16, global: bool) -> Command {
     Command::BasicQos { prefetch_size: 0, prefetch_count, global }
 }

@@ -143,6 +143,19 @@ fn retaining(name: &str, to: &str, replicate: &str) -> Command {
     declare_with(name, "durable", arguments(&rules))
 }
 
+/// A queue with delayed retry, whose ordering key is the routing key.
+fn retrying(name: &str, kind: &str, mode: &str, more: usize) -> Command {
+    let more = [
+        vec![("x-max-priority", 3.into())],
+        vec![("x-max-length", 3.into()), ("x-dead-letter-exchange", text_value("x"))],
+        vec![("x-message-ttl", 9.into()), ("x-delivery-limit", 1.into())],
+        vec![("x-understudy-replicate", text_value("configuration"))],
+    ][more]
+        .clone();
+    let ordering = vec![("x-ordering", text_value(mode)), ("x-ordering-key", text_value("@routing-key"))];
+    declare_with(name, "durable", arguments(&[crate::delayed_retry::retry(kind, 6), ordering, more].concat()))
+}
+
 fn command() -> impl Strategy<Value = Command> {
     let tag = 0..12_u64;
     prop_oneof![
@@ -160,6 +173,9 @@ fn command() -> impl Strategy<Value = Command> {
             let single = [("x-single-active-consumer", FieldValue::Bool(true))];
             declare_with(name, "durable", arguments(&single))
         }),
+        6 => (name(), prop_oneof![Just("all"), Just("failed")], prop_oneof![Just("serial"), Just("consumer"), Just("disabled")], 0..4_usize)
+            .prop_map(|(name, kind, mode, more)| retrying(name, kind, mode, more)),
+        4 => (1..6_u64).prop_map(reject),
         1 => name().prop_map(purge),
         4 => (exchange_name(), flags()).prop_map(|(name, flags)| declared(name, flags)),
         4 => (name(), flags(), any::<bool>()).prop_map(|(name, flags, sized)| deduplicating(name, flags, sized, &[])),
@@ -212,6 +228,9 @@ fn settings() -> impl Strategy<Value = Vec<(&'static str, FieldValue)>> {
         1 => prop_oneof![Just("reject-publish"), Just("reject-publish-dlx")].prop_map(|how| ("overflow", text_value(how))),
         3 => prop_oneof![Just("x"), Just("")].prop_map(|name| ("dead-letter-exchange", text_value(name))),
         1 => name().prop_map(|name| ("dead-letter-routing-key", text_value(name))),
+        2 => (0..9_i32).prop_map(move |ms| ("delayed-retry-min", number(ms))),
+        2 => prop_oneof![Just("serial"), Just("consumer")].prop_map(|mode| ("ordering", text_value(mode))),
+        1 => Just(("ordering-key", text_value("@routing-key"))),
         1 => Just(("alternate-exchange", text_value("x"))),
         1 => Just(("understudy-replicate", text_value("configuration"))),
     ];

@@ -1,6 +1,8 @@
 //! Explains why a queue has a backlog. The diagnosis is a pure function of the queue's view, so the merged fragments of a
 //! queue are judged by the same rules as a whole one.
 
+mod deferred;
+
 use serde_json::Value;
 use understudy_core::LOSS_SHOWN;
 
@@ -85,11 +87,14 @@ impl QueueView {
     }
 
     fn backlog(&self) -> Diagnosis {
-        self.stuck()
+        self.key_fills_scan()
+            .or_else(|| self.stuck())
             .or_else(|| self.requeue_loop())
             .or_else(|| self.unattended())
+            .or_else(|| self.retrying())
             .or_else(|| self.without_backlog())
             .or_else(|| self.blocked())
+            .or_else(|| self.behind_keys())
             .unwrap_or_else(|| self.trend())
     }
 

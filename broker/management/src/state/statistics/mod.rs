@@ -271,8 +271,10 @@ fn busiest(mut queues: Vec<QueueSample>, limit: usize) -> QueueMetrics {
     if omitted > 0 {
         queues.select_nth_unstable_by_key(limit, |queue @ QueueSample { figures, rates, .. }| {
             // A stream's retained messages are no backlog.
-            let depth: u64 =
-                queue.stream().map_or(figures.ready, |_| queue.max_lag()) + figures.unacknowledged + figures.retained;
+            let depth: u64 = queue.stream().map_or(figures.ready, |_| queue.max_lag())
+                + figures.unacknowledged
+                + figures.retained
+                + queue.waiting_retries();
             let is_stale: bool = queue.stream().is_none() && queue.oldest_age >= Some(STALE_AGE);
             (!is_stale, Reverse(depth), *rates == Rates::default(), figures.consumers == 0, figures.id)
         });

@@ -71,6 +71,15 @@ pub(super) async fn purge_dead_letters(queue: OneQueue, yes: bool) -> anyhow::Re
     purge(&Object::queue(queue)?, ["dead-letters", "dead_letters_waiting", "retained dead letter"], yes).await
 }
 
+pub(super) async fn retry_now(queue: OneQueue) -> anyhow::Result<ExitCode> {
+    let queue: Object = Object::queue(queue)?;
+    let waiting: u64 = queue.read().await?["messages_delayed"].as_u64().unwrap_or(0);
+    // A repetition could use up another attempt of each message.
+    let request: Request = Request { method: Method::PUT, path: format!("{}/retry", queue.path()), body: None };
+    queue.api().send_once(&request).await.map_err(|failure| explain(failure.error))?;
+    queue.print(&queue.result("retried"), &format!("ended the delay of {} in {queue}", count(waiting, "message")))
+}
+
 /// Is not repeated, because it would also remove messages that have arrived since.
 async fn purge(object: &Object, [route, field, noun]: [&str; 3], yes: bool) -> anyhow::Result<ExitCode> {
     let now: u64 = object.read().await?[field].as_u64().unwrap_or(0);

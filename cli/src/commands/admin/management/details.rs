@@ -32,6 +32,9 @@ pub(super) fn queue(queue: &Value) -> String {
         ("Acknowledged", rate_of("ack_details")),
         ("Consumers", cell(&queue["consumers"])),
     ];
+    rows.extend(queue.get("messages_delayed").map(|count| ("Waiting for retry", cell(count))));
+    rows.extend(queue.get("ordering").map(|it| ("Blocked keys", cell(&it["blocked_key_count"]))));
+    rows.extend(items(&queue["setting_warnings"]).iter().map(|warning| ("Warning", cell(warning))));
     rows.extend(contents::balance_rows(&queue["message_balance"]));
     if queue["state"] == "paused" {
         rows.push(("State", cell(&queue["state"])));
@@ -48,6 +51,11 @@ pub(super) fn queue(queue: &Value) -> String {
     if let offsets @ [_, ..] = items(&queue["stream"]["stored_offsets"]) {
         let mut table: Vec<Vec<String>> = vec![["READER", "NEXT-OFFSET", "LAG"].map(str::to_owned).into()];
         table.extend(offsets.iter().map(|it| ["name", "offset", "lag"].map(|field| cell(&it[field])).into()));
+        text = format!("{text}\n{}", columns(&table));
+    }
+    if let keys @ [_, ..] = items(&queue["ordering"]["blocked_keys"]) {
+        let mut table: Vec<Vec<String>> = vec![["BLOCKED-KEY", "MESSAGES", "BEHIND"].map(str::to_owned).into()];
+        table.extend(keys.iter().map(|it| ["key", "messages", "behind"].map(|field| cell(&it[field])).into()));
         text = format!("{text}\n{}", columns(&table));
     }
     match items(&queue["consumer_details"]) {

@@ -72,6 +72,7 @@ pub(crate) async fn queue(options: QueueOptions) -> anyhow::Result<ExitCode> {
         QueueCommand::Create { queue, kind, declaration } => topology::create_queue(queue, kind, declaration).await,
         QueueCommand::Publish { queue, message } => publishing::publish_to_queue(queue, message).await,
         QueueCommand::Pause(queue) => topology::set_paused(queue, true).await,
+        QueueCommand::Retry(queue) => contents::retry_now(queue).await,
         QueueCommand::Resume(queue) => topology::set_paused(queue, false).await,
         QueueCommand::Purge { queue, dead_letters: true, yes } => contents::purge_dead_letters(queue, yes).await,
         QueueCommand::Purge { queue, dead_letters: false, yes } => remove(queue, Removal::Purge, yes).await,

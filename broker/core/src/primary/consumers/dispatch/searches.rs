@@ -12,6 +12,7 @@ use crate::primary::connections::table::Connections;
 use crate::primary::consumers::reader::Reader;
 use crate::primary::consumers::search::Search;
 use crate::queue::Queue;
+use crate::queue::ordering::{Next, Taker};
 
 impl Consumer {
     pub(super) fn is_browser(&self) -> bool {
@@ -19,11 +20,20 @@ impl Consumer {
     }
 
     /// Whether the queue may have a message for it, up to this index.
-    pub(super) fn may_find(&self, queue: &Queue, up_to: Index) -> bool {
+    pub(super) fn may_find(&self, id: ConsumerId, queue: &Queue, up_to: Index) -> bool {
         if let Some(reader) = &self.reader {
             return reader.has_work(queue, up_to);
         }
-        queue.has_ready_up_to(up_to) && self.search.as_ref().is_none_or(|search| search.has_work(queue, up_to))
+        queue.has_ready_up_to(up_to)
+            && match &self.search {
+                Some(search) => search.has_work(queue, up_to),
+                None if queue.is_ordered() => {
+                    let next =
+                        queue.next_by_key(Taker(id.0)).map(|(Next::Deliver(index) | Next::Examine(index))| index);
+                    next.into_iter().chain(queue.awaited_by_keys()).any(|index| index <= up_to)
+                }
+                None => true,
+            }
     }
 }
 
@@ -59,7 +69,7 @@ impl Consumers {
     /// Whether a ready consumer of the queue has a message to take or to examine.
     pub(crate) fn has_unserved(&self, queue: &Queue) -> bool {
         let mut ready = self.queues.get(&queue.id).into_iter().flat_map(|queue| queue.turns.iter());
-        ready.any(|id| self.by_id.get(&id).is_some_and(|consumer| consumer.may_find(queue, Index(u64::MAX))))
+        ready.any(|id| self.by_id.get(&id).is_some_and(|consumer| consumer.may_find(id, queue, Index(u64::MAX))))
     }
 
     /// Whether the consumers that want `message` have room for it, after the ready messages and `promised` others. `None` if no

@@ -47,7 +47,7 @@ impl QueueConsumers {
 }
 
 impl Consumers {
-    /// The consumer's queue and ticket, if that queue has a single active consumer.
+    /// The consumer's queue and ticket, if it has one.
     pub(crate) fn ticket(&self, id: ConsumerId) -> Option<(QueueId, ConsumerTicket)> {
         let consumer = self.by_id.get(&id).filter(|consumer| consumer.ticket.number() > 0)?;
         Some((consumer.spec.queue, consumer.ticket))
