@@ -9,7 +9,7 @@
 //! | 3 | Time, expiry, priorities in checkpoints, virtual hosts, users, permissions, limits, policies, deduplication |
 //! | 4 | The features in the next paragraph |
 //! | 5 | Streams, distributed transactions, paused queues, location tables in checkpoints |
-//! | 6 | Quotas of virtual hosts, explicit deadlines and keys in moves, the key horizon, displaced messages, the claim on a seal |
+//! | 6 | Quotas of virtual hosts, explicit deadlines and keys in moves, the key horizon, displaced messages, the claim on a seal, deferrals, modulus-hash exchanges |
 //!
 //! Version 4 adds delivery marks, the consumer history of auto-delete queues, the log ID on the replication stream,
 //! batched backlog requests, rejections in transactions, retained dead letters, property sizes in checkpoints, default
@@ -126,7 +126,7 @@ impl Record {
             30 | 40..=50 | 60..=61 | 70..=72 => Some(ClusterVersion(3)),
             80..=90 | 95..=96 | 110 => Some(ClusterVersion(4)),
             120..=121 => Some(ClusterVersion(5)),
-            130..=137 => Some(ClusterVersion(6)),
+            130..=139 => Some(ClusterVersion(6)),
             #[cfg(feature = "made-up-version")]
             Self::MADE_UP => Some(ClusterVersion::NEWEST),
             _ => None,
@@ -155,7 +155,7 @@ impl BasePiece {
             16..=25 => Some(ClusterVersion(3)),
             30..=35 | 40..=42 | 50 => Some(ClusterVersion(4)),
             60..=61 => Some(ClusterVersion(5)),
-            134..=136 => Some(ClusterVersion(6)),
+            134..=136 | 138..=139 => Some(ClusterVersion(6)),
             _ => None,
         }
     }
