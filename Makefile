@@ -147,7 +147,8 @@ STEPS_clients = "behaviours BEHAVIOURS='--only ours --seed $$seed'" "conformance
 	"transparent TRANSPARENT='--faults 100 --seed $$seed'" "amqp10 TRANSPARENT='--faults 100 --seed $$seed'" \
 	"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 	"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
-	"programs PROGRAMS='--seed $$seed'" jms-comparison jms-xa frameworks "xa XA='--seed $$seed'" links
+	"programs PROGRAMS='--seed $$seed'" jms-comparison jms-xa frameworks "xa XA='--seed $$seed'" links \
+	"ordering ORDERING='--faults 100 --seed $$seed'"
 STEPS_management = "management-suites MANAGEMENT_SUITES='--only ours'" \
 	"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" console bench-routes
 STEPS_combination = "combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'"
@@ -246,7 +247,7 @@ fuzz: need ## Fuzz the network and disk decoders with coverage guidance; FUZZ=10
 
 ##@ Suites with local brokers (e2e/README.md)
 .PHONY: clients transparent amqp10 jms-comparison xa jms-xa behaviours conformance programs links combination chaos
-.PHONY: frameworks overload overload-quick management-suites management-fuzz console
+.PHONY: frameworks ordering overload overload-quick management-suites management-fuzz console
 
 clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before and after a failover
 	e2e/clients/run
@@ -285,6 +286,9 @@ COMBINATION ?= --seed 1 --seeds 6
 
 combination: release ## Compare random mixes of features with and without lifecycle events: COMBINATION="--seeds 200 --keep-going"
 	e2e/combination/run $(COMBINATION)
+
+ordering: release ## Check ordering keys and delayed retry with changing consumers while brokers fail: ORDERING="--faults 100 --seed 7"
+	e2e/combination/run ordering $(ORDERING)
 
 CHAOS ?= --minutes 10
 

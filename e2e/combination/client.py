@@ -188,9 +188,11 @@ class Channel:
         return [it for it in self.held.values() if it.tag == tag or (multiple and it.tag < tag)]
 
     def settle(self, tag: int, multiple: bool, outcome: str) -> None:
-        """`outcome` is ack, requeue or reject."""
+        """`outcome` is ack, requeue, reject, or fail: a requeue of one message that delayed retry counts."""
         if outcome == "ack":
             self.send("basic.ack", delivery_tag=tag, multiple=multiple)
+        elif outcome == "fail":
+            self.send("basic.reject", delivery_tag=tag, requeue=True)
         else:
             self.send("basic.nack", delivery_tag=tag, multiple=multiple, requeue=outcome == "requeue")
         self._uncommitted_settlements += [(self.held.pop(it.tag), outcome) for it in self.covered_by(tag, multiple)]
@@ -334,7 +336,7 @@ class Channel:
 
     def _apply_settlements(self) -> None:
         for delivery, outcome in self._uncommitted_settlements:
-            if outcome != "requeue":
+            if outcome in ("ack", "reject"):
                 self._notebook.note_removed(delivery, rejected=outcome == "reject")
         self._uncommitted_settlements.clear()
 

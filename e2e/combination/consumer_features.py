@@ -77,7 +77,7 @@ def settle(step: Step, outcome: str) -> str | None:
     if not channel.held:
         return None
     chosen = step.random.choice(sorted(channel.held.values(), key=lambda it: (it.step, it.copy())))
-    multiple = "multiple-acks" in step.workload.features and step.random.random() < 0.4
+    multiple = "multiple-acks" in step.workload.features and step.random.random() < 0.4 and outcome != "fail"
     tag = max(it.tag for it in channel.held.values() if it.step == chosen.step) if multiple else chosen.tag
     covered = channel.covered_by(tag, multiple)
     sharing = [consumer.queue for consumer in channel.consumers.values() if channel.shared_prefetch]

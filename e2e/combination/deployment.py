@@ -212,8 +212,8 @@ class Cluster(Group):
         self.write("PUT", f"policies/%2F/{name}", {"pattern": pattern, "priority": priority, "definition": definition})
 
     def queues(self, vhost: str = "%2F") -> dict[str, dict[str, int]]:
-        columns = "name,messages_ready,messages_unacknowledged,consumers"
-        return {row["name"]: row for row in self.read(f"queues/{vhost}?columns={columns}")}
+        columns = "name,messages_ready,messages_unacknowledged,messages_delayed,consumers"
+        return {row["name"]: {"messages_delayed": 0} | row for row in self.read(f"queues/{vhost}?columns={columns}")}
 
     def check_balances(self) -> None:
         """Every message that a queue has had is in it or has left for a reason. A release reports no balance."""

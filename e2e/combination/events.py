@@ -262,11 +262,16 @@ def restore_drill(scene: Scene) -> None:
     copy = deployment.start(name, 1, False, "--restore", back_up(deployment, name)).await_serving()
     queues = [queue.name for queue in scene.workload.queues if not queue.is_temporary()]
     original, restored = (
-        {name: rows[name]["messages_ready"] + rows[name]["messages_unacknowledged"] for name in queues}
+        {
+            name: (rows[name]["messages_ready"] + rows[name]["messages_unacknowledged"], rows[name]["messages_delayed"])
+            for name in queues
+        }
         for rows in (scene.cluster.queues(), copy.queues())
     )
     if original != restored:
-        raise Failure(f"the cluster has the messages {original}, but its restored backup has {restored}")
+        raise Failure(
+            f"the cluster has the messages and waiting retries {original}, but its restored backup has {restored}"
+        )
     for route in scene.workload.routes:
         route.rehearse(copy.direct_port())
     copy.crash()

@@ -7,8 +7,10 @@ from random import Random
 import amqp10_features  # noqa: F401 (importing it registers its features)
 import consumer_features  # noqa: F401
 import link_features
+import ordering_features  # noqa: F401
 import pause_features  # noqa: F401
 import queue_features  # noqa: F401
+import retry_features  # noqa: F401
 import setting_features  # noqa: F401
 import spread_features
 import stream_features  # noqa: F401

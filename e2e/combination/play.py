@@ -2,15 +2,18 @@
 
 import contextlib
 import copy
+import http.client
 import json
 import math
 import os
+import subprocess
 import time
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TextIO
 
+import brokers
 from comparison import Cause, Difference, Incident, Period, Streams, compare, flagged
 from deployment import Deployment
 from events import EVENTS, MOVES, Scene, causes_of, prepare_interruption, upgrade
@@ -18,6 +21,9 @@ from failure import Failure
 from plan import UPGRADE, WARM_UP_STEPS, Act, Plan
 from workload import Workload
 
+from client import WIRE_ERRORS
+
+FAILURES = (Failure, brokers.BrokerError, OSError, http.client.HTTPException, subprocess.TimeoutExpired, *WIRE_ERRORS)
 Transcript = list[Streams]
 
 
@@ -112,8 +118,8 @@ class Run:
             for route in workload.routes:
                 route.note_arrivals()
             send()
-        if name == UPGRADE and plan.sets > 1 and self._reference:
-            # Moves and spread virtual hosts have today's guarantees only at today's cluster version.
+        if name == UPGRADE and (plan.sets > 1 or workload.retrying_queues()) and self._reference:
+            # Moves, spread virtual hosts and delayed retry have today's guarantees only at today's cluster version.
             workload.deployment.cluster.await_version(self._reference.version)
         workload.await_rest()
         # The barrier cannot see direct replies, or dead letters that are being read from disk.

@@ -1,13 +1,11 @@
 """Runs seeded workloads twice, with and without lifecycle events, and compares what the applications saw."""
 
 import argparse
-import http.client
 import os
 import random
 import shlex
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import time
@@ -15,15 +13,10 @@ from collections import Counter
 from pathlib import Path
 
 import amqp10_features
-import brokers
 from events import MOVES
-from failure import Failure
 from plan import EVENT_NAMES, FEATURE_NAMES, GROUP_EVERY, Plan, draw_plan
-from play import Run, Settings
+from play import FAILURES, Run, Settings
 
-from client import WIRE_ERRORS
-
-FAILURES = (Failure, brokers.BrokerError, OSError, http.client.HTTPException, subprocess.TimeoutExpired, *WIRE_ERRORS)
 ALIASES = {"events": EVENT_NAMES, "moves": list(MOVES), "amqp10": list(amqp10_features.NAMES)}
 
 

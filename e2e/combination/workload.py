@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from comparison import Streams, in_any_order
+from comparison import Observation, Streams, in_any_order
 from deployment import Deployment
 from failure import Failure, wait_for
 from model import Queue
@@ -140,6 +140,8 @@ class Workload:
         # Further conditions of the barrier. Each returns what the broker still has to do, or None.
         self.obstacles: list[Callable[[], str | None]] = []
         self.depths: dict[str, int] = {}
+        # The number of waiting retries in each queue that has any.
+        self.delayed: dict[str, int] = {}
         # New connections bypass the gateway.
         self.is_direct = False
         # The plan has a move in this step, or at this end of an act.
@@ -177,6 +179,12 @@ class Workload:
 
     def work_queues(self) -> list[Queue]:
         return self.queues[:WORK_QUEUES]
+
+    def retrying_queues(self) -> list[Queue]:
+        return [queue for queue in self.queues if queue.has("x-delayed-retry-min")]
+
+    def retry_now(self, queue: Queue) -> None:
+        self.deployment.cluster.write("PUT", f"queues/%2F/{queue.name}/retry")
 
     def declare(self, *queues: Queue) -> None:
         with self.deployment.cluster.channel() as channel:
@@ -239,7 +247,9 @@ class Workload:
     def observations(self) -> Streams:
         """What was seen since `begin_step`, and the queue depths at the last barrier."""
         others = {name: it for companion in self.companions for name, it in companion.observations().items()}
-        return {**self.notebook.streams, **others, "depths": [{name: ready} for name, ready in self.depths.items()]}
+        depths: list[Observation] = [{name: ready} for name, ready in self.depths.items()]
+        depths += [{f"waiting retries in {name}": count} for name, count in self.delayed.items()]
+        return {**self.notebook.streams, **others, "depths": depths}
 
     def begin_step(self) -> None:
         self.notebook.step += 1
@@ -265,11 +275,11 @@ class Workload:
                     route.reconnect()
         else:
             self._leave()
+        contents = self._end_delays()
         self._drain()
         for companion in self.companions:
             companion.check_contents(interrupt is not None)
         self.notebook.requests.clear()
-        contents: Streams = {}
         for queue in self.queues:
             stream = [it.seen for it in self.notebook.consumed if it.queue is queue]
             contents[f"contents of {queue.name}"] = in_any_order(stream) if queue in unordered else stream
@@ -320,6 +330,13 @@ class Workload:
                 client.close()
                 client.await_answers()
 
+    def _end_delays(self) -> Streams:
+        """Returns the number of retries that were waiting, which an interruption must not change."""
+        queues, figures = self.retrying_queues(), self.deployment.cluster.queues()
+        for queue in queues:
+            self.retry_now(queue)
+        return {"waiting retries": [{queue.name: figures[queue.name]["messages_delayed"]} for queue in queues]}
+
     def _drain(self) -> None:
         channel = self._connect().open_channel("plain")
         for queue in self.queues:
@@ -356,6 +373,7 @@ class Workload:
         if missing := [queue.name for queue in self.queues if queue.name not in figures]:
             raise Failure(f"these queues have disappeared: {missing}")
         self.depths = {queue.name: figures[queue.name]["messages_ready"] for queue in self.queues}
+        self.delayed = {name: count for name in self.depths if (count := figures[name]["messages_delayed"])}
         for queue in self.queues:
             queue.may_have_dropped_unused |= queue.limited and not queue.had_consumer and self.depths[queue.name] > 0
         return next(filter(None, (self._unrest_of(queue, figures[queue.name]) for queue in self.queues)), None)
