@@ -32,7 +32,8 @@ impl Publisher {
     }
 
     pub(super) fn awaited(&self) -> Option<String> {
-        self.unanswered.values().next().map(|batch| format!("the answer to messages {batch:?}"))
+        let unanswered = self.unanswered.values().next().map(|batch| format!("the answer to messages {batch:?}"));
+        unanswered.or_else(|| (!self.is_ready).then(|| "the answers to its declarations".to_owned()))
     }
 
     pub(super) fn act(&mut self, cx: &mut Context) {
