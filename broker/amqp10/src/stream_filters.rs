@@ -16,7 +16,7 @@ use crate::limits::MAX_STREAM_FILTER_BYTES;
 
 pub(crate) const ONLY_FOR_STREAMS: &str = "stream filters and filter expressions on anything but a stream";
 
-static KINDS: [Kind; 7] = [
+static KINDS: [Kind; 8] = [
     Kind {
         name: "rabbitmq:stream-offset-spec",
         code: None,
@@ -40,6 +40,12 @@ static KINDS: [Kind; 7] = [
         code: None,
         expected: "a string of 1 to 255 bytes",
         convert: |value| Some((stream::OFFSET_NAME, to_short(value).filter(|name| !name.is_empty())?.into())),
+    },
+    Kind {
+        name: "understudy:single-active-consumer",
+        code: None,
+        expected: "a boolean",
+        convert: |value| Some((stream::SINGLE_ACTIVE, value.as_bool()?.into())),
     },
     Kind {
         name: "amqp:sql-filter",

@@ -11,8 +11,8 @@ use crate::arguments::{
     SINGLE_ACTIVE_CONSUMER,
 };
 use crate::bounds::EXTENDED_RECORDS_SINCE;
-use crate::policy::keys;
 use crate::queue::ordering::rules as ordering;
+use crate::queue::rules::delivery_setting;
 use crate::queue::{Queue, retry};
 use crate::routing::consistent_hash::{HASH_HEADER, HASH_PROPERTY};
 use crate::routing::delay::{DELAYED_TYPE, MAX_DELAYED, routing_kind};
@@ -52,10 +52,10 @@ pub(crate) fn exchange_arguments_without_effect(kind: ExchangeKind, arguments: &
     if kind == ExchangeKind::DelayedMessage {
         enforced.extend([DELAYED_TYPE, MAX_DELAYED]);
     }
-    if routing_kind(kind, arguments) == ExchangeKind::ConsistentHash {
+    if routing_kind(kind, arguments) == ExchangeKind::ConsistentHash && !kind.is_modulus_hash(arguments) {
         enforced.extend([HASH_HEADER, HASH_PROPERTY]);
     }
-    arguments_without_effect(arguments, &enforced)
+    arguments_without_effect(&kind.declaration(arguments).1, &enforced)
 }
 
 pub(crate) fn queue_arguments_without_effect(arguments: &Bytes) -> Option<String> {
@@ -67,7 +67,7 @@ pub(crate) fn queue_arguments_without_effect(arguments: &Bytes) -> Option<String
 /// One sentence for each cause by which some of the queue's arguments or policy keys do nothing.
 pub(crate) fn settings_without_effect(queue: &Queue, cluster_version: u32) -> Vec<String> {
     let table: FieldTable = arguments::decode(&queue.spec.arguments).unwrap_or_default();
-    let setting = |name: &str| table.get(name).or_else(|| queue.policies.settings().value(keys::of_argument(name)));
+    let setting = |name: &str| delivery_setting(&table, queue.policies.settings(), name);
     let is_unused = |mode: &str, others: &[&str]| match setting(mode) {
         Some(value) => value.as_str() != Some("disabled"),
         None => others.iter().any(|name| setting(name).is_some()),

@@ -15,6 +15,8 @@ pub const MATCH_UNFILTERED: &str = "x-stream-match-unfiltered";
 /// The consumer argument that makes the broker store the offset, by default under the consumer tag.
 pub const OFFSET_TRACKING: &str = "x-stream-automatic-offset-tracking";
 pub const OFFSET_NAME: &str = "x-stream-offset-name";
+/// The consumer argument that makes it wait while another consumer has its stored offset.
+pub const SINGLE_ACTIVE: &str = "x-single-active-consumer";
 
 /// The argument of `session.restore-consumer` that holds a [`ReaderPosition`].
 const POSITION: &str = "x-understudy-stream-position";

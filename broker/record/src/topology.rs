@@ -19,6 +19,9 @@ pub struct ExchangeSpec {
     pub arguments: Bytes,
 }
 
+/// The table entry that begins the stored arguments of an [`ExchangeKind::MODULUS_HASH`] exchange.
+const MODULUS_HASH_MARK: &[u8] = b"\x19x-understudy-modulus-hasht\x01";
+
 /// How much of a queue or exchange is replicated. Fixed when it is declared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Replicate {
@@ -46,6 +49,9 @@ pub enum ExchangeKind {
 }
 
 impl ExchangeKind {
+    /// The name of a type that is stored as [`Self::ConsistentHash`] with a mark in its arguments. It ignores binding keys.
+    pub const MODULUS_HASH: &str = "x-modulus-hash";
+
     pub const ALL: &[Self] = &[
         Self::Direct,
         Self::Fanout,
@@ -58,6 +64,26 @@ impl ExchangeKind {
 
     pub fn from_name(name: &[u8]) -> Option<Self> {
         Self::ALL.iter().copied().find(|kind| kind.name().as_bytes() == name)
+    }
+
+    /// The kind and the arguments to store for a declaration. `None` if the type is unknown.
+    pub fn of_declaration(name: &[u8], arguments: &Bytes) -> Option<(Self, Bytes)> {
+        match name == Self::MODULUS_HASH.as_bytes() {
+            true => Some((Self::ConsistentHash, [MODULUS_HASH_MARK, arguments].concat().into())),
+            false => Some((Self::from_name(name)?, arguments.clone())),
+        }
+    }
+
+    /// The reverse of [`Self::of_declaration`]: the type's name and the arguments that were declared.
+    pub fn declaration(self, arguments: &Bytes) -> (&'static str, Bytes) {
+        match self.is_modulus_hash(arguments) {
+            true => (Self::MODULUS_HASH, arguments.slice(MODULUS_HASH_MARK.len()..)),
+            false => (self.name(), arguments.clone()),
+        }
+    }
+
+    pub fn is_modulus_hash(self, arguments: &[u8]) -> bool {
+        self == Self::ConsistentHash && arguments.starts_with(MODULUS_HASH_MARK)
     }
 
     pub fn name(self) -> &'static str {

@@ -351,6 +351,8 @@ pub enum ExtraVariant {
     OwnersWithoutTickets,
     /// The scan for ordering keys stops at the first blocked one.
     StopAtBlockedKey,
+    /// A waiting reader takes over a stored offset while its owner's session can still resume.
+    TakeOverFromAbsent,
 }
 
 impl ExtraVariant {
@@ -412,6 +414,7 @@ impl ExtraVariant {
         Self::IgnoreKeyHolder,
         Self::OwnersWithoutTickets,
         Self::StopAtBlockedKey,
+        Self::TakeOverFromAbsent,
     ];
 
     /// Enables this variant on this thread.

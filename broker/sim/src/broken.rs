@@ -59,7 +59,8 @@ impl Bug {
                 | ExtraVariant::RetainTooLittle
                 | ExtraVariant::ReaderRestarts
                 | ExtraVariant::ReaderResolvesAgain
-                | ExtraVariant::StoreDeliveredOffset,
+                | ExtraVariant::StoreDeliveredOffset
+                | ExtraVariant::TakeOverFromAbsent,
             ) => Some((Scenario::Elections, Extra::Streams)),
             Self::Extra(ExtraVariant::MoveWithoutBranches) => Some((Scenario::Group, Extra::Xa)),
             Self::Extra(
@@ -87,6 +88,17 @@ impl Bug {
             Self::Extra(ExtraVariant::PublishWithoutDisk | ExtraVariant::ReleaseNeededLog) => {
                 Some((Scenario::Standard, Extra::SmallVolumes))
             }
+            Self::Extra(
+                ExtraVariant::ForgetDeferrals
+                | ExtraVariant::RestartDelays
+                | ExtraVariant::SnapshotWithoutDeferrals
+                | ExtraVariant::FreeKeyBeforeCommit
+                | ExtraVariant::DeliverBeforeScan
+                | ExtraVariant::OvertakeDeferred
+                | ExtraVariant::IgnoreKeyHolder
+                | ExtraVariant::OwnersWithoutTickets
+                | ExtraVariant::StopAtBlockedKey,
+            ) => Some((Scenario::Elections, Extra::Ordering)),
             _ => None,
         }
     }

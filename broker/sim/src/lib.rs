@@ -9,7 +9,7 @@
 //! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues), `witness` (logs)
 //! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions, moves,
 //! transient messages, a remote standby, links, a shared store and a group of several clusters. [`run_with`] adds
-//! streams, XA branches or a memory limit to a scenario.
+//! streams, XA branches, ordering keys or a memory limit to a scenario.
 //!
 //! Not simulated: sockets, TLS, Kubernetes' objects other than the Lease, threads of one process running at the same moment.
 //! Only the clients in `sessions`, `links`, `group` and `extra` use the AMQP codec.
@@ -39,6 +39,7 @@ mod memory_limit;
 mod moves;
 mod network;
 mod node_io;
+mod ordering;
 mod plan;
 mod report;
 mod run;

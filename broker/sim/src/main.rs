@@ -42,6 +42,9 @@ struct Arguments {
     /// The same for one replica that is much slower than the others.
     #[arg(long, conflicts_with_all = ["streams", "xa", "memory", "bit_rot", "small_volumes"])]
     slow_replicas: bool,
+    /// Runs only with delayed retry and ordering keys. By default one seed in five has such a run.
+    #[arg(long, conflicts_with_all = ["streams", "xa", "memory", "bit_rot", "small_volumes", "slow_replicas"])]
+    ordering: bool,
     /// Prints what happened, line by line, of a seed that fails.
     #[arg(long)]
     story: bool,
@@ -69,7 +72,8 @@ struct Arguments {
 
 impl Arguments {
     fn extra(&self) -> Option<Extra> {
-        let flags = [self.streams, self.xa, self.memory, self.bit_rot, self.small_volumes, self.slow_replicas];
+        let flags =
+            [self.streams, self.xa, self.memory, self.bit_rot, self.small_volumes, self.slow_replicas, self.ordering];
         Extra::ALL.iter().zip(flags).find_map(|(extra, is_set)| is_set.then_some(*extra))
     }
 

@@ -166,7 +166,7 @@ impl Plan {
             ..self
         };
         match extra {
-            Extra::Streams | Extra::Xa => plan,
+            Extra::Streams | Extra::Xa | Extra::Ordering => plan,
             Extra::Memory => plan.with_memory_limit(),
             Extra::BitRot => plan.with_bit_rot(),
             Extra::SmallVolumes => plan.with_small_volumes(),

@@ -65,6 +65,7 @@ impl Counts {
             Extra::BitRot => &ROT_SITUATIONS,
             Extra::SmallVolumes => &VOLUME_SITUATIONS,
             Extra::SlowReplicas => &SLOW_SITUATIONS,
+            Extra::Ordering => &ORDERING_SITUATIONS,
         };
         let required = all.iter().filter(|(_, scenario, _)| scenarios.contains(scenario));
         required.filter(|(it, ..)| self.situations.0[*it as usize] == 0).map(|(.., name)| *name).collect()
@@ -183,6 +184,13 @@ pub(crate) enum Situation {
     RepairedFromPeer,
     DiskAlarm,
     OldLogReleased,
+    RetryDelivered,
+    RetriedNow,
+    RetriesExhausted,
+    RetryInherited,
+    KeyHolderResumed,
+    RetryMoved,
+    KeyHolderMoved,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
@@ -320,13 +328,24 @@ const VOLUME_SITUATIONS: [(Situation, Scenario, &str); 2] = [
     (Situation::OldLogReleased, Scenario::Standard, "old logs released"),
 ];
 
+const ORDERING_SITUATIONS: [(Situation, Scenario, &str); 7] = [
+    (Situation::RetryDelivered, Scenario::Standard, "delayed retries delivered"),
+    (Situation::RetriedNow, Scenario::Standard, "delays ended by an administrator"),
+    (Situation::RetriesExhausted, Scenario::Standard, "messages dropped after their last retry"),
+    (Situation::RetryInherited, Scenario::Standard, "primaries that inherited waiting retries"),
+    (Situation::KeyHolderResumed, Scenario::Standard, "holders of keys resumed"),
+    (Situation::RetryMoved, Scenario::Group, "moves with deferrals"),
+    (Situation::KeyHolderMoved, Scenario::Group, "holders of keys resumed in another set"),
+];
+
 const SITUATION_COUNT: usize = SITUATIONS.len()
     + STREAM_SITUATIONS.len()
     + XA_SITUATIONS.len()
     + MEMORY_SITUATIONS.len()
     + ROT_SITUATIONS.len()
     + SLOW_SITUATIONS.len()
-    + VOLUME_SITUATIONS.len();
+    + VOLUME_SITUATIONS.len()
+    + ORDERING_SITUATIONS.len();
 
 /// How often the situations of the additional scenarios occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -472,7 +491,8 @@ impl fmt::Display for Counts {
             .chain(MEMORY_SITUATIONS)
             .chain(ROT_SITUATIONS)
             .chain(SLOW_SITUATIONS)
-            .chain(VOLUME_SITUATIONS);
+            .chain(VOLUME_SITUATIONS)
+            .chain(ORDERING_SITUATIONS);
         let situations: Vec<_> =
             situations.map(|(it, _, name)| format!("{} {name}", self.situations.0[it as usize])).collect();
         write!(f, "; {}; {}", self.clients, situations.join(", "))

@@ -173,7 +173,9 @@ impl World {
             standby: (scenario == Scenario::Standby).then(|| Box::new(Standby::new(seed))),
             links: (scenario == Scenario::Links).then(|| Box::new(Links::new())),
             extra: extra.filter(|_| !is_group).map(|it| it.start(vhost, scenario.generator(!seed))),
-            reference: extra.filter(|it| matches!(it, Extra::Streams | Extra::Xa)).map(|_| Reference::new()),
+            reference: extra
+                .filter(|it| matches!(it, Extra::Streams | Extra::Xa | Extra::Ordering))
+                .map(|_| Reference::new()),
             stream_watch: (extra == Some(Extra::Streams)).then(|| StreamWatch::new(vhost)),
             ledger: Ledger::default(),
             transactions: Transactions::default(),

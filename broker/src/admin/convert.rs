@@ -84,15 +84,17 @@ pub(crate) fn command(change: wire::AdminChange) -> Result<AdminCommand, String>
             name: name(&policy.name)?,
         },
         Change::DeclareExchange(exchange) => {
-            let kind = ExchangeKind::from_name(exchange.r#type.as_bytes());
+            let (kind, arguments) =
+                ExchangeKind::of_declaration(exchange.r#type.as_bytes(), &table(exchange.arguments)?)
+                    .ok_or_else(|| format!("unknown exchange type '{}'", exchange.r#type))?;
             AdminCommand::DeclareExchange {
-                kind: kind.ok_or_else(|| format!("unknown exchange type '{}'", exchange.r#type))?,
+                kind,
                 vhost: name(&exchange.vhost)?,
                 name: short(exchange.name)?,
                 durable: exchange.durable,
                 auto_delete: exchange.auto_delete,
                 internal: exchange.internal,
-                arguments: table(exchange.arguments)?,
+                arguments,
             }
         }
         Change::DeclareQueue(queue) => AdminCommand::DeclareQueue {

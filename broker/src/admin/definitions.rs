@@ -120,14 +120,15 @@ fn policy_to_wire((vhost, operator, spec): (ShortStr, bool, PolicySpec)) -> wire
 }
 
 fn exchange_to_wire((vhost, spec): (ShortStr, ExchangeSpec)) -> wire::ExchangeDefinition {
+    let (kind, arguments) = spec.kind.declaration(&spec.arguments);
     wire::ExchangeDefinition {
         vhost: text(&vhost),
         name: spec.name.bytes().clone(),
-        r#type: spec.kind.name().to_owned(),
+        r#type: kind.to_owned(),
         durable: spec.durable,
         auto_delete: spec.auto_delete,
         internal: spec.internal,
-        arguments: spec.arguments,
+        arguments,
     }
 }
 

@@ -233,3 +233,47 @@ fn previews_pauses_and_questions_name_the_messages_at_risk() {
     cluster.understudy(&["exchange", "purge", "later", "--yes"]).unwrap();
     assert_eq!(cluster.understudy(&["exchange", "peek", "later"]).unwrap(), "no messages\n");
 }
+
+#[test]
+fn waiting_retries_and_blocked_keys_are_shown_and_retried_after_a_failover() {
+    let mut cluster = Cluster::start();
+    let definitions = serde_json::json!({
+        "rabbitmq_version": "4.3.0",
+        "queues": [{"vhost": "/", "name": "orders", "durable": true, "arguments": {
+            "x-queue-type": "quorum", "x-consumer-disconnected-timeout": 1000, "x-ordering": "serial", "x-ordering-key": "@routing-key"}}],
+        "exchanges": [{"vhost": "/", "name": "shards", "type": "x-modulus-hash", "durable": true, "arguments": {}}],
+        "bindings": [{"vhost": "/", "source": "shards", "destination": "orders", "destination_type": "queue", "routing_key": ""}],
+        "policies": [{"vhost": "/", "name": "retry", "pattern": "^orders$", "apply-to": "quorum_queues", "definition": {
+            "delayed-retry-type": "all", "delayed-retry-min": 3_600_000, "consumer-disconnected-timeout": 1000}}],
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, definitions.to_string()).unwrap();
+    cluster.understudy(&["definitions", "import", file.path().to_str().unwrap()]).unwrap();
+    let exported: Value = serde_json::from_str(&cluster.understudy(&["definitions", "export"]).unwrap()).unwrap();
+    for list in [&exported["exchanges"], &json(&cluster, &["exchange", "list"])] {
+        let shards = list.as_array().unwrap().iter().find(|it| it["name"] == "shards").unwrap();
+        assert_eq!((&shards["type"], &shards["arguments"]), (&"x-modulus-hash".into(), &serde_json::json!({})));
+    }
+
+    let mut client = cluster.client();
+    client.select_confirms();
+    ["first", "second"].into_iter().for_each(|body| client.publish_to("shards", "key\x1b", body));
+    client.await_confirms().unwrap();
+    let first = client.get("orders", false).unwrap();
+    client.requeue(first.delivery_tag);
+    assert!(client.get("orders", false).is_none());
+    let primary = cluster.primary();
+    cluster.brokers[primary].kill();
+    assert_eq!(json(&cluster, &["queue", "peek", "orders"])["items"][0]["state"], "delayed");
+    let mut client = cluster.client();
+    assert!(client.get("orders", false).is_none());
+
+    let queue = json(&cluster, &["queue", "show", "orders"]);
+    assert_eq!([&queue["messages"], &queue["messages_ready"], &queue["messages_delayed"]], [2, 1, 1]);
+    let shown = cluster.understudy(&["queue", "show", "orders"]).unwrap();
+    assert!(shown.contains(r"key\u{1b}") && shown.contains("'x-consumer-disconnected-timeout' is stored"), "{shown}");
+    let question = cluster.understudy(&["queue", "purge", "orders"]).unwrap_err();
+    assert!(question.contains("1 message, and 1 waiting for a retry"), "{question}");
+    assert!(cluster.understudy(&["queue", "retry", "orders"]).unwrap().contains("ended the delay of 1 message"));
+    assert_eq!(client.get("orders", false).unwrap().body.to_contiguous(), "first");
+}

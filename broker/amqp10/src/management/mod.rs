@@ -127,7 +127,7 @@ fn plan(method: &str, path: &str, body: Value<'_>) -> Result<(Content, Vec<Step>
         ("PUT", ["", "exchanges", exchange]) => {
             let kind = to_short(body.get("type")).unwrap_or(ShortStr::from_static("direct"));
             // The broker would close the connection.
-            ExchangeKind::from_name(kind.as_bytes())
+            ExchangeKind::of_declaration(kind.as_bytes(), &Bytes::new())
                 .ok_or_else(|| invalid(format!("unknown exchange type '{kind}'")))?;
             let (exchange, internal, arguments) = (segment(exchange)?, flag("internal", false), arguments(body)?);
             let declare =

@@ -41,6 +41,11 @@ impl Core {
         self.state().queue(id).into_iter().flat_map(|queue| queue.waits_after(after)).take(count).collect()
     }
 
+    /// The message's last deferral, which may be over. Every replica knows it.
+    pub fn deferral(&self, id: QueueId, message: Index) -> Option<Deferral> {
+        self.state().queue(id)?.deferral(message)
+    }
+
     /// `None` unless the message waits for a retry.
     pub fn waiting_retry(&self, id: QueueId, message: Index) -> Option<Deferral> {
         self.state().queue(id).filter(|queue| queue.is_waiting(message))?.deferral(message)

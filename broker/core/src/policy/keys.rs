@@ -30,6 +30,9 @@ pub(crate) const LEADER_LOCATOR: &str = "queue-leader-locator";
 pub(crate) const PROXY_UPSTREAM: &str = "proxy-upstream";
 pub(crate) const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 
+/// RabbitMQ 4.3's time to wait for a consumer's unreachable node.
+const DISCONNECTED_TIMEOUT: &str = "consumer-disconnected-timeout";
+
 /// Keys that the broker's links act on. Earlier releases accepted any value for them.
 pub(crate) const FEDERATION: [&str; 3] = ["federation-upstream", UPSTREAM_PATTERN, "federation-upstream-set"];
 
@@ -56,7 +59,8 @@ const TEXTS: [(&str, &str); 4] = [
 
 /// Keys that are accepted with any value, stored and listed, but have no effect: every queue is replicated, pages
 /// automatically and is served by the primary.
-const WITHOUT_EFFECT: [&str; 12] = [
+const WITHOUT_EFFECT: [&str; 13] = [
+    DISCONNECTED_TIMEOUT,
     "ha-mode",
     "ha-params",
     "ha-promote-on-failure",

@@ -48,6 +48,7 @@ use crate::primary::features::streams::batch::PublishBatch;
 use crate::primary::features::streams::offsets::StoredOffsets;
 use crate::primary::features::streams::packing::Packing;
 use crate::primary::features::streams::retention::Retention;
+use crate::primary::features::streams::successors::Successors;
 use crate::primary::features::transfers::Transfers;
 use crate::primary::features::unused::Unused;
 use crate::primary::features::warnings::Warnings;
@@ -93,6 +94,7 @@ pub(crate) struct Primary {
     packing: Packing,
     retention: Retention,
     offsets: StoredOffsets,
+    successors: Successors,
     warnings: Warnings,
     removals: Removals,
     traffic: TrafficCounter,
@@ -149,6 +151,7 @@ impl Primary {
             packing: Packing::new(state.last_index()),
             retention: Retention::default(),
             offsets: StoredOffsets::default(),
+            successors: Successors::default(),
             warnings: Warnings::default(),
             removals: Removals::default(),
             traffic: TrafficCounter::default(),

@@ -14,7 +14,7 @@ use crate::command::is_reply_queue;
 use crate::policy::keys;
 use crate::policy::selection::{Settings, Target};
 use crate::queue::ordering::rules::{Mode, OrderingRules};
-use crate::queue::retry::RetryRules;
+use crate::queue::retry::{self, RetryRules};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueRules {
@@ -120,7 +120,7 @@ impl QueueRules {
             };
             return Self { stream: Some(Box::new(stream)), consumer_timeout, ..Self::default() };
         }
-        let setting = |name: &str| table.get(name).or_else(|| settings.value(keys::of_argument(name)));
+        let setting = |name: &str| delivery_setting(&table, settings, name);
         let mode = table.get(REPLICATE).and_then(FieldValue::as_str).and_then(arguments::replicate_named);
         Self {
             limits: Limits::new(length, bytes, overflow),
@@ -223,5 +223,15 @@ impl Limits {
 
     pub(crate) fn are_passed(self, messages: u64, bytes: u64) -> bool {
         messages > self.messages || bytes > self.bytes
+    }
+}
+
+/// The value of a setting for retry or ordering, by the name of its argument. RabbitMQ's have its precedence.
+pub(crate) fn delivery_setting<'a>(own: &'a FieldTable, policies: Settings<'a>, name: &str) -> Option<&'a FieldValue> {
+    let (own, of_policy) = (own.get(name), policies.value(keys::of_argument(name)));
+    match name {
+        retry::MIN | retry::MAX => own.into_iter().chain(of_policy).min_by_key(|it| it.as_int().unwrap_or(i64::MAX)),
+        retry::TYPE => of_policy.or(own),
+        _ => own.or(of_policy),
     }
 }

@@ -5,15 +5,16 @@
 //! a change of one binding moves keys only to or from its destination. Of several bindings to one destination, only the highest
 //! weight has an effect, because they have the same `u`.
 //!
+//! An `x-modulus-hash` exchange hashes the routing key. Each of its bindings has the weight 1 and its own `u`.
+//!
 //! The choice depends only on the key, the names and the weights, and uses integer arithmetic. Applications rely on it to keep
 //! a key's messages in one queue across upgrades, so the functions here must never change. A test pins their results.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use hashbrown::HashMap;
 use understudy_protocol::{FieldTable, FieldValue, Properties};
-use understudy_record::{Destination, ShortStr};
+use understudy_record::{Destination, ExchangeSpec, ShortStr};
 
 use crate::arguments;
 use crate::error::{Failure, precondition_failed};
@@ -38,6 +39,7 @@ pub(crate) enum HashInput {
 #[derive(Debug)]
 pub(crate) struct HashRoutes {
     input: HashInput,
+    is_modulus: bool,
     candidates: Vec<Candidate>,
     /// Positions in `candidates`, by the address of the binding.
     positions: HashMap<usize, usize>,
@@ -87,10 +89,12 @@ impl HashInput {
 }
 
 impl HashRoutes {
-    /// `arguments` must have been validated.
-    pub(crate) fn new(arguments: &Bytes) -> Self {
-        let input = arguments::decode(arguments).and_then(|table| HashInput::parse(&table).ok()).unwrap_or_default();
-        Self { input, candidates: Vec::new(), positions: HashMap::new() }
+    /// Its arguments must have been validated.
+    pub(crate) fn new(spec: &ExchangeSpec) -> Self {
+        let is_modulus: bool = spec.kind.is_modulus_hash(&spec.arguments);
+        let table: Option<FieldTable> = arguments::decode(&spec.arguments).filter(|_| !is_modulus);
+        let input = table.and_then(|table| HashInput::parse(&table).ok()).unwrap_or_default();
+        Self { input, is_modulus, candidates: Vec::new(), positions: HashMap::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -99,9 +103,10 @@ impl HashRoutes {
 
     /// Ignores a binding without a valid weight, which no primary writes.
     pub(crate) fn insert(&mut self, bound: &Arc<Bound>, destination_name: &ShortStr) {
-        let Ok(weight) = parse_weight(&bound.routing_key) else { return };
+        let Ok(weight) = (if self.is_modulus { Ok(1) } else { parse_weight(&bound.routing_key) }) else { return };
         let is_queue = matches!(bound.destination, Destination::Queue(_));
         let seed = mix(hash(destination_name.as_bytes()).wrapping_add(if is_queue { 1 } else { 2 }));
+        let seed = if self.is_modulus { mix(seed ^ hash(bound.routing_key.as_bytes())) } else { seed };
         let identity = (is_queue, destination_name.detached());
         self.positions.insert(Arc::as_ptr(bound).addr(), self.candidates.len());
         self.candidates.push(Candidate { seed, weight, identity, bound: bound.clone() });

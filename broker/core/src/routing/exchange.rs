@@ -178,7 +178,7 @@ impl Exchange {
             ExchangeKind::Fanout | ExchangeKind::DelayedMessage | ExchangeKind::MessageDeduplication => Routes::Fanout,
             ExchangeKind::Topic => Routes::Topic(TopicTrie::default()),
             ExchangeKind::Headers => Routes::Headers(Box::default()),
-            ExchangeKind::ConsistentHash => Routes::Hash(Box::new(HashRoutes::new(&spec.arguments))),
+            ExchangeKind::ConsistentHash => Routes::Hash(Box::new(HashRoutes::new(&spec))),
         };
         let alternate = own_alternate(&spec);
         let keys = spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments))));

@@ -160,3 +160,21 @@ fn a_hash_exchange_needs_cluster_version_4() {
         1/1 > channel.close 406 PRECONDITION_FAILED - exchange 'x' in vhost '/': type 'x-consistent-hash' needs cluster version 4, and this cluster is at version 3; upgrade all replicas first (40,10)
     "#]]);
 }
+
+#[test]
+fn a_modulus_hash_exchange_gives_each_binding_a_share_whatever_its_key() {
+    let declaration = || exchange_with("x", "x-modulus-hash", "durable", arguments(&[]));
+    let mut story = marked_story();
+    assert!(story.say(2, 1, [declaration()]).take_text().contains("'x-modulus-hash' needs cluster version 6"));
+    story.core.set_cluster_version(6);
+    story.say(1, 1, [declaration(), declaration(), declare("a", "durable"), declare("b", "durable")]);
+    let text = story.say(1, 1, [bind("a", "x", ""), bind("b", "x", "one"), bind("b", "x", "9")]).take_text();
+    assert!(!text.contains(".close"), "{text}");
+    let mapped = mapping(&mut story, 3000);
+    assert!(mapped.len() == 3000 && mapped.matches('a').count().abs_diff(1000) < 100, "{mapped}");
+    // A change of this text sends applications' keys to other queues after an upgrade.
+    expect!["ababbbabbbbbbabaabbbaaabbbbbbabaababbbbbbbbbbaabaababbbbbabb"].assert_eq(&mapped[..60]);
+    assert_eq!(mapping(&mut story.failed_over(story.replica(), 0), 3000), mapped);
+    let text = story.say(3, 1, [exchange_with("x", TYPE, "durable", arguments(&[]))]).take_text();
+    assert!(text.contains("received 'x-consistent-hash' but current is 'x-modulus-hash'"), "{text}");
+}

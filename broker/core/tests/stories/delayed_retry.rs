@@ -240,3 +240,13 @@ fn an_invalid_value_is_refused_with_its_range() {
         assert!(declared.contains(range) && set.contains(range), "{declared}{set}");
     }
 }
+
+#[test]
+fn a_policy_sets_the_type_and_the_smaller_delay_applies() {
+    for (kind, min_ms, expected_ms) in [("all", 50, 50), ("all", 500, 100)] {
+        let story = &mut holding(&retry("returned", 100));
+        let definition = [("delayed-retry-type", text_value(kind)), ("delayed-retry-min", min_ms.into())];
+        story.administer([policy("p", "", 0, &definition)]).say(2, 1, [reject(1)]);
+        assert_returns_after(story, expected_ms, "c:a+1");
+    }
+}

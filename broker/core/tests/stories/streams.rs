@@ -7,7 +7,8 @@ use understudy_core::{
     SessionCommand,
 };
 use understudy_protocol::stream::{
-    FILTER, FILTER_VALUE, MATCH_UNFILTERED, OFFSET, OFFSET_NAME, OFFSET_TRACKING, ReaderPosition, index_of_offset,
+    FILTER, FILTER_VALUE, MATCH_UNFILTERED, OFFSET, OFFSET_NAME, OFFSET_TRACKING, ReaderPosition, SINGLE_ACTIVE,
+    index_of_offset,
 };
 use understudy_protocol::{BasicProperties, Claim, DeliveryId, DeliveryTag, FieldTable, FieldValue};
 use understudy_record::{Index, QueueId};
@@ -346,4 +347,19 @@ fn a_policy_extends_the_retention_of_the_arguments() {
         append(story.administer([policy("longer", "", 0, &[key])]), 0..50);
         assert_eq!(bounds(&story.wait(3000).core), 0..50);
     }
+}
+
+#[test]
+fn waiting_consumers_take_over_a_stored_offset_in_turn_once_it_is_settled_and_committed() {
+    let waiting = || [qos(2, false), subscribe(&[&named()[..], &[(SINGLE_ACTIVE, true.into())]].concat())];
+    let mut story = with_stream(&[]);
+    append(&mut story, 0..8);
+    assert_eq!(delivered(story.skip().say(2, 1, waiting())), [0, 1]);
+    assert_eq!(delivered(story.say(3, 1, waiting()).say(4, 1, waiting()).wait(20)), [0; 0]);
+    assert_eq!(delivered(story.say(2, 1, [cancel("reader"), ack(1)]).wait(20)), [0; 0]);
+    assert_eq!(delivered(story.auto_commit(false).say(2, 1, [ack(2)]).wait(20)), [0; 0]);
+    assert_eq!(delivered(story.commit().auto_commit(true)), [2, 3]);
+    assert_eq!(delivered(story.say(3, 1, [ack(1)])), [4]);
+    assert_eq!(delivered(story.close_connection(3).wait(20)), [3, 4]);
+    assert_eq!(stored(&story.say(4, 1, [ack_to(2)]).replica()), [5]);
 }

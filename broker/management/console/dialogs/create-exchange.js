@@ -10,7 +10,7 @@ import { navigate } from "../lib/route.js";
 import { html, useState } from "../lib/vendor.js";
 
 const ROUTING_TYPES = ["direct", "fanout", "topic", "headers"];
-const TYPES = [...ROUTING_TYPES, "x-delayed-message", "x-consistent-hash", "x-message-deduplication"];
+const TYPES = [...ROUTING_TYPES, "x-delayed-message", "x-consistent-hash", "x-modulus-hash", "x-message-deduplication"];
 
 /** @type {Record<string, typeof EXCHANGE>} */
 const OF_TYPE = { "x-consistent-hash": HASH, "x-delayed-message": DELAYED };

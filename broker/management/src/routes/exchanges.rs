@@ -50,8 +50,8 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let (kind, arguments) = (short("type", &fields.text_or("type", "direct")?)?, arguments(&mut fields)?);
     let [durable, auto_delete, internal] = ["durable", "auto_delete", "internal"].map(|it| fields.flag_or(it, false));
     let (durable, auto_delete, internal) = (durable?, auto_delete?, internal?);
-    if let Some(kind) = ExchangeKind::from_name(kind.as_bytes()) {
-        let (vhost, name, arguments) = (call.name("vhost")?, name.clone(), arguments.clone());
+    if let Some((kind, arguments)) = ExchangeKind::of_declaration(kind.as_bytes(), &arguments) {
+        let (vhost, name) = (call.name("vhost")?, name.clone());
         let defined = AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments };
         defined.warning().iter().for_each(|warning| call.warn(warning));
     }
@@ -129,9 +129,10 @@ impl Row for Exchange {
             ),
             Self::Named { description, delayed } => {
                 let ExchangeDescription { vhost, spec, policies } = &**description;
+                let (kind, arguments) = spec.kind.declaration(&spec.arguments);
                 let mut object = json!({
-                    "name": spec.name.to_text(), "vhost": vhost.to_text(), "type": spec.kind.name(), "durable": spec.durable,
-                    "auto_delete": spec.auto_delete, "internal": spec.internal, "arguments": from_arguments(&spec.arguments),
+                    "name": spec.name.to_text(), "vhost": vhost.to_text(), "type": kind, "durable": spec.durable,
+                    "auto_delete": spec.auto_delete, "internal": spec.internal, "arguments": from_arguments(&arguments),
                 });
                 delayed.iter().for_each(|count| object["messages_delayed"] = (*count).into());
                 (object, policies)

@@ -49,7 +49,9 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let figures = if call.user().is_monitor() { of_cluster(&call).await? } else { of_user(&call).await? };
     let types: Vec<Value> = ExchangeKind::ALL
         .iter()
-        .map(|kind| json!({"name": kind.name(), "description": kind.name(), "enabled": true}))
+        .map(|kind| kind.name())
+        .chain([ExchangeKind::MODULUS_HASH])
+        .map(|name| json!({"name": name, "description": name, "enabled": true}))
         .collect();
     let mut overview = Overview {
         product_name: Field::text("Understudy"),

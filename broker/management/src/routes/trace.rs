@@ -36,7 +36,7 @@ pub(super) async fn trace(call: Call) -> Result<Response> {
 }
 
 fn describe(step: &RouteStep) -> Value {
-    let mut object: Value = json!({"exchange": step.exchange.to_text(), "type": step.kind.name(), "via": step.via});
+    let mut object: Value = json!({"exchange": step.exchange.to_text(), "type": step.type_name, "via": step.via});
     if let Some(destination) = &step.destination {
         object["destination"] = destination.to_text().into();
         object["destination_type"] = if step.to_queue { "queue" } else { "exchange" }.into();

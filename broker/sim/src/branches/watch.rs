@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_core::Core;
-use understudy_protocol::Properties;
 use understudy_record::branch::{Decision, Xid};
-use understudy_record::{Index, Message, QueueId, Record, ShortStr};
+use understudy_record::{Index, QueueId, Record, ShortStr};
 
 use super::ledger::Ledger;
 use super::{Entry, ID_HEADER, Queue};
-use crate::extra::{has_committed_state, served_queue};
+use crate::extra::{has_committed_state, id_in_header, served_queue};
 use crate::ledger::MessageId;
 use crate::report::Situation;
 use crate::world::World;
@@ -52,7 +51,7 @@ impl Watch {
     /// `core` has just applied the record.
     fn note(&mut self, record: &Record, core: &Core, vhost: &ShortStr, ledger: &mut Ledger) -> Result<(), String> {
         if let Record::Publish { targets, message } | Record::Staged { targets, message, .. } = record
-            && let Some(id) = id_of(message)
+            && let Some(id) = id_in_header(message, ID_HEADER)
         {
             self.messages.extend(targets.iter().map(|queue| (*queue, core.last_index(), id)));
         }
@@ -82,9 +81,4 @@ impl Watch {
 
 fn table_of(core: &Core) -> Table {
     core.branches().map(|it| (it.xid, (it.heuristic, it.publishes, it.settlements))).collect()
-}
-
-fn id_of(message: &Message) -> Option<MessageId> {
-    let headers = Properties::from_raw(message.properties.clone()).headers().unwrap_or_default();
-    headers.get(ID_HEADER)?.as_int()?.try_into().ok()
 }

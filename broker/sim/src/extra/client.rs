@@ -64,6 +64,8 @@ pub(crate) struct Source {
     pub(crate) is_session: bool,
     /// The broker has not been deposed.
     pub(crate) is_primary: bool,
+    /// By the broker's clock. Without a link it is the latest possible time.
+    pub(crate) wall_ms: u64,
 }
 
 pub(crate) struct Client<A: Application> {
@@ -225,7 +227,9 @@ impl<A: Application> Client<A> {
             (event, Some(application)) => {
                 let is_primary =
                     self.link.as_ref().is_some_and(|it| sets[it.set].primary() == Some(it.pipe.place().machine));
-                application.handle(event, Source { is_session: self.has_session, is_primary }, cx)
+                let machine = self.link.as_ref().map(|it| &sets[it.set].machines[it.pipe.place().machine]);
+                let wall_ms: u64 = machine.map_or(u64::MAX, |it| it.wall_ms(cx.now));
+                application.handle(event, Source { is_session: self.has_session, is_primary, wall_ms }, cx)
             }
             _ => Ok(()),
         }

@@ -13,10 +13,11 @@ use understudy_record::ShortStr;
 use understudy_session::Request;
 
 pub(crate) use self::client::{Application, Client, Source};
-pub(crate) use self::reference::{Origin, Reference, has_committed_state, served_queue};
+pub(crate) use self::reference::{Origin, Reference, has_committed_state, id_in_header, served_queue};
 use crate::bit_rot::BitRot;
 use crate::branches::BranchWorkload;
 use crate::memory_limit::MemoryLimit;
+use crate::ordering::OrderingWorkload;
 use crate::report::Situation;
 use crate::scenario::Scenario;
 use crate::slow_replicas::SlowReplicas;
@@ -39,16 +40,18 @@ pub enum Extra {
     SmallVolumes,
     /// A backup or a primary that is much slower than the others.
     SlowReplicas,
+    /// Delayed retry and ordering keys.
+    Ordering,
 }
 
 impl Extra {
     pub const ALL: &[Self] =
-        &[Self::Streams, Self::Xa, Self::Memory, Self::BitRot, Self::SmallVolumes, Self::SlowReplicas];
+        &[Self::Streams, Self::Xa, Self::Memory, Self::BitRot, Self::SmallVolumes, Self::SlowReplicas, Self::Ordering];
 
     /// The scenarios that support it.
     pub fn scenarios(self) -> &'static [Scenario] {
         match self {
-            Self::Streams | Self::Xa => Scenario::WITH_EXTRAS,
+            Self::Streams | Self::Xa | Self::Ordering => Scenario::WITH_EXTRAS,
             Self::Memory | Self::BitRot => &[Scenario::Standard, Scenario::Elections],
             Self::SmallVolumes | Self::SlowReplicas => &[Scenario::Standard],
         }
@@ -56,7 +59,8 @@ impl Extra {
 
     /// The command-line flag that selects it.
     pub fn flag(self) -> &'static str {
-        ["--streams", "--xa", "--memory", "--bit-rot", "--small-volumes", "--slow-replicas"][self as usize]
+        ["--streams", "--xa", "--memory", "--bit-rot", "--small-volumes", "--slow-replicas", "--ordering"]
+            [self as usize]
     }
 
     pub(crate) fn start(self, vhost: &'static str, rng: StdRng) -> Box<dyn ExtraWorkload> {
@@ -67,6 +71,7 @@ impl Extra {
             Self::BitRot => Box::new(BitRot::new(rng)),
             Self::SmallVolumes => Box::new(SmallVolumes::new(rng)),
             Self::SlowReplicas => Box::new(SlowReplicas::new(rng)),
+            Self::Ordering => Box::new(OrderingWorkload::new(vhost, rng)),
         }
     }
 }

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use understudy_core::Core;
+use understudy_protocol::Properties;
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Frame, Position, QueueId, Record, ShortStr, VhostRole};
+use understudy_record::{Epoch, Frame, Message, Position, QueueId, Record, ShortStr, VhostRole};
 
+use crate::ledger::MessageId;
 use crate::machine::Process;
 use crate::network::Place;
 use crate::witness::Witness;
@@ -82,6 +84,12 @@ pub(crate) fn has_committed_state(process: &Process) -> bool {
 pub(crate) fn served_queue(core: &Core, vhost: &ShortStr, queue: &ShortStr) -> Option<QueueId> {
     let serves = core.placement(vhost).is_none_or(|it| matches!(it.role, VhostRole::Owned | VhostRole::Sending { .. }));
     core.find_queue(vhost, queue).filter(|_| serves)
+}
+
+/// The ID that a workload has put into this header.
+pub(crate) fn id_in_header(message: &Message, header: &str) -> Option<MessageId> {
+    let headers = Properties::from_raw(message.properties.clone()).headers().unwrap_or_default();
+    headers.get(header)?.as_int()?.try_into().ok()
 }
 
 impl World {

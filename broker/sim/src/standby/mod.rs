@@ -28,6 +28,7 @@ use self::seal::Seal;
 use crate::branches::Queue;
 use crate::machine::{Machine, Process};
 use crate::node_io::Act;
+use crate::ordering;
 use crate::report::Situation;
 use crate::stream_queues::Stream;
 use crate::world::{Happening, World};
@@ -139,6 +140,7 @@ impl World {
                 self.plan.workload.queues(),
                 Stream::ALL.map(Stream::name).to_vec(),
                 Queue::ALL.map(Queue::name).to_vec(),
+                ordering::Queue::ALL.map(ordering::Queue::name).to_vec(),
             ]
             .concat();
             chosen::check_state(filter, &permanent, own, primary)?;

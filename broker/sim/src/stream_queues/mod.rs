@@ -68,7 +68,7 @@ impl StreamWorkload {
     pub(crate) fn new(vhost: &'static str, mut rng: StdRng) -> Self {
         let mut roles = [false, false, true].map(|transactional| Role::Publisher { transactional }).to_vec();
         roles.extend(Stream::ALL.map(Role::Reader));
-        roles.extend([Stream::Unlimited, Stream::BySize].map(Role::NamedReader));
+        roles.extend([Stream::Unlimited, Stream::Unlimited, Stream::BySize].map(Role::NamedReader));
         let clients = roles.into_iter().map(|role| Client::new(role, rng.random_bool(0.8))).collect();
         let pause = Duration::from_millis(rng.random_range(1500..4000));
         let settings = Settings {

@@ -163,7 +163,10 @@ fn subscribe(stream: Stream, is_named: bool, cx: &mut Context) -> SubscriptionId
         Start::Next => from("next".into()),
         Start::Offset(offset) => from(offset.cast_signed().into()),
         Start::SecondAgo => from("1s".into()),
-        Start::Stored => from("first".into()).with("x-stream-offset-name", "reader"),
+        // Two readers share this stream's offset.
+        Start::Stored => from("first".into())
+            .with("x-stream-offset-name", "reader")
+            .with("x-single-active-consumer", stream == Stream::Unlimited),
     };
     let arguments = match filter {
         Filter::All => arguments,

@@ -249,7 +249,8 @@ fn to_wire(command: AdminCommand) -> Option<wire::AdminChange> {
             })
         }
         AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments } => {
-            let (vhost, name, r#type) = (text(vhost), bytes(name), kind.name().to_owned());
+            let (kind, arguments) = kind.declaration(&arguments);
+            let (vhost, name, r#type) = (text(vhost), bytes(name), kind.to_owned());
             Change::DeclareExchange(wire::ExchangeDefinition {
                 vhost,
                 name,

@@ -30,6 +30,8 @@ pub struct RouteTrace {
 pub struct RouteStep {
     pub exchange: ShortStr,
     pub kind: ExchangeKind,
+    /// As it was declared.
+    pub type_name: &'static str,
     /// `binding`, `alternate`, `default`, or `none` if the exchange passes the message to nothing.
     pub via: &'static str,
     pub destination: Option<ShortStr>,
@@ -121,7 +123,17 @@ impl Primary {
             }
         };
         let binding_key = if let Hop::Binding(binding) = hop { Some(binding.routing_key.clone()) } else { None };
-        let kind: ExchangeKind = vhost.exchanges.get(name).map_or(ExchangeKind::Direct, |it| it.spec.kind);
-        trace.steps.push(RouteStep { exchange: name.clone(), kind, via, destination, to_queue, binding_key });
+        let spec = vhost.exchanges.get(name).map(|it| &it.spec);
+        let kind: ExchangeKind = spec.map_or(ExchangeKind::Direct, |it| it.kind);
+        let type_name: &str = spec.map_or(kind.name(), |it| kind.declaration(&it.arguments).0);
+        trace.steps.push(RouteStep {
+            exchange: name.clone(),
+            kind,
+            type_name,
+            via,
+            destination,
+            to_queue,
+            binding_key,
+        });
     }
 }

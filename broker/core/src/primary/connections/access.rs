@@ -314,8 +314,8 @@ impl Check<'_> {
                 }
                 (Need::Write, Kind::Exchange, Some(name.clone()))
             }
-            Command::ExchangeDeclare { passive: false, name, kind, .. } => {
-                if name.is_empty() || ExchangeKind::from_name(kind.as_bytes()).is_none() {
+            Command::ExchangeDeclare { passive: false, name, kind, arguments, .. } => {
+                if name.is_empty() || ExchangeKind::of_declaration(kind.as_bytes(), arguments).is_none() {
                     return Ok(());
                 }
                 (Need::Configure, Kind::Exchange, Some(name.clone()))

@@ -167,7 +167,9 @@ impl Consumers {
             prefetch: spec.prefetch,
             priority: spec.priority,
             unacknowledged: *unacked,
-            is_single_active: single_active.map(|active| active == SingleActive::Active(id)),
+            is_single_active: single_active
+                .map(|active| active == SingleActive::Active(id))
+                .or_else(|| self.by_id.get(&id)?.reader.as_ref()?.is_active()),
         })
     }
 

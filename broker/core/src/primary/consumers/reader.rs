@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use hashbrown::HashSet;
-use understudy_protocol::stream::{FILTER, FILTER_VALUE, MATCH_UNFILTERED, ReaderPosition};
+use understudy_protocol::stream::{FILTER, FILTER_VALUE, MATCH_UNFILTERED, ReaderPosition, SINGLE_ACTIVE};
 use understudy_protocol::{FieldTable, FieldValue, Properties};
 use understudy_record::stream::{ChunkReader, StreamBlock};
 use understudy_record::{Index, Message};
@@ -13,15 +13,24 @@ use crate::queue::Queue;
 /// Decoding or copying this many bytes counts as one step of a search.
 const BYTES_PER_STEP: usize = 32;
 
+/// The position of a reader that waits for a stored offset. No stream reaches it, and a session restores it like any other.
+pub(crate) const WAITING: u64 = 1 << 61;
+
 #[derive(Debug)]
 pub(crate) struct Reader {
     position: ReaderPosition,
+    /// It has asked to wait while another reader has its stored offset.
+    can_wait: bool,
     /// The chunk of the last message, and the byte at which the next one begins.
     place: Option<(Index, usize)>,
     /// Empty if every filter value is wanted.
     values: HashSet<Bytes>,
     matches_unfiltered: bool,
     filter: Option<Filter>,
+}
+
+pub(crate) fn can_wait(arguments: &FieldTable) -> bool {
+    arguments.get(SINGLE_ACTIVE).and_then(FieldValue::as_bool) == Some(true)
 }
 
 impl Reader {
@@ -33,6 +42,7 @@ impl Reader {
         let values: Option<_> = values.iter().map(|value| value.as_bytes().cloned()).collect();
         Ok(Self {
             position,
+            can_wait: can_wait(arguments),
             place: None,
             values: values.ok_or_else(|| format!("'{FILTER}' must be a string or an array of strings"))?,
             matches_unfiltered: arguments.get(MATCH_UNFILTERED).and_then(FieldValue::as_bool) == Some(true),
@@ -44,13 +54,18 @@ impl Reader {
         self.position
     }
 
+    /// `None` unless it can wait.
+    pub(crate) fn is_active(&self) -> Option<bool> {
+        self.can_wait.then_some(self.position.offset != WAITING)
+    }
+
     /// Whether a message that was published up to this index is left to examine.
     pub(crate) fn has_work(&self, queue: &Queue, up_to: Index) -> bool {
         let Some(stream) = queue.stream() else { return false };
         stream.blocks_from(self.position.offset).next().is_some_and(|block| stream.is_readable(block, up_to))
     }
 
-    /// Continues at a later offset, because the messages before it are gone.
+    /// Continues at another offset, because the messages before it are gone or its wait has ended.
     pub(crate) fn skip_to(&mut self, offset: u64) {
         (self.position.offset, self.place) = (offset, None);
     }

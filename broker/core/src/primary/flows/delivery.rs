@@ -57,6 +57,7 @@ impl Primary {
         self.fragments.wake_due(&mut self.consumers, &self.cx);
         self.retry_unreadable(out);
         self.pack_streams(out);
+        self.take_over_offsets(out);
         if self.unacked_limits.is_review_due() {
             self.review_unacked();
         }

@@ -22,5 +22,6 @@ mod searching;
 pub(crate) mod serving;
 pub(crate) mod stamps;
 mod streaming;
-pub(crate) mod tracking;
+pub(crate) mod takeover;
+mod tracking;
 pub(crate) mod writing;

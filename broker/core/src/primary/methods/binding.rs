@@ -48,7 +48,7 @@ impl BindRequest {
         let table = arguments::decode(&self.arguments).ok_or_else(error::malformed_table)?;
         Filter::of_binding(&table).map_err(|cause| precondition_failed(cause.to_string()))?;
         let kind = routing_kind(exchange.spec.kind, &exchange.spec.arguments);
-        if kind == ExchangeKind::ConsistentHash {
+        if kind == ExchangeKind::ConsistentHash && !exchange.spec.kind.is_modulus_hash(&exchange.spec.arguments) {
             parse_weight(&self.routing_key)?;
         }
         match table.get("x-match").filter(|_| kind == ExchangeKind::Headers) {

@@ -75,7 +75,7 @@ impl Primary {
             refuse_reserved_name("exchange", &wanted.name)?;
         }
         refuse_proxy(by, self.state.proxy_upstream(vhost, Target::Exchange, &wanted.name), &object)?;
-        check_exchange_type(&self.cx, kind, &table, &object)?;
+        check_exchange_type(&self.cx, &wanted, &table, &object)?;
         self.check_topology_room(vhost)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         if delay_target(&wanted.name).is_none() {

@@ -120,8 +120,8 @@ impl Primary {
                 (exchange_named(&self.state, vhost, &name)?.declared, no_wait, EffectKind::ExchangeDeclareOk)
             }
             Command::ExchangeDeclare { name, kind, durable, auto_delete, internal, no_wait, arguments, .. } => {
-                let kind =
-                    ExchangeKind::from_name(kind.as_bytes()).ok_or_else(|| error::unknown_exchange_type(&kind))?;
+                let (kind, arguments) = ExchangeKind::of_declaration(kind.as_bytes(), &arguments)
+                    .ok_or_else(|| error::unknown_exchange_type(&kind))?;
                 let request = ExchangeRequest { name, kind, durable, auto_delete, internal, arguments };
                 (self.ensure_exchange(vhost, Some(origin), request, out)?, no_wait, EffectKind::ExchangeDeclareOk)
             }

@@ -13,7 +13,8 @@ pub(crate) fn assert_same_exchange(
     current: &ExchangeSpec,
     object: &str,
 ) -> Result<(), Failure> {
-    assert_same("type", wanted.kind.name(), current.kind.name(), object)?;
+    let [wanted_type, current_type] = [wanted, current].map(|it| it.kind.declaration(&it.arguments).0);
+    assert_same("type", wanted_type, current_type, object)?;
     assert_same("durable", text(wanted.durable), text(current.durable), object)?;
     assert_same("auto_delete", text(wanted.auto_delete), text(current.auto_delete), object)?;
     assert_same("internal", text(wanted.internal), text(current.internal), object)?;

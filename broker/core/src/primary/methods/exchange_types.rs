@@ -3,9 +3,9 @@
 //! As in RabbitMQ, only a new exchange is validated. A redeclaration may differ in these arguments, and the first ones stay.
 
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::{ExchangeKind, ShortStr};
+use understudy_record::{ExchangeKind, ExchangeSpec, ShortStr};
 
-use crate::bounds::EXTENDED_EXCHANGES_SINCE;
+use crate::bounds::{EXTENDED_EXCHANGES_SINCE, EXTENDED_RECORDS_SINCE};
 use crate::context::Context;
 use crate::error::{self, Failure, precondition_failed};
 use crate::routing::consistent_hash::HashInput;
@@ -14,18 +14,20 @@ use crate::routing::delay::{DELAYED_TYPE, MAX_DELAYED};
 /// `object` names the exchange in errors, such as `exchange 'x' in vhost '/'`.
 pub(super) fn check_exchange_type(
     cx: &Context,
-    kind: ExchangeKind,
+    spec: &ExchangeSpec,
     table: &FieldTable,
     object: &str,
 ) -> Result<(), Failure> {
+    let (kind, is_modulus): (ExchangeKind, bool) = (spec.kind, spec.kind.is_modulus_hash(&spec.arguments));
     if !matches!(kind, ExchangeKind::ConsistentHash | ExchangeKind::DelayedMessage) {
         return Ok(());
     }
-    if cx.cluster_version < EXTENDED_EXCHANGES_SINCE {
+    let since: u32 = if is_modulus { EXTENDED_RECORDS_SINCE } else { EXTENDED_EXCHANGES_SINCE };
+    if cx.cluster_version < since {
         return Err(precondition_failed(format!(
-            "{object}: type '{}' needs cluster version {EXTENDED_EXCHANGES_SINCE}, and this cluster is at version {}; \
+            "{object}: type '{}' needs cluster version {since}, and this cluster is at version {}; \
              upgrade all replicas first",
-            kind.name(),
+            kind.declaration(&spec.arguments).0,
             cx.cluster_version
         )));
     }
@@ -34,7 +36,7 @@ pub(super) fn check_exchange_type(
         return Err(precondition_failed(format!("{object}: '{MAX_DELAYED}' must be an integer of 0 or more")));
     }
     let kind = if kind == ExchangeKind::DelayedMessage { delayed_type(table)? } else { kind };
-    if kind == ExchangeKind::ConsistentHash { HashInput::parse(table).map(drop) } else { Ok(()) }
+    if kind == ExchangeKind::ConsistentHash && !is_modulus { HashInput::parse(table).map(drop) } else { Ok(()) }
 }
 
 fn delayed_type(table: &FieldTable) -> Result<ExchangeKind, Failure> {

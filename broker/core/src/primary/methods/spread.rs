@@ -283,7 +283,8 @@ impl Primary {
         else {
             return Ok(None);
         };
-        let kind = ExchangeKind::from_name(kind.as_bytes()).ok_or_else(|| error::unknown_exchange_type(&kind))?;
+        let (kind, arguments) = ExchangeKind::of_declaration(kind.as_bytes(), &arguments)
+            .ok_or_else(|| error::unknown_exchange_type(&kind))?;
         refuse_default_exchange(&name)?;
         refuse_reserved_name("exchange", &name)?;
         self.refuse_spread_proxy(vhost, Target::Exchange, &name)?;
@@ -296,7 +297,7 @@ impl Primary {
         let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
         let spec = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
         self.check_spread_exchange(vhost, &spec)?;
-        check_exchange_type(&self.cx, kind, &table, &object)?;
+        check_exchange_type(&self.cx, &spec, &table, &object)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         let (ExchangeSpec { name, arguments, .. }, vhost) = (spec, here.name().clone());
         Ok(Some(AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments }))

@@ -2,7 +2,8 @@
 
 use understudy_protocol::extension::Credit;
 use understudy_protocol::stream::{
-    OFFSET, OFFSET_NAME, OFFSET_TRACKING, ReaderPosition, StreamStart, is_named_delivery, offset_of_index,
+    OFFSET, OFFSET_NAME, OFFSET_TRACKING, ReaderPosition, SINGLE_ACTIVE, StreamStart, is_named_delivery,
+    offset_of_index,
 };
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::stream::StoredOffset;
@@ -16,7 +17,7 @@ use crate::error::{self, Failure, not_implemented, precondition_failed};
 use crate::primary::Primary;
 use crate::primary::connections::origin::{ConsumerId, Origin};
 use crate::primary::consumers::dispatch::Subscription;
-use crate::primary::consumers::reader::Reader;
+use crate::primary::consumers::reader::{Reader, WAITING, can_wait};
 use crate::primary::features::unused::SERVER_NAMED;
 use crate::queue::stream::Stream;
 
@@ -85,10 +86,16 @@ impl Primary {
         let is_tracked = table.get(OFFSET_TRACKING).and_then(FieldValue::as_bool) != Some(false);
         let name = name.filter(|_| is_tracked || !is_restored);
         let stored = name.as_ref().and_then(|name| stream.offsets().get(name)).copied().filter(|_| is_tracked);
-        if let Some(name) = &name {
+        // A resuming reader that has a position has the offset already.
+        let is_new: bool = !is_restored || ReaderPosition::of_arguments(table).is_some_and(|it| it.offset == WAITING);
+        let is_busy =
+            |name: &ShortStr| is_restored || self.successors.wait_for(id, name) || self.is_offset_busy(id, name);
+        let waits: bool =
+            can_wait(table) && is_new && (is_restored || stored.is_some()) && name.as_ref().is_some_and(is_busy);
+        if let Some(name) = name.as_ref().filter(|_| !waits) {
             if self.offsets.owner(id, name).is_some_and(|owner| self.consumers.queue_of(owner).is_some()) {
                 return Err(invalid(format!(
-                    "another consumer uses the offset '{name}'; cancel it or choose another name"
+                    "another consumer uses the offset '{name}'; cancel it, choose another name, or wait with '{SINGLE_ACTIVE}'"
                 )));
             }
             if is_tracked && stored.is_none() && stream.offsets().len() >= MAX_STORED_OFFSETS {
@@ -103,8 +110,12 @@ impl Primary {
         })?;
         let requested =
             stored.map_or(stream.resolve(start, self.cx.time.wall_ms), |it| ReaderPosition::new(it.next, 0));
-        let position = if is_restored { restored_position(stream, table, requested, &object)? } else { requested };
-        if name.is_some() && position.offset > stream.next_offset() {
+        let position: ReaderPosition = match (waits, is_restored) {
+            (true, _) => ReaderPosition::new(WAITING, 0),
+            (false, true) => restored_position(stream, table, requested, &object)?,
+            (false, false) => requested,
+        };
+        if name.is_some() && !waits && position.offset > stream.next_offset() {
             return Err(invalid(format!(
                 "a stored offset cannot start beyond the next offset, {}",
                 stream.next_offset()
@@ -121,6 +132,7 @@ impl Primary {
         let stored =
             if is_restored { stored.unwrap_or(StoredOffset::at(0)) } else { StoredOffset::at(position.offset) };
         match name {
+            Some(name) if waits => self.successors.join(id, name, consumer),
             Some(name) if is_tracked => {
                 self.offsets.track(id, name, consumer, stored.in_generation(generation), position.offset)
             }
@@ -132,7 +144,7 @@ impl Primary {
     }
 
     /// For a stored offset that is created now. It is never `u32::MAX`, which marks the announcement of a reader's position.
-    fn new_generation(&self) -> u32 {
+    pub(in crate::primary) fn new_generation(&self) -> u32 {
         match self.cx.cluster_version >= EXTENDED_RECORDS_SINCE {
             true => 1 + (self.state.last_index().0 % u64::from(u32::MAX - 1)) as u32,
             false => 0,

@@ -185,7 +185,7 @@ impl Primary {
         true
     }
 
-    fn is_used_by(&self, session: SessionId, id: QueueId) -> bool {
+    pub(in crate::primary) fn is_used_by(&self, session: SessionId, id: QueueId) -> bool {
         self.state.session_table().get(session).is_some_and(|stored| stored.queues.contains(&id))
     }
 

@@ -186,6 +186,12 @@ impl Sessions {
         self.absent.iter().filter(move |(_, it)| now < it.grace_end(self.last_progress)).map(|(session, _)| *session)
     }
 
+    /// The sessions that are restoring their consumers, or have the time to. In no particular order.
+    pub(crate) fn unrestored(&self, cx: &Context) -> impl Iterator<Item = SessionId> {
+        let restoring = self.absent.iter().filter(|(_, it)| it.attaches > 0).map(|(session, _)| *session);
+        restoring.chain(self.in_grace(cx).filter(|session| !self.connections.contains_key(session)))
+    }
+
     /// A move has kept the session from resuming until now.
     pub(crate) fn restart_timer(&mut self, session: SessionId, cx: &Context) {
         let Some(absence) = self.absent.get_mut(&session) else { return };

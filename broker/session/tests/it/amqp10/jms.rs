@@ -12,7 +12,7 @@ use serde_amqp::descriptor::Descriptor;
 use super::*;
 
 /// The filter is a selector or `no-local`.
-fn source(address: &str, filter: &str) -> Source {
+pub(super) fn source(address: &str, filter: &str) -> Source {
     let descriptor = Descriptor::Code(if filter == "no-local" { 0x468c_0000_0003 } else { 0x468c_0000_0004 });
     let filter = Value::Described(Box::new(Described { descriptor, value: filter.into() }));
     Source {
@@ -22,7 +22,7 @@ fn source(address: &str, filter: &str) -> Source {
     }
 }
 
-fn read(handle: u32, source: Source) -> Frame {
+pub(super) fn read(handle: u32, source: Source) -> Frame {
     attach(handle, Role::Receiver, Some(source), None)
 }
 

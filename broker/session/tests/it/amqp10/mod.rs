@@ -6,6 +6,7 @@ mod client_ids;
 mod independence;
 mod jms;
 pub(crate) mod peer;
+mod retries;
 mod streams;
 mod xa;
 

@@ -67,8 +67,12 @@ impl Removal {
             .map(|links| format!(". It is an end of {}, which may declare it again", count(links, "link")));
         match self {
             Self::Purge => format!(
-                "This permanently deletes all ready messages of {queue}, currently {}",
-                number("messages_ready", "message")
+                "This permanently deletes all ready messages of {queue}, currently {}{}",
+                number("messages_ready", "message"),
+                found["messages_delayed"]
+                    .as_u64()
+                    .map(|it| format!(", and {it} waiting for a retry"))
+                    .unwrap_or_default()
             ),
             Self::Delete { .. } => format!(
                 "This permanently deletes {queue}, which has {} and {}{}{}",

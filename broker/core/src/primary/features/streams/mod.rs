@@ -6,3 +6,4 @@ pub(crate) mod gathering;
 pub(crate) mod offsets;
 pub(crate) mod packing;
 pub(crate) mod retention;
+pub(crate) mod successors;

@@ -34,6 +34,10 @@ impl StoredOffsets {
         self.owners.get(&id)?.get(name).copied()
     }
 
+    pub(crate) fn has_unsettled(&self, consumer: ConsumerId) -> bool {
+        self.trackers.get(&consumer).is_some_and(|tracker| !tracker.unsettled.is_empty())
+    }
+
     /// The consumer continues at the offset `position`.
     pub(crate) fn track(
         &mut self,
