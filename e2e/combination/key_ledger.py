@@ -9,7 +9,7 @@ import threading
 from collections import Counter
 from dataclasses import dataclass
 
-DEFECTS = ("lost", "repeated", "early", "reordered", "overlapping", "unflagged", "misflagged", "miscounted")
+DEFECTS = ("lost", "repeated", "early", "reordered", "overlapping", "unflagged", "miscounted")
 
 
 @dataclass(frozen=True)
@@ -96,6 +96,8 @@ class Ledger:
                 self.totals["failed unseen"] += 1
             for kind, detail in self._judge(entry, consumer, flag, failures, now).items():
                 self._defect(kind, f"{consumer} got {entry} {detail}")
+            # A failover may flag messages that are older than one which an ended session held (docs/sessions.md).
+            self.totals["needless flags"] += flag and entry.flag is False
             entry.holder, entry.requeued_by, entry.failures = consumer, None, failures
             self.keys_seen.add(entry.key)
             return entry
@@ -155,8 +157,8 @@ class Ledger:
             found["reordered"] = f"before {passed[0]}"
         if now < entry.due:
             found["early"] = f"{(entry.due - now) * 1000:.1f} ms early"
-        if entry.flag not in (None, flag):
-            found["misflagged" if flag else "unflagged"] = f"with redelivered={flag}"
+        if entry.flag and not flag:
+            found["unflagged"] = "without the redelivered flag"
         if failures != entry.failures:
             found["miscounted"] = f"with the delivery count {failures}"
         return found

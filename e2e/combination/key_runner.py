@@ -36,7 +36,7 @@ PROGRESS_MESSAGES = 500
 # The setting that each control disables, and the defects that both queues must then show.
 CONTROLS = {"ordering": ("reordered", "overlapping"), "delayed-retry-type": ("early",)}
 CONTROL_KEYS = 100
-TOTALS = ("published", "acknowledged", "rejected", "abandoned", "failed unseen")
+TOTALS = ("published", "acknowledged", "rejected", "abandoned", "failed unseen", "needless flags")
 
 
 class Run:
@@ -65,8 +65,7 @@ class Run:
             self._report()
         self._await(self._leftovers)
         self._cluster.check_balances()
-        ignored = {"misflagged"} if self._arguments.ignore_flags else set()
-        if defects := {kind for load in self._loads for kind in load.ledger.defects} - ignored:
+        if defects := {kind for load in self._loads for kind in load.ledger.defects}:
             raise Failure(f"messages were {', '.join(sorted(defects))}")
         if complaints := self._deployment.complaints():
             raise Failure("errors in the logs:\n" + "\n".join(complaints))
@@ -156,7 +155,6 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--consumers", type=int, default=20, help="consumers of each queue (default: 20)")
     parser.add_argument("--group", action="store_true", help="run two sets, and also move the virtual host")
     parser.add_argument("--only", action="append", choices=[*FAULTS, *MOVES], help="inject only this; repeatable")
-    parser.add_argument("--ignore-flags", action="store_true", help="allow the redelivered flag on a first delivery")
     arguments = parser.parse_args()
     if min(arguments.faults, arguments.keys) < 1 or arguments.consumers < 2:
         parser.error("--faults and --keys must be at least 1, and --consumers at least 2")

@@ -45,8 +45,7 @@ class Application:
                 return
             self._declare()
         if not self._publisher:
-            port, timeout = self._workload.port(), self._deployment.timeout
-            self._publisher = Publisher(self._queue, self._ledger, port, timeout, self._header)
+            self._begin()
         while len(self._workers) < WORKERS:
             self._connect()
         if self._random.random() < 0.05:
@@ -123,6 +122,18 @@ class Application:
             cluster.put_policy(self._queue, f"^{self._queue}$", POLICY_PRIORITY, settings)
         self._is_declared = True
 
+    def _begin(self) -> None:
+        """Even the first event meets held messages, a waiting retry, and messages behind both."""
+        port, timeout = self._workload.port(), self._deployment.timeout
+        self._publisher, worker = Publisher(self._queue, self._ledger, port, timeout, self._header), self._connect()
+        for key in KEYS * 2:
+            self._publisher.publish(key)
+        worker.subscribe(0)
+        self._is_busy = True
+        self.await_rest()
+        worker.requeue(min(worker.held), is_failure=True)
+        self._is_busy = True
+
     def _connect(self) -> Worker:
         self._joined += 1
         name, port = f"{self._queue}.{self._joined}", self._workload.port()
@@ -161,6 +172,8 @@ class Application:
             worker.await_answers()
         if self._ledger.examples:
             raise Failure(f"in {self._queue}, " + "; ".join(self._ledger.examples.values()))
+        if self._ledger.totals["needless flags"]:
+            raise Failure(f"{self._queue} flagged a first delivery, although no session ended while it held messages")
         if self._ledger.rules.mode == "consumer" and self._owners is not None:
             for worker in self._workers:
                 for key in {entry.key for entry in worker.held.values() if entry not in known}:

@@ -56,10 +56,11 @@ class LedgerTest(unittest.TestCase):
             self.deliver(1, "a", 2, now)
             self.expect(*defects)
 
-    def test_a_flag_and_a_count_need_a_cause(self) -> None:
+    def test_a_count_needs_a_cause_and_a_needless_flag_is_reported(self) -> None:
         self.begin("serial")
         self.deliver(3, "b", 1, 5)
-        self.expect("misflagged", "miscounted")
+        self.assertEqual(self.ledger.totals["needless flags"], 1)
+        self.expect("miscounted")
 
     def test_a_requeued_message_needs_the_flag(self) -> None:
         entry = self.begin("serial")
@@ -72,7 +73,7 @@ class LedgerTest(unittest.TestCase):
         self.deliver(2, "b", 1, 5)
         self.expect()
         self.deliver(3, "b", 1, 5)
-        self.expect("misflagged", "miscounted")
+        self.expect("miscounted")
 
     def ledger_with_one_acknowledged(self) -> Ledger:
         entry = self.begin("serial")
