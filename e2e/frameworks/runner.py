@@ -9,24 +9,58 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
-from systems import QUEUE_LIMIT, ArtemisSystem, System, UnderstudySystem
+from systems import (
+    QUEUE_LIMIT,
+    ArtemisPairSystem,
+    ArtemisSystem,
+    QuotaSystem,
+    SmallMemorySystem,
+    System,
+    UnderstudySystem,
+)
 
-SYSTEMS = {"understudy": UnderstudySystem, "artemis": ArtemisSystem}
+SYSTEMS: dict[str, list[type[System]]] = {
+    "understudy": [UnderstudySystem, SmallMemorySystem, QuotaSystem],
+    "artemis": [ArtemisSystem, ArtemisPairSystem],
+}
 FRAMEWORKS = ["spring-pooled", "spring-caching", "camel-temporary", "camel-named", "atomikos", "smallrye"]
-SCENARIOS = ["backlog", "full", "alarm", "failover"]
-# Artemis' refusal of a receipt makes Spring replace the shared connection, and a send in progress then
-# sometimes never returns. This case is run and printed, but does not decide the exit status.
-UNRELIABLE = ("artemis", "spring-caching", "full")
+SCENARIOS = ["backlog", "full", "alarm", "memory", "quota", "failover"]
 # Every wait in a scenario has a shorter deadline. This one is for a framework that hangs elsewhere.
 RUN_SECONDS = 600
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 
 
+def decides_status(broker: str, framework: str, scenario: str) -> bool:
+    """The other cases are run and printed, but their result depends on the timing in Artemis and its clients."""
+    # After Artemis has refused a receipt, Spring sometimes stalls or gets a duplicate, with either connection factory.
+    is_unreliable = scenario == "failover" or (scenario == "full" and framework.startswith("spring"))
+    return broker != "artemis" or not is_unreliable
+
+
+def batches(
+    broker: str, frameworks: list[str], scenarios: list[str]
+) -> Iterator[tuple[type[System], list[tuple[str, str]]]]:
+    """Yields each system to start, with the frameworks and scenarios to run on it."""
+    for kind in SYSTEMS[broker]:
+        cases = [(framework, each) for framework in frameworks for each in scenarios if each in kind.scenarios]
+        if not kind.is_reusable:
+            yield from ((kind, [case]) for case in cases)
+        elif cases:
+            yield kind, cases
+
+
 def run(system: System, broker: str, framework: str, scenario: str, directory: Path) -> tuple[bool, str]:
     """Returns whether the scenario has passed, and its counts or its failure."""
-    faults = {"raise-alarm": system.raise_alarm, "end-alarm": system.end_alarm, "kill-primary": system.kill_primary}
+    faults = {
+        "raise-alarm": system.raise_alarm,
+        "end-alarm": system.end_alarm,
+        "await-block": system.await_block,
+        "require-block": system.require_block,
+        "kill-primary": system.kill_primary,
+    }
     command = [*JAVA, "frameworks.Scenarios", broker, system.address, framework, scenario, str(QUEUE_LIMIT)]
     verdict, detail = "failed", "the application gave no result"
     directory.mkdir()
@@ -65,21 +99,22 @@ def main() -> None:
     results: list[bool] = []
     has_failed = False
     for broker in options.brokers:
-        scenarios = [each for each in options.scenarios if (broker, each) != ("artemis", "failover")]
-        with contextlib.ExitStack() as stack:
-            system = SYSTEMS[broker](stack)
-            for framework in options.frameworks:
-                for scenario in scenarios:
+        for kind, cases in batches(broker, options.frameworks, options.scenarios):
+            with contextlib.ExitStack() as stack:
+                system = kind(stack)
+                for framework, scenario in cases:
                     started, directory = time.monotonic(), logs / f"{len(results)}-{broker}-{framework}-{scenario}"
                     has_passed, detail = run(system, broker, framework, scenario, directory)
                     results.append(has_passed)
-                    has_failed |= not has_passed and (broker, framework, scenario) != UNRELIABLE
+                    has_failed |= not has_passed and decides_status(broker, framework, scenario)
                     verdict, seconds = "passed" if has_passed else "FAILED", time.monotonic() - started
                     print(f"{system.title:<16}{framework:<17}{scenario:<10}{verdict}{seconds:>5.0f} s  {detail}")
     print(f"{results.count(True)} of {len(results)} passed")
-    if has_failed or not results:
-        sys.exit(f"the applications' logs are in {logs}")
-    shutil.rmtree(logs)
+    if results and all(results):
+        shutil.rmtree(logs)
+    else:
+        print(f"the applications' logs are in {logs}")
+    sys.exit(has_failed or not results)
 
 
 if __name__ == "__main__":

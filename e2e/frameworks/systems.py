@@ -5,11 +5,11 @@ import os
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import brokers
-from amqp10.artemis import Artemis
+from amqp10.artemis import ACTIVE, Artemis
 
 # Queues whose names start with "limited." hold this many messages, and refuse more.
 QUEUE_LIMIT = 50
@@ -19,6 +19,13 @@ LOW_FREE_MIB = 150
 # Below half of that, Understudy also blocks the connections that consume.
 CRITICAL_FREE_MIB = 48
 ALARM_SECONDS = 60
+# Atomikos needs about 40 s on two busy cores to pile up the 300 orders that raise the memory alarm.
+BACKLOG_SECONDS = 180
+# With the largest budget that the watermark allows, message bodies raise the alarm before the broker evicts them.
+MEMORY_LIMIT = 256 << 20
+MEMORY_BUDGET = MEMORY_LIMIT * 35 // 100 - 1
+MEMORY_FLAGS = [f"--memory-limit={MEMORY_LIMIT}", "--memory-watermark=35", f"--memory-budget={MEMORY_BUDGET}"]
+QUOTA = "16Mi"
 
 
 class Volume:
@@ -44,9 +51,16 @@ class Volume:
 class System:
     """A running broker. Its methods return once their effect is visible."""
 
+    # The scenarios that it serves, and whether it serves more than one case.
+    scenarios: tuple[str, ...]
+    is_reusable = True
     title: str
+    # HOST:PORT, or two of them with a comma.
     address: str
     volume: Volume
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        raise NotImplementedError
 
     def raise_alarm(self) -> None:
         self.volume.crowd(LOW_FREE_MIB)
@@ -64,6 +78,16 @@ class System:
     def has_alarm(self) -> bool:
         raise NotImplementedError
 
+    def is_blocked_by_backlog(self) -> bool:
+        raise NotImplementedError
+
+    def await_block(self) -> None:
+        await_condition("the backlog to block the publishers", self.is_blocked_by_backlog, BACKLOG_SECONDS)
+
+    def require_block(self) -> None:
+        if not self.is_blocked_by_backlog():
+            raise brokers.BrokerError("the block has ended without a consumer")
+
     def kill_primary(self) -> None:
         """Does not wait for the failover."""
         raise NotImplementedError
@@ -77,9 +101,12 @@ class System:
 class UnderstudySystem(System):
     """Three replicas behind a gateway."""
 
-    def __init__(self, stack: contextlib.ExitStack) -> None:
+    scenarios: tuple[str, ...] = ("backlog", "full", "alarm", "failover")
+
+    def __init__(self, stack: contextlib.ExitStack, flags: Sequence[str] = ()) -> None:
         self.volume = Volume(stack)
-        cluster = brokers.Understudy(lambda _, replicas: replicas[0], gateway=True)
+        arguments = [f"--broker-arg={flag}" for flag in flags]
+        cluster = brokers.Understudy(lambda _, replicas: replicas[0], arguments, gateway=True)
         with temporary_files_in(self.volume.path):
             self._cluster = stack.enter_context(cluster)
         cluster.await_in_sync()
@@ -123,6 +150,36 @@ class UnderstudySystem(System):
         return super().recover() + complaints
 
 
+class SmallMemorySystem(UnderstudySystem):
+    """Its alarm depends on resident memory, so each case gets new processes."""
+
+    scenarios = ("memory",)
+    is_reusable = False
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        super().__init__(stack, MEMORY_FLAGS)
+        if self._cluster.primary_metrics()["understudy_publishers_blocked"]:
+            raise brokers.BrokerError("publishers are blocked without a backlog")
+
+    def is_blocked_by_backlog(self) -> bool:
+        metrics = self._cluster.primary_metrics()
+        return metrics["understudy_memory_alarm"] == metrics["understudy_publishers_blocked"] == 1
+
+
+class QuotaSystem(UnderstudySystem):
+    """Blocks publishers until consumers have reduced the backlog. A case must not inherit another's messages."""
+
+    scenarios = ("quota",)
+    is_reusable = False
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        super().__init__(stack)
+        self._cluster.administer("limit", "set", "--vhost", "/", "max-stored-bytes", QUOTA)
+
+    def is_blocked_by_backlog(self) -> bool:
+        return self._cluster.primary_metrics()["understudy_publishers_blocked"] == 1
+
+
 class LimitedArtemis(Artemis):
     """Has the equivalent of Understudy's policy."""
 
@@ -137,7 +194,9 @@ class LimitedArtemis(Artemis):
 
 
 class ArtemisSystem(System):
-    """One broker, so it has no failover."""
+    """One broker."""
+
+    scenarios = ("backlog", "full", "alarm")
 
     # The log codes for a disk that is above its limit, and below it again.
     FULL, RESTORED = "AMQ222210", "AMQ222211"
@@ -152,6 +211,57 @@ class ArtemisSystem(System):
         return log.rfind(self.FULL) > log.rfind(self.RESTORED)
 
 
+class ArtemisBackup(Artemis):
+    """Once active, it also listens on its primary's port, like a virtual IP address. SmallRye takes one address."""
+
+    # The log code of "Backup server is synchronized with primary server".
+    SYNCHRONIZED = "AMQ221024"
+
+    def __init__(self, port: int, options: Sequence[str], primary_port: int) -> None:
+        super().__init__(port, [*options, "--backup"], self.SYNCHRONIZED)
+        self._primary_port = primary_port
+
+    def _create_instance(self) -> None:
+        super()._create_instance()
+        acceptor = f'<acceptor name="primary">tcp://127.0.0.1:{self._primary_port}</acceptor>'
+        configuration = self.read("etc/broker.xml").replace("</acceptors>", f"{acceptor}</acceptors>")
+        (self._home / "instance/etc/broker.xml").write_text(configuration)
+
+    def is_active(self) -> bool:
+        return ACTIVE in self.read("log/artemis.log")
+
+
+class ArtemisPairSystem(System):
+    """A primary and a replicating backup. Static connectors replace discovery by multicast."""
+
+    scenarios = ("failover",)
+    is_reusable = False
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        self.volume = Volume(stack)
+        port = brokers.free_ports([0, 1])  # type: ignore[no-untyped-call]
+
+        def options(name: str, peer_port: int) -> list[str]:
+            cluster = ["--replicated", "--clustered", "--cluster-user=pair", "--cluster-password=pair"]
+            peer = f"--static-cluster=tcp://127.0.0.1:{peer_port}"
+            return [*cluster, peer, "--no-autotune", f"--data={self.volume.path}/{name}"]
+
+        self._primary = stack.enter_context(Artemis(port, options("primary", port + 1)))
+        self._backup = ArtemisBackup(port + 1, options("backup", port), port)
+        stack.enter_context(self._backup)
+        self.title = self._primary.title
+        self.address = ",".join(self._primary.addresses() + self._backup.addresses())
+
+    def kill_primary(self) -> None:
+        if self._backup.is_active():
+            raise brokers.BrokerError("the backup was active before the kill")
+        self._primary.kill()
+
+    def recover(self) -> list[str]:
+        await_condition("the backup to become active", self._backup.is_active)
+        return []
+
+
 @contextlib.contextmanager
 def temporary_files_in(directory: Path) -> Iterator[None]:
     before, tempfile.tempdir = tempfile.tempdir, str(directory)
@@ -161,9 +271,9 @@ def temporary_files_in(directory: Path) -> Iterator[None]:
         tempfile.tempdir = before
 
 
-def await_condition(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + ALARM_SECONDS
+def await_condition(what: str, condition: Callable[[], bool], seconds: int = ALARM_SECONDS) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
-            raise brokers.BrokerError(f"waited {ALARM_SECONDS} s for {what}")
+            raise brokers.BrokerError(f"waited {seconds} s for {what}")
         time.sleep(0.1)

@@ -1,5 +1,7 @@
 package frameworks;
 
+import java.util.List;
+
 /**
  * An order system in one framework. A producer sends orders, a worker answers each with a receipt, and a collector consumes the
  * receipts. They share connections wherever the framework does so by default.
@@ -35,13 +37,30 @@ interface Application {
     return false;
   }
 
-  /** Where an application runs. {@code broker} is "understudy" or "artemis", and {@code address} is HOST:PORT. */
-  record Setting(String broker, String address, String orders, String receipts, String audit, Ledger ledger) {
+  /** An addition to the line with the result. */
+  default String remark() {
+    return "";
+  }
+
+  /** Where an application runs. {@code broker} is "understudy" or "artemis". An address is HOST:PORT, and a pair has two. */
+  record Setting(String broker, List<String> addresses, String orders, String receipts, String audit, Ledger ledger) {
     static final String USER = "guest";
     static final String PASSWORD = "guest";
 
+    boolean isPair() {
+      return addresses.size() > 1;
+    }
+
+    /** For Qpid JMS. */
     String url() {
-      return "amqp://" + address;
+      String urls = "amqp://" + String.join(",amqp://", addresses);
+      return isPair() ? "failover:(" + urls + ")" : urls;
+    }
+
+    /** For Artemis' own client. */
+    String coreUrl() {
+      String urls = "tcp://" + String.join(",tcp://", addresses);
+      return isPair() ? "(" + urls + ")?ha=true&reconnectAttempts=-1" : urls;
     }
   }
 }

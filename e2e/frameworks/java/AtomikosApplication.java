@@ -55,7 +55,7 @@ final class AtomikosApplication implements Application {
       if (order != null) {
         ledger.handle(order);
         send(pool, setting.receipts(), order);
-        send(auditPool, setting.audit(), order);
+        send(auditPool, setting.audit(), order.strip());
       }
       return order;
     }, order -> {});
@@ -96,7 +96,7 @@ final class AtomikosApplication implements Application {
     AtomikosConnectionFactoryBean pool = new AtomikosConnectionFactoryBean();
     pool.setUniqueResourceName(name);
     pool.setXaConnectionFactory(setting.broker().equals("artemis")
-        ? new ActiveMQXAConnectionFactory("tcp://" + setting.address(), Setting.USER, Setting.PASSWORD)
+        ? new ActiveMQXAConnectionFactory(setting.coreUrl(), Setting.USER, Setting.PASSWORD)
         : new UnderstudyXAConnectionFactory(Setting.USER, Setting.PASSWORD, setting.url()));
     pool.init();
     pools.add(pool);

@@ -1,5 +1,7 @@
 package frameworks;
 
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
 import org.apache.camel.AsyncProducer;
 import org.apache.camel.CamelContext;
 import org.apache.camel.Endpoint;
@@ -12,14 +14,13 @@ import org.apache.camel.impl.DefaultCamelContext;
 /** Each order is a request, and counts as accepted when its own reply arrives. The producer does not wait for that. */
 final class CamelApplication implements Application {
   private static final String REPLY_PREFIX = "done ";
-  /** The scenarios keep requests waiting, on a busy machine for longer than the default of 20 s. */
-  private static final long REQUEST_TIMEOUT_MS = 300_000;
 
   private final Setting setting;
   private final Ledger ledger;
   private final CamelContext context = new DefaultCamelContext();
   private final Endpoint requests;
   private final AsyncProducer producer;
+  private final AtomicLong longestNanos = new AtomicLong();
 
   /** Without the option {@code replyTo}, replies use a temporary queue. With it, a selector lists the outstanding requests. */
   CamelApplication(Setting setting, String options) throws Exception {
@@ -27,7 +28,7 @@ final class CamelApplication implements Application {
     ledger = setting.ledger();
     context.addComponent("amqp", AMQPComponent.amqpComponent(setting.url(), Setting.USER, Setting.PASSWORD));
     context.start();
-    requests = context.getEndpoint("amqp:queue:" + setting.orders() + "?requestTimeout=" + REQUEST_TIMEOUT_MS + options);
+    requests = context.getEndpoint("amqp:queue:" + setting.orders() + options);
     producer = requests.createAsyncProducer();
     context.addService(producer);
   }
@@ -36,14 +37,16 @@ final class CamelApplication implements Application {
   public void submit(String order) {
     Exchange request = requests.createExchange(ExchangePattern.InOut);
     request.getIn().setBody(order);
+    long started = System.nanoTime();
     producer.process(request, isSynchronous -> {
+      longestNanos.accumulateAndGet(System.nanoTime() - started, Math::max);
       String reply = request.getMessage().getBody(String.class);
       if (request.getException() != null) {
         ledger.refuse(order, request.getException());
       } else if (reply.equals(REPLY_PREFIX + order)) {
         ledger.accepted.add(order);
       } else {
-        ledger.fail(new AssertionError(order + " has got the reply " + reply));
+        ledger.fail(new AssertionError(order.strip() + " has got the reply " + reply.strip()));
       }
     });
   }
@@ -65,6 +68,12 @@ final class CamelApplication implements Application {
   @Override
   public void stop() {
     context.stop();
+  }
+
+  /** Shows the margin to the default {@code requestTimeout} of 20 s. */
+  @Override
+  public String remark() {
+    return ", longest request " + TimeUnit.NANOSECONDS.toMillis(longestNanos.get()) + " ms";
   }
 
   /** Each request has a new sender, to which Artemis gives no credit while the queue is full. */

@@ -15,10 +15,10 @@ final class Ledger {
   final BlockingQueue<String> unsent = new LinkedBlockingQueue<>();
   final AtomicInteger attempts = new AtomicInteger();
   final AtomicInteger refusals = new AtomicInteger();
-  final Queue<String> accepted = new ConcurrentLinkedQueue<>();
+  final Queue<String> accepted = new Names();
   /** Includes the attempts that were rolled back. */
-  final Queue<String> handled = new ConcurrentLinkedQueue<>();
-  final Queue<String> collected = new ConcurrentLinkedQueue<>();
+  final Queue<String> handled = new Names();
+  final Queue<String> collected = new Names();
   /** Failures that the worker or the collector has seen. */
   final AtomicInteger errors = new AtomicInteger();
   /** How often the framework has replaced its connection, which leaves the outcome of the work in progress unknown. */
@@ -27,9 +27,9 @@ final class Ledger {
   volatile Runnable whileHandling = () -> {};
 
   void refuse(String order, Throwable cause) {
-    System.err.println(order + " was refused: " + cause);
+    System.err.println(order.strip() + " was refused: " + cause);
     refusals.incrementAndGet();
-    unsent.add(order);
+    unsent.add(order.strip());
   }
 
   void handle(String order) {
@@ -67,5 +67,15 @@ final class Ledger {
   public String toString() {
     return "%d accepted, %d refused, %d handled (%d again), %d collected, %d errors, %d resets"
         .formatted(accepted.size(), refusals.get(), handled.size(), repeats(), collected.size(), errors.get(), resets.get());
+  }
+
+  /** Keeps only the name of an order, without the spaces that make its body large. */
+  private static final class Names extends ConcurrentLinkedQueue<String> {
+    private static final long serialVersionUID = 1;
+
+    @Override
+    public boolean add(String body) {
+      return super.add(body.strip());
+    }
   }
 }

@@ -9,6 +9,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.IntStream;
@@ -18,11 +19,20 @@ import java.util.stream.IntStream;
  * output, and gets a line back when the fault is in place. Its last line begins with "passed" or "failed".
  */
 public final class Scenarios {
-  private static final List<String> ORDERS = IntStream.range(0, 200).mapToObj(number -> "order-" + number).toList();
+  private static final List<String> ORDERS = firstOrders(200);
   private static final int HALF = ORDERS.size() / 2;
+  /** For a backlog that blocks the publishers: the size of an order, and more orders than that takes. */
+  private static final int LARGE_BYTES = 256 << 10;
+  private static final int AMPLE_ORDERS = 4_000;
+  /** The orders that the producer has yet to send when its backlog has blocked it. */
+  private static final int LATE_ORDERS = 50;
+  /** How far the producer may be ahead of the worker there. */
+  private static final int LEAD_ORDERS = 8;
   /** The brokers limit the length of queues with this prefix. */
   private static final String LIMITED = "limited.";
   private static final long WAIT_SECONDS = 180;
+  /** Shorter, because not every framework resumes after it has reconnected. */
+  private static final long PAIR_WAIT_SECONDS = 60;
   private static final long POLL_MS = 200;
   private static final PrintStream TO_RUNNER = System.out;
   private static final BufferedReader FROM_RUNNER = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
@@ -31,6 +41,9 @@ public final class Scenarios {
   private final Ledger ledger;
   private final Inspector inspector;
   private final Application application;
+  private List<String> orders = ORDERS;
+  private volatile String padding = "";
+  private volatile Semaphore lead = new Semaphore(Integer.MAX_VALUE);
   private String remark = "";
 
   private Scenarios(Application.Setting setting, String framework) throws Exception {
@@ -41,14 +54,14 @@ public final class Scenarios {
       case "spring-pooled" -> SpringApplication.pooled(setting);
       case "spring-caching" -> SpringApplication.caching(setting);
       case "camel-temporary" -> new CamelApplication(setting, "");
-      case "camel-named" -> new CamelApplication(setting, "&replyTo=replies." + setting.audit());
+      case "camel-named" -> new CamelApplication(setting, "?replyTo=replies." + setting.audit());
       case "atomikos" -> new AtomikosApplication(setting);
       case "smallrye" -> new SmallRyeApplication(setting);
       default -> throw new IllegalArgumentException("unknown framework " + framework);
     };
   }
 
-  /** The arguments are the broker, its address, the framework, the scenario, and the length of a limited queue. */
+  /** The arguments are the broker, its addresses, the framework, the scenario, and the length of a limited queue. */
   public static void main(String[] arguments) {
     // Some frameworks print to standard output.
     System.setOut(System.err);
@@ -60,11 +73,12 @@ public final class Scenarios {
     String receipts = (framework.startsWith("camel") ? "" : limited) + "receipts." + name;
     Ledger ledger = new Ledger();
     String orders = limited + "orders." + name;
-    var setting = new Application.Setting(arguments[0], arguments[1], orders, receipts, "audit." + name, ledger);
+    List<String> addresses = List.of(arguments[1].split(","));
+    var setting = new Application.Setting(arguments[0], addresses, orders, receipts, "audit." + name, ledger);
     try {
       Scenarios scenarios = new Scenarios(setting, framework);
       scenarios.run(scenario, Integer.parseInt(arguments[4]));
-      TO_RUNNER.println("passed " + ledger + scenarios.remark);
+      TO_RUNNER.println("passed " + ledger + scenarios.remark + scenarios.application.remark());
     } catch (Exception | AssertionError error) {
       error.printStackTrace();
       TO_RUNNER.println("failed " + error.toString().replace('\n', ' ') + "; " + ledger);
@@ -78,12 +92,19 @@ public final class Scenarios {
       case "backlog" -> backlog();
       case "full" -> full(limit);
       case "alarm" -> alarm();
+      case "memory" -> overload(false);
+      case "quota" -> overload(true);
       case "failover" -> failover();
       default -> throw new IllegalArgumentException("unknown scenario " + scenario);
     }
-    await("all receipts", () -> ledger.collected.containsAll(ORDERS) && ledger.accepted.containsAll(ORDERS));
+    long seconds = setting.isPair() ? PAIR_WAIT_SECONDS : WAIT_SECONDS;
+    await("all receipts", seconds, () -> ledger.collected.containsAll(orders) && ledger.accepted.containsAll(orders));
     application.stop();
-    audit(scenario.equals("full") || scenario.equals("alarm") && application.timesOut());
+    if (setting.isPair()) {
+      auditAtLeastOnce();
+    } else {
+      audit(scenario.equals("full") || Set.of("alarm", "memory", "quota").contains(scenario) && application.timesOut());
+    }
   }
 
   /** Each consumer starts when all its messages are waiting. Camel then has 200 outstanding requests. */
@@ -134,6 +155,31 @@ public final class Scenarios {
     require(passed < HALF || setting.broker().equals("artemis"), "the alarm has not blocked the producer");
   }
 
+  /**
+   * The producer and the worker pile up large receipts until the broker blocks them, in the middle of their sends. Only then does
+   * the collector start. A block that {@code needsCollector} cannot end otherwise. A memory alarm can: the broker drops its cache.
+   */
+  private void overload(boolean needsCollector) throws Exception {
+    padding = " ".repeat(LARGE_BYTES);
+    // A backlog of orders would need the worker to publish during the block, which Atomikos' audit connection may not do.
+    lead = new Semaphore(LEAD_ORDERS);
+    ledger.whileHandling = lead::release;
+    List<String> ample = firstOrders(AMPLE_ORDERS);
+    application.startWorker();
+    ledger.unsent.addAll(ample);
+    ask("await-block");
+    int begun = ledger.attempts.get();
+    require(begun + LATE_ORDERS <= ample.size(), "the producer had finished before the block");
+    orders = ample.subList(0, begun + LATE_ORDERS);
+    ledger.unsent.removeAll(Set.copyOf(ample.subList(orders.size(), ample.size())));
+    remark = ", blocked at order " + begun;
+    if (needsCollector) {
+      ask("require-block");
+      require(ledger.accepted.size() < orders.size(), "the block has not stopped the producer");
+    }
+    application.startCollector();
+  }
+
   /** The primary is killed while the worker has an order in hand, and the producer continues at once. */
   private void failover() throws Exception {
     AtomicBoolean isKilled = new AtomicBoolean();
@@ -154,10 +200,10 @@ public final class Scenarios {
     require(hasCause && setting.broker().equals("artemis") || ledger.resets.get() == 0, "the connection was replaced");
     // A reset can interrupt the producer, the worker and the collector.
     int unknown = 3 * ledger.resets.get();
-    Ledger.requireExactly("accepted orders", ORDERS, ledger.accepted);
-    Ledger.requireExactly("handled orders", ORDERS, Set.copyOf(ledger.handled));
-    Ledger.requireAll("receipts", ORDERS, ledger.collected, unknown);
-    Ledger.requireExactly("the audit queue", application.audits() ? ORDERS : List.of(), inspector.browse(setting.audit()));
+    Ledger.requireExactly("accepted orders", orders, ledger.accepted);
+    Ledger.requireExactly("handled orders", orders, Set.copyOf(ledger.handled));
+    Ledger.requireAll("receipts", orders, ledger.collected, unknown);
+    Ledger.requireExactly("the audit queue", application.audits() ? orders : List.of(), inspector.browse(setting.audit()));
     Ledger.requireExactly("remaining orders", List.of(), inspector.browse(setting.orders()));
     Ledger.requireExactly("remaining receipts", List.of(), inspector.browse(setting.receipts()));
     require(hasCause || ledger.refusals.get() == 0, "an order was refused without cause");
@@ -165,12 +211,25 @@ public final class Scenarios {
     require(ledger.repeats() <= ledger.errors.get() + unknown, "an order was handled again without cause");
   }
 
+  /** The clients of a pair reconnect, and cannot know the outcome of their work in progress. Only a loss is a failure. */
+  private void auditAtLeastOnce() throws Exception {
+    Ledger.requireExactly("receipts", orders, Set.copyOf(ledger.collected));
+    Ledger.requireExactly("the audit queue", application.audits() ? orders : List.of(), Set.copyOf(inspector.browse(setting.audit())));
+    int remaining = inspector.browse(setting.orders()).size() + inspector.browse(setting.receipts()).size();
+    remark = ", " + (ledger.collected.size() - orders.size() + remaining) + " duplicates";
+  }
+
+  private static List<String> firstOrders(int count) {
+    return IntStream.range(0, count).mapToObj(number -> "order-" + number).toList();
+  }
+
   private void produce() {
     try {
       while (true) {
         String order = ledger.unsent.take();
+        lead.acquire();
         ledger.attempts.incrementAndGet();
-        application.submit(order);
+        application.submit(order + padding);
       }
     } catch (InterruptedException error) {
       ledger.fail(error);
@@ -189,9 +248,13 @@ public final class Scenarios {
   }
 
   static void await(String what, Callable<Boolean> condition) throws Exception {
-    long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(WAIT_SECONDS);
+    await(what, WAIT_SECONDS, condition);
+  }
+
+  private static void await(String what, long seconds, Callable<Boolean> condition) throws Exception {
+    long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(seconds);
     while (!condition.call()) {
-      require(System.nanoTime() < deadline, "waited " + WAIT_SECONDS + " s for " + what);
+      require(System.nanoTime() < deadline, "waited " + seconds + " s for " + what);
       Thread.sleep(POLL_MS);
     }
   }

@@ -41,7 +41,8 @@ final class SmallRyeApplication implements Application {
 
   SmallRyeApplication(Setting setting) {
     ledger = setting.ledger();
-    String[] address = setting.address().split(":");
+    // The connector takes only one address. The backup of a pair also listens there after a failover.
+    String[] address = setting.addresses().get(0).split(":");
     System.setProperty("amqp-host", address[0]);
     System.setProperty("amqp-port", address[1]);
     System.setProperty("amqp-username", Setting.USER);

@@ -16,7 +16,7 @@ import org.springframework.jms.core.JmsTemplate;
 import org.springframework.jms.listener.DefaultMessageListenerContainer;
 import org.springframework.jms.listener.SessionAwareMessageListener;
 
-/** A JmsTemplate and two listener containers on one connection. The containers are transacted, as Spring Boot makes them. */
+/** A JmsTemplate and two listener containers on one connection. The worker is transacted, so that a refused receipt is not lost. */
 final class SpringApplication implements Application {
   private final Setting setting;
   private final Ledger ledger;
@@ -47,8 +47,6 @@ final class SpringApplication implements Application {
         super.onException(error);
       }
     };
-    // As in Spring Boot. After a failed commit, a cached consumer would keep its prefetched messages from its successor.
-    cache.setCacheConsumers(false);
     return new SpringApplication(setting, cache, cache::destroy);
   }
 
@@ -64,15 +62,21 @@ final class SpringApplication implements Application {
 
   @Override
   public void startWorker() {
-    listen(setting.orders(), order -> {
+    listen(setting.orders(), true, order -> {
       ledger.handle(order);
       template.convertAndSend(setting.receipts(), order);
     });
   }
 
+  /**
+   * With CachingConnectionFactory, the collector keeps Spring's default and is not transacted. Two transacted containers would
+   * share one cached session, which stalls the worker on any broker: after a failed commit, the worker returns its session to the
+   * cache with the consumer still attached. If the collector takes that session, nobody reads the orders that this consumer
+   * prefetches.
+   */
   @Override
   public void startCollector() {
-    listen(setting.receipts(), ledger.collected::add);
+    listen(setting.receipts(), !(factory instanceof CachingConnectionFactory), ledger.collected::add);
   }
 
   @Override
@@ -90,11 +94,11 @@ final class SpringApplication implements Application {
     return new JmsConnectionFactory(Setting.USER, Setting.PASSWORD, setting.url());
   }
 
-  private void listen(String queue, Consumer<String> listener) {
+  private void listen(String queue, boolean isTransacted, Consumer<String> listener) {
     DefaultMessageListenerContainer container = new CountingContainer();
     container.setConnectionFactory(factory);
     container.setDestinationName(queue);
-    container.setSessionTransacted(true);
+    container.setSessionTransacted(isTransacted);
     SessionAwareMessageListener<TextMessage> adapter = (message, session) -> listener.accept(message.getText());
     container.setMessageListener(adapter);
     container.afterPropertiesSet();
