@@ -13,6 +13,7 @@ from connections import Endpoint, message, method, sections, wire
 from tenant import Client, Misbehaviour
 
 MIB = 1 << 20
+WEEK_MS = 7 * 24 * 3600 * 1000
 FANOUT = "amq.fanout"
 REPLY_TO = "amq.rabbitmq.reply-to"
 MISBEHAVIOURS: dict[str, Misbehaviour] = {}
@@ -162,17 +163,29 @@ def stuck_consumers(channel: Any, limit_mib: int) -> list[Client]:
 @misbehaviour
 def forgotten_acks(channel: Any, _limit_mib: int) -> list[Client]:
     """Workers without a prefetch limit read everything, and acknowledge nothing."""
+    return [*map(reading, declare_queues(channel, 100)), repeating(message(FANOUT, "", 20) * 200)]
 
-    def worker(queue: str) -> Client:
-        def client(endpoint: Endpoint) -> Iterator[None]:
-            with endpoint.channel() as channel:
-                channel.call("basic.consume", queue=queue)
-                while channel.connection.socket.recv(MIB):
-                    yield
 
-        return client
+@misbehaviour
+def endless_retries(channel: Any, _limit_mib: int) -> list[Client]:
+    """Workers reject everything, and each retry waits for a week. Without a retry type, a nack is a failure."""
+    queues = declare_queues(channel, 50, arguments={"x-delayed-retry-min": WEEK_MS})
+    reject_all = method("basic.nack", multiple=True, requeue=True)
+    require_withheld(channel, queues[0], message("", queues[0], 20), reject_all)
+    return [*(reading(queue, reject_all) for queue in queues), repeating(message(FANOUT, "", 20) * 200)]
 
-    return [*map(worker, declare_queues(channel, 100)), repeating(message(FANOUT, "", 20) * 200)]
+
+@misbehaviour
+def ordering_keys(channel: Any, limit_mib: int) -> list[Client]:
+    """Workers acknowledge nothing. Each long key has two messages, and every third message has one stuck key."""
+
+    def keyed(key: str) -> bytes:
+        return message(FANOUT, "", 20, headers={"x-group-id": key.ljust(500, ".")})
+
+    queues, of_stuck_key = declare_queues(channel, limit_mib // 8, arguments={"x-ordering": "serial"}), keyed("stuck")
+    require_withheld(channel, queues[0], of_stuck_key * 2)
+    flood = sending(lambda: b"".join(keyed(uuid.uuid4().hex) * 2 + of_stuck_key for _ in range(200)))
+    return [*map(reading, queues), flood]
 
 
 @misbehaviour
@@ -306,6 +319,16 @@ def declare_queues(channel: Any, count: int, exchange: str = FANOUT, **options: 
     return names
 
 
+def require_withheld(channel: Any, queue: str, publishes: bytes, settlement: bytes = b"") -> None:
+    """Proves that the queue's settings work: after one get and its settlement, a second get finds nothing."""
+    answers = []
+    for frames in (publishes, settlement):
+        channel.connection.send_raw(frames)
+        answers.append(channel.call("basic.get", queue=queue).name)
+    if answers != ["basic.get-ok", "basic.get-empty"]:
+        raise AssertionError(f"{queue} withholds no message: two gets were answered with {answers}")
+
+
 def sending(batch: Callable[[], bytes], times: int | None = None) -> Client:
     """Sends batches of frames. `times` limits those of one connection, and so the disk use."""
 
@@ -334,6 +357,20 @@ def leaking(command: Callable[[str], bytes]) -> Client:
         return b"".join(b"%b%04d%b" % (prefix, number, after) for number in range(2000))
 
     return sending(batch)
+
+
+def reading(queue: str, answer: bytes = b"") -> Client:
+    """A worker without a prefetch limit that discards all it receives, and sends `answer` after each read."""
+
+    def client(endpoint: Endpoint) -> Iterator[None]:
+        with endpoint.channel() as channel:
+            channel.call("basic.consume", queue=queue)
+            while channel.connection.socket.recv(MIB):
+                if answer:
+                    channel.connection.send_raw(answer)
+                yield
+
+    return client
 
 
 def stuck(queue: str) -> Client:
