@@ -7,7 +7,7 @@ but cannot cause one. Threads may share a ledger.
 import math
 import threading
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 DEFECTS = ("lost", "repeated", "early", "reordered", "overlapping", "unflagged", "miscounted")
 
@@ -45,13 +45,30 @@ class Entry:
     requeued_by: str | None = None
 
 
-@dataclass
+@dataclass(eq=False)
 class Closure:
     """A channel that closes while it consumes. Up to `room` deliveries fail without being seen."""
 
     room: int
     began: float
     ended: float = math.inf
+    # For each failure that it explains, all closures that could.
+    explained: list[list["Closure"]] = field(default_factory=list)
+
+
+def assign_failure(fitting: list[Closure], visited: set[Closure]) -> bool:
+    """Finds room in one of these closures, if necessary by moving an earlier failure to another."""
+    for closure in fitting:
+        if closure not in visited:
+            visited.add(closure)
+            if len(closure.explained) == closure.room:
+                moved = next((it for it in closure.explained if assign_failure(it, visited)), None)
+                if moved is None:
+                    continue
+                closure.explained.remove(moved)
+            closure.explained.append(fitting)
+            return True
+    return False
 
 
 class Ledger:
@@ -167,10 +184,11 @@ class Ledger:
         """Uses up the room of a channel that closed while the message was queued, and at least its delay ago."""
         latest = now - self.rules.delay_seconds(entry.failures + 1)
         fitting = [it for it in self._closures if it.room and it.began <= latest and it.ended >= entry.queued_at]
-        if fitting:
-            min(fitting, key=lambda it: it.ended).room -= 1
+        # The latest closures are the likeliest causes, which keeps the search short.
+        is_explained = assign_failure(fitting[::-1], set())
+        if is_explained:
             entry.failures, entry.flag = entry.failures + 1, True
-        return bool(fitting)
+        return is_explained
 
     def _defect(self, kind: str, example: str) -> None:
         self.defects[kind] += 1

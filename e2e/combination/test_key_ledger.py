@@ -75,6 +75,14 @@ class LedgerTest(unittest.TestCase):
         self.deliver(3, "b", 1, 5)
         self.expect("miscounted")
 
+    def test_a_failure_that_two_closures_explain_leaves_room_for_one_that_only_one_explains(self) -> None:
+        self.ledger_with_one_acknowledged().note_closing(1, 0).ended = 0.1
+        self.ledger.note_closing(1, 1).ended = 1.1
+        later = self.ledger.note_published("m", 0.5)
+        self.deliver(3, "b", 1, 5)
+        self.deliver(later, "b", 1, 5)
+        self.expect()
+
     def ledger_with_one_acknowledged(self) -> Ledger:
         entry = self.begin("serial")
         self.ledger.note_acknowledged(entry)
