@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use understudy_core::{Attach, Command, EffectKind, Restore, SessionCommand, SessionEffect};
 use understudy_protocol::{
-    Claim, DeliverRef, DeliveryTag, FieldTable, GetOkRef, HeaderTooLarge, Method, MethodId, Properties, ReturnRef,
-    ServerConnection, basic, exchange, queue, session,
+    Claim, DeliverRef, DeliveryTag, FieldTable, GetOkRef, HeaderTooLarge, Method, MethodId, Properties, ReplyCode,
+    ReturnRef, ServerConnection, basic, exchange, queue, session,
 };
 use understudy_record::{Body, Message, PartRef, ShortStr};
 
@@ -245,12 +245,12 @@ pub fn send(
             return Ok(None);
         }
         EffectKind::CloseConnection { error } => {
-            to.close_connection(
-                now,
-                error.code,
-                error.code.without_name(&error.text),
-                cause(error.class, error.method),
-            );
+            let text: &str = error.code.without_name(&error.text);
+            to.close_connection(now, error.code, text, cause(error.class, error.method));
+            if error.code == ReplyCode::ConnectionForced {
+                // The core has ignored the client's own close and its last commands, so `close-ok` would be untrue.
+                to.refuse_close(error.code, text);
+            }
             return Ok(None);
         }
         EffectKind::Session(effect) => session_method(effect),
@@ -319,4 +319,47 @@ fn cause(class: u16, method: u16) -> MethodId {
 /// A name for people.
 pub fn text_of(name: &ShortStr) -> String {
     name.to_text().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use bytes::Buf;
+    use understudy_core::AmqpError;
+    use understudy_protocol::{ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, Event, ServerConfig};
+
+    use super::*;
+
+    const NOW: Duration = Duration::ZERO;
+
+    fn exchange(client: &mut ClientConnection, server: &mut ServerConnection) {
+        let bytes = client.output().remaining();
+        server.handle_bytes(NOW, &mut client.output().copy_to_bytes(bytes).into());
+        while let Some(event) = server.poll_event() {
+            match event {
+                Event::Authenticate { .. } => server.accept_authentication(NOW),
+                Event::Open { .. } => server.open_connection(NOW),
+                _ => {}
+            }
+        }
+        let bytes = server.output().remaining();
+        client.handle_bytes(NOW, &mut server.output().copy_to_bytes(bytes).into());
+    }
+
+    #[test]
+    fn a_close_that_crosses_a_forced_one_does_not_succeed() {
+        let client = &mut ClientConnection::new(NOW, ClientConfig::default());
+        let server = &mut ServerConnection::new(NOW, ServerConfig::default());
+        (0..4).for_each(|_| exchange(client, server));
+        assert!(matches!(client.poll_event(), Some(ClientEvent::Connected { .. })));
+        client.close(NOW, "done");
+        exchange(client, server);
+        let error = AmqpError { code: ReplyCode::ConnectionForced, text: "moving".to_owned(), class: 0, method: 0 };
+        send(server, NOW, ChannelId::CONNECTION, EffectKind::CloseConnection { error }).unwrap();
+        server.connection_closed();
+        exchange(client, server);
+        let end = client.poll_event();
+        assert!(matches!(end, Some(ClientEvent::Ended(ClientEnd::ByServer { code: 320, .. }))), "{end:?}");
+    }
 }
