@@ -400,7 +400,7 @@ apple-check: need ## Type-check the command line, the broker, the gateway and th
 
 ##@ Benchmarks (docs/benchmarks.md)
 .PHONY: bench bench-amqp10 bench-backup bench-cold bench-cold-standby bench-console bench-gateway bench-group bench-growth
-.PHONY: bench-instructions bench-latency bench-links bench-management bench-perftest bench-recovery bench-routes
+.PHONY: bench-instructions bench-latency bench-links bench-management bench-ordering bench-perftest bench-recovery bench-routes
 .PHONY: bench-standby bench-storage bench-streams bench-tail bench-xa failovers scale
 
 bench: release ## Compare this build with the newest release, RabbitMQ, NATS and the machine's limit: BENCH="--rows latency --sides understudy,released"
@@ -442,6 +442,9 @@ bench-links: release ## Compare a shovel's rate with that of RabbitMQ's shovel, 
 
 bench-management: release ## Measure the management API with 100,000 queues: MANAGEMENT="--queues 1000"
 	target/release/understudy-bench management $(MANAGEMENT)
+
+bench-ordering: release ## Measure throughput with ordering keys, and the memory of a million waiting retries
+	target/release/understudy-bench ordering $(BENCH)
 
 bench-perftest: release ## Compare throughput with RabbitMQ's PerfTest as the load generator
 	target/release/understudy-bench compare --rows perftest $(BENCH)

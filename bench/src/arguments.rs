@@ -3,6 +3,7 @@
 mod compare;
 mod gateway;
 mod group;
+mod ordering;
 mod recovery;
 mod streams;
 
@@ -67,6 +68,8 @@ pub(crate) enum Command {
     Standby(recovery::StandbyArgs),
     /// Measure the rates, memory, seek time and restart time of streams; exit with 1 if a goal is missed
     Streams(streams::StreamsArgs),
+    /// Measure the throughput with ordering keys and the memory of waiting retries; exit with 1 if a goal is missed
+    Ordering(ordering::OrderingArgs),
 }
 
 #[derive(Args)]

@@ -21,6 +21,7 @@ use understudy_bench::storage::group::group;
 use understudy_bench::storage::growth::growth;
 use understudy_bench::storage::management::management;
 use understudy_bench::storage::old::old;
+use understudy_bench::storage::ordering::ordering;
 use understudy_bench::storage::restart::restart;
 use understudy_bench::storage::standby::standby;
 use understudy_bench::storage::steady::steady;
@@ -90,6 +91,11 @@ async fn dispatch(command: Command) -> anyhow::Result<bool> {
         Command::Cold(args) => printed(cold(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Standby(args) => printed(standby(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Streams(args) => printed(streams(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
+        Command::Ordering(args) => {
+            let report =
+                ordering(&args.ours.plan(3), args.rounds.into(), args.messages, args.retries, progress).await?;
+            printed(report, args.ours.json)?.meets_goals()
+        }
         Command::Gateway(args) => printed(gateway(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Group(args) => printed(group(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Management(args) => printed(management(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),

@@ -11,6 +11,7 @@ pub mod growth;
 mod half_load;
 pub mod management;
 pub mod old;
+pub mod ordering;
 mod queues;
 pub(crate) mod ready;
 pub mod restart;

@@ -3,7 +3,7 @@
 mod large;
 mod rates;
 mod reader;
-mod report;
+pub(super) mod report;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -20,7 +20,7 @@ impl StreamsReport {
 /// Applies to the median of the rounds.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Goal {
+pub(in crate::storage) enum Goal {
     AtLeast(f64),
     Under(f64),
 }
@@ -43,17 +43,17 @@ impl Row {
 }
 
 /// Builds the report, and shows each value as progress.
-pub(super) struct Recorder<'a> {
+pub(in crate::storage) struct Recorder<'a> {
     report: StreamsReport,
     progress: &'a mut dyn FnMut(String),
 }
 
 impl<'a> Recorder<'a> {
-    pub(super) fn new(progress: &'a mut dyn FnMut(String)) -> Self {
+    pub(in crate::storage) fn new(progress: &'a mut dyn FnMut(String)) -> Self {
         Self { report: StreamsReport::default(), progress }
     }
 
-    pub(super) fn add(&mut self, name: &str, value: f64, goal: Option<Goal>) {
+    pub(in crate::storage) fn add(&mut self, name: &str, value: f64, goal: Option<Goal>) {
         (self.progress)(format!("{name}: {}", number(value)));
         match self.report.rows.iter_mut().find(|row| row.name == name) {
             Some(row) => row.values.push(value),
@@ -62,14 +62,14 @@ impl<'a> Recorder<'a> {
     }
 
     /// Adds two named rates, and the ratio of the first to the second.
-    pub(super) fn compare(&mut self, name: &str, rates: [(&str, f64); 2], min_ratio: Option<f64>) {
+    pub(in crate::storage) fn compare(&mut self, name: &str, rates: [(&str, f64); 2], min_ratio: Option<f64>) {
         let [(first, dividend), (second, divisor)] = rates;
         self.add(&format!("{name}, {first}, msg/s"), dividend, None);
         self.add(&format!("{name}, {second}, msg/s"), divisor, None);
         self.add(&format!("{name}, {first} / {second}"), dividend / divisor, min_ratio.map(Goal::AtLeast));
     }
 
-    pub(super) fn finish(self) -> StreamsReport {
+    pub(in crate::storage) fn finish(self) -> StreamsReport {
         self.report
     }
 }
