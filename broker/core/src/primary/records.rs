@@ -26,11 +26,13 @@ pub(crate) struct Settling {
     pub(crate) requeued: Vec<Index>,
     /// For some of the requeued messages, in their order.
     pub(crate) deferred: Vec<Deferral>,
+    /// Released messages that wait. They are not requeued, because that would flag them. Never part of a transaction.
+    pub(crate) postponed: Vec<Deferral>,
 }
 
 impl Settling {
     pub(crate) fn new(queue: QueueId) -> Self {
-        Self { queue, removed: Vec::new(), requeued: Vec::new(), deferred: Vec::new() }
+        Self { queue, removed: Vec::new(), requeued: Vec::new(), deferred: Vec::new(), postponed: Vec::new() }
     }
 
     pub(crate) fn removing(queue: QueueId, messages: impl IntoIterator<Item = Index>, departure: Departure) -> Self {

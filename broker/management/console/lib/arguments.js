@@ -112,7 +112,9 @@ const QUORUM_ONLY = ["delivery-limit", "dead-letter-strategy"];
  */
 export function policyKeys(target, operator) {
   const ofQueues = [...LIMITS, ...RETRY, ...DEAD_LETTERS, ...TIMEOUT, ...REPLICATION, ...UPSTREAMS].map((it) =>
-    QUORUM_ONLY.includes(it.key) ? { ...it, meaning: `${it.meaning} Classic queues also need delayed retry or ordering in this policy.` } : it,
+    QUORUM_ONLY.includes(it.key)
+      ? { ...it, meaning: `${it.meaning} Classic queues also need delayed retry or ordering in this policy.` }
+      : it,
   );
   const keys = {
     classic_queues: ofQueues,

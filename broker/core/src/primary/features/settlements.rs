@@ -95,6 +95,9 @@ impl Settlements {
             Some(Fate::DeadLettered(reason)) => dead_letters.add(id, index, reason),
             Some(Fate::Dequeued(departure)) => self.remove(id, index, departure),
             Some(Fate::Requeued) => self.requeue(id, index),
+            Some(Fate::Deferred(deferral)) if settlement == Settlement::Requeue(RequeueReason::Declined) => {
+                self.of(id).postponed.push(deferral)
+            }
             Some(Fate::Deferred(deferral)) => self.defer(id, deferral),
             None => {}
         }
@@ -131,6 +134,6 @@ impl Settlements {
     }
 
     pub(crate) fn messages(&self) -> usize {
-        self.0.values().map(|settled| settled.removed.len() + settled.requeued.len()).sum()
+        self.0.values().map(|settled| settled.removed.len() + settled.requeued.len() + settled.postponed.len()).sum()
     }
 }

@@ -167,7 +167,11 @@ impl Primary {
         }
     }
 
-    fn write_settlement(&mut self, Settling { queue, removed, requeued, deferred }: Settling, out: &mut Outputs) {
+    fn write_settlement(&mut self, settling: Settling, out: &mut Outputs) {
+        let Settling { queue, removed, requeued, deferred, postponed } = settling;
+        self.state.write_deferrals(queue, &postponed, false, out);
+        postponed.iter().for_each(|it| self.take_back(queue, it.message, RequeueReason::Declined));
+        self.withhold_deferred(queue, &postponed);
         for messages in removed.chunks(MAX_MESSAGES_PER_RECORD) {
             self.state.write_removed(queue, messages, out);
         }

@@ -38,10 +38,15 @@ fn a_failure_lengthens_the_delay_and_a_release_does_not() {
     let pair = &mut started(settings.with("x-delayed-retry-multiplier", 3));
     pair.say(0, 1, [publish("q", "a")]);
     pair.tell(1, [receiver(0, "q"), allow(0, 9)]);
-    let steps = [(RELEASED, 100), (modified(true, None), 100), (modified(true, None), 300), (RELEASED, 300)];
-    for (id, (state, delay_ms)) in (0..).zip(steps) {
+    let steps = [
+        (RELEASED, 100, "1 is a"),
+        (modified(true, None), 100, "2 is a after 1"),
+        (modified(true, None), 300, "3 is a after 2"),
+        (RELEASED, 300, "4 is a after 2"),
+    ];
+    for (id, (state, delay_ms, expected)) in (0..).zip(steps) {
         assert_eq!(pair.tell(1, [dispose(id, state, true)]), "");
-        assert!(after(pair, delay_ms).starts_with(&format!("{} is a", id + 1)));
+        assert_eq!(after(pair, delay_ms), expected);
     }
 }
 
