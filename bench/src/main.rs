@@ -92,8 +92,7 @@ async fn dispatch(command: Command) -> anyhow::Result<bool> {
         Command::Standby(args) => printed(standby(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Streams(args) => printed(streams(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Ordering(args) => {
-            let report =
-                ordering(&args.ours.plan(3), args.rounds.into(), args.messages, args.retries, progress).await?;
+            let report = ordering(&args.cluster(), args.rounds.into(), args.messages, args.retries, progress).await?;
             printed(report, args.ours.json)?.meets_goals()
         }
         Command::Gateway(args) => printed(gateway(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),

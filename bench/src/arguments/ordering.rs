@@ -1,6 +1,7 @@
 //! Arguments of `understudy-bench ordering`.
 
 use clap::{Args, value_parser};
+use understudy_bench::DevPlan;
 
 use super::OursArgs;
 
@@ -17,4 +18,10 @@ pub(crate) struct OrderingArgs {
     pub(crate) retries: u64,
     #[command(flatten)]
     pub(crate) ours: OursArgs,
+}
+
+impl OrderingArgs {
+    pub(crate) fn cluster(&self) -> DevPlan {
+        self.ours.plan(3)
+    }
 }
