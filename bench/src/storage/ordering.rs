@@ -25,7 +25,7 @@ const RETRY_BYTES: usize = 100;
 const KEYS: [u64; 2] = [10_000, 10];
 
 /// The bodies of waiting messages are cached within the budget, so it is small.
-const BUDGET: &str = "--memory-budget=8MiB";
+const BUDGET: &str = "--memory-budget=16777216";
 
 /// `messages` is the size of each load, and `retries` the number of waiting ones. `progress` gets a line for each measurement.
 ///
