@@ -120,7 +120,7 @@ impl QueueRules {
             };
             return Self { stream: Some(Box::new(stream)), consumer_timeout, ..Self::default() };
         }
-        let setting = |name: &str| delivery_setting(&table, settings, name);
+        let setting = |name: &'static str| delivery_setting(&table, settings, name);
         let mode = table.get(REPLICATE).and_then(FieldValue::as_str).and_then(arguments::replicate_named);
         Self {
             limits: Limits::new(length, bytes, overflow),
@@ -128,8 +128,8 @@ impl QueueRules {
             overflow,
             dead_letter: exchange.map(|exchange| Box::new(DeadLetterTo { exchange, routing_key })),
             delivery_limit: delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX)),
-            retry: RetryRules::of(|name| setting(name)).map(Box::new),
-            ordering: OrderingRules::of(|name| setting(name)).map(Box::new),
+            retry: RetryRules::of(setting).map(Box::new),
+            ordering: OrderingRules::of(setting).map(Box::new),
             single_active_consumer: flag(SINGLE_ACTIVE_CONSUMER),
             is_quorum: by_policy,
             asks_full_replication: mode.or_else(|| settings.replicate()) == Some(Replicate::All),
