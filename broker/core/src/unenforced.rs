@@ -12,10 +12,11 @@ use crate::arguments::{
 };
 use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::queue::ordering::rules as ordering;
-use crate::queue::rules::delivery_setting;
+use crate::queue::rules::{QueueRules, delivery_setting};
 use crate::queue::{Queue, retry};
 use crate::routing::consistent_hash::{HASH_HEADER, HASH_PROPERTY};
 use crate::routing::delay::{DELAYED_TYPE, MAX_DELAYED, routing_kind};
+use crate::state::State;
 
 /// Names listed in one warning. A table can have thousands.
 const MAX_LISTED: usize = 16;
@@ -93,6 +94,20 @@ pub(crate) fn settings_without_effect(queue: &Queue, cluster_version: u32) -> Ve
     ];
     let causes = causes.into_iter().filter(|(applies, _)| *applies).map(|(_, cause)| cause.to_owned());
     queue_arguments_without_effect(&queue.spec.arguments).into_iter().chain(causes).collect()
+}
+
+/// For a classic queue whose arguments set retry or ordering, and whose policy would limit the attempts.
+pub(crate) fn skipped_limit(queue: &Queue, state: &State) -> Option<String> {
+    let rules: &QueueRules = &queue.rules;
+    let lacks_limit: bool =
+        (rules.retry.is_some() || queue.is_ordered()) && !rules.is_quorum && rules.delivery_limit.is_none();
+    let skipped =
+        lacks_limit.then(|| state.vhost(queue.vhost).policies.skipped_for_limit(&queue.spec.name, state.work()));
+    skipped.flatten().map(|policy| {
+        format!(
+            "a classic queue skips policy '{policy}' for its 'delivery-limit'; repeat a retry or ordering setting in it"
+        )
+    })
 }
 
 fn arguments_without_effect(arguments: &Bytes, enforced: &[&str]) -> Option<String> {

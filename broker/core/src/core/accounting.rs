@@ -8,6 +8,7 @@ use crate::inspection::{Contents, KeyFigures, RemovalEntry};
 use crate::primary::Primary;
 use crate::queue::rules::DeadLetterTo;
 use crate::routing::exchange::Exchange;
+use crate::unenforced;
 
 impl Core {
     /// Of a queue, or of [delayed messages](Self::find_delay_queue).
@@ -46,11 +47,6 @@ impl Core {
         self.state().queue(id)?.deferral(message)
     }
 
-    /// `None` unless the message waits for a retry.
-    pub fn waiting_retry(&self, id: QueueId, message: Index) -> Option<Deferral> {
-        self.state().queue(id).filter(|queue| queue.is_waiting(message))?.deferral(message)
-    }
-
     /// The number of the queue's messages that wait for a retry.
     pub fn count_retries(&self, id: QueueId) -> u64 {
         self.state().queue(id).map_or(0, |queue| queue.waiting_retries() as u64)
@@ -58,8 +54,9 @@ impl Core {
 
     /// Why some of the queue's arguments or policy keys do nothing, as sentences with unescaped names.
     pub fn settings_without_effect(&self, id: QueueId) -> Vec<String> {
-        let queue = self.state().queue(id);
-        queue.map(|queue| crate::unenforced::settings_without_effect(queue, self.cluster_version())).unwrap_or_default()
+        let Some(queue) = self.state().queue(id) else { return Vec::new() };
+        let causes: Vec<String> = unenforced::settings_without_effect(queue, self.cluster_version());
+        causes.into_iter().chain(unenforced::skipped_limit(queue, self.state())).collect()
     }
 
     /// `None` unless the queue has ordering keys. Visits all blocked keys, and lists at most `count`.
@@ -79,7 +76,8 @@ impl Core {
         let (DeadLetterTo { exchange: name, routing_key }, vhost) =
             (queue.rules.dead_letter.as_deref()?, self.state().vhost(queue.vhost));
         if name.is_empty() {
-            let dies_unrejected: bool = queue.rules.message_ttl.is_some() || queue.drops_oldest();
+            let dies_unrejected: bool =
+                queue.rules.message_ttl.is_some() || queue.rules.delivery_limit.is_some() || queue.drops_oldest();
             // A letter without a key keeps its own, which is the queue's name unless the message came through a binding.
             let is_unbound = || vhost.bindings_to(&Destination::Queue(id)).next().is_none();
             if dies_unrejected && routing_key.as_ref().map_or_else(is_unbound, |key| *key == queue.spec.name) {

@@ -343,6 +343,17 @@ impl Policies {
         Settings(self.lists.each_ref().map(|all| all.iter().find(decides))).text(keys::ADDRESS) == Some(keys::TOPIC)
     }
 
+    /// A policy that would give this classic queue a delivery limit, but is skipped because of it.
+    pub(crate) fn skipped_for_limit(&self, name: &ShortStr, work: &Work) -> Option<&ShortStr> {
+        let is_skipped = |policy: &&Arc<Policy>| {
+            matches!(policy.spec.apply_to, ApplyTo::All | ApplyTo::Queues | ApplyTo::ClassicQueues)
+                && policy.definition.contains(keys::DELIVERY_LIMIT)
+                && !policy.applies_to(Target::Classic, self.is_version_4)
+                && policy.pattern.is_match(name, work)
+        };
+        self.lists.iter().flatten().find(is_skipped).map(|policy| &policy.spec.name)
+    }
+
     /// The changes that recreate these policies, in a deterministic order.
     pub(crate) fn changes(&self, vhost: VhostId) -> impl Iterator<Item = Admin> {
         self.iter().map(move |(operator, spec)| Admin::PolicyPut { vhost, operator, policy: spec.clone() })

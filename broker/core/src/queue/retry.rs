@@ -57,6 +57,10 @@ impl RetryRules {
         self.delayed != Delayed::Counted
     }
 
+    pub(crate) fn delays_failures(self) -> bool {
+        self.delayed != Delayed::Returned
+    }
+
     /// `None` if this kind of requeue does not wait. `seed` chooses the jitter, which only lengthens the delay.
     pub(crate) fn delay_ms(self, is_failure: bool, failures: u32, seed: impl Hash) -> Option<u64> {
         let waits: bool = match self.delayed {

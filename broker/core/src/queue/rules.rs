@@ -75,7 +75,7 @@ impl QueueRules {
     ///
     /// [`Queue::expires_messages`]: crate::queue::Queue::expires_messages
     pub(crate) fn of_queue(spec: &QueueSpec, settings: Settings<'_>) -> Self {
-        let rules = Self::of(&spec.arguments, settings);
+        let rules = Self::of(&spec.arguments, settings).sparing_own_letters(&spec.name);
         match is_reply_queue(&spec.name) {
             true => Self { message_ttl: rules.message_ttl, ..Self::of(&spec.arguments, Settings::default()) },
             false => rules,
@@ -88,6 +88,15 @@ impl QueueRules {
     }
 
     /// `arguments` must have been validated. `docs/compatibility.md` gives the precedence of arguments and policies.
+    /// A policy for retry or ordering may match its own dead-letter queue, where the delivery limit would drop the letters.
+    fn sparing_own_letters(self, name: &ShortStr) -> Self {
+        let is_own = |to: &DeadLetterTo| to.exchange.is_empty() && to.routing_key.as_ref() == Some(name);
+        match (self.retry.is_some() || self.ordering.is_some()) && self.dead_letter.as_deref().is_some_and(is_own) {
+            true => Self { delivery_limit: None, ..self },
+            false => self,
+        }
+    }
+
     pub(crate) fn of(arguments: &Bytes, settings: Settings<'_>) -> Self {
         if arguments.is_empty() && settings.is_empty() {
             return Self::default();

@@ -92,6 +92,8 @@ fn expiry_to_the_default_exchange_without_a_key_is_a_cycle_unless_messages_can_h
     let fault = |story: &Story, name| story.core.dead_letter_fault(story.core.find_queue(&short("/"), &short(name))?);
     assert!(fault(&story, "q").is_some_and(|fault| fault.contains("cycle")));
     assert_eq!(fault(&story, "retries"), None);
+    story.say(1, 1, [queue("own", &[&dies_to("", "own")[..], &[("x-delivery-limit", 3.into())]].concat())]);
+    assert!(fault(&story, "own").is_some_and(|fault| fault.contains("cycle")));
     assert_eq!(fault(story.say(1, 1, [bind("q", "amq.fanout", "")]), "q"), None);
 }
 

@@ -221,6 +221,9 @@ fn settings_without_effect_are_reported_on_their_queue() {
     );
     assert!(report(&retry("all", 5)[..1]).starts_with("delayed retry has no effect without"));
     assert!(report(&[("x-ordering-key", text_value("k"))]).starts_with("the ordering key has no effect without"));
+    let story = &mut queue_with(&retry("all", 5));
+    story.administer([policy("p", "", 0, &[("delivery-limit", 3.into())])]);
+    assert!(story.core.settings_without_effect(id(story))[0].starts_with("a classic queue skips policy 'p'"));
 }
 
 #[test]
@@ -248,5 +251,26 @@ fn a_policy_sets_the_type_and_the_smaller_delay_applies() {
         let definition = [("delayed-retry-type", text_value(kind)), ("delayed-retry-min", min_ms.into())];
         story.administer([policy("p", "", 0, &definition)]).say(2, 1, [reject(1)]);
         assert_returns_after(story, expected_ms, "c:a+1");
+    }
+}
+
+#[test]
+fn requeues_before_the_policy_neither_lengthen_the_delay_nor_use_up_attempts() {
+    let story = &mut holding(&[]);
+    (1..=20).for_each(|tag| _ = story.say(2, 1, [reject(tag)]));
+    let definition =
+        [("delayed-retry-min", 100.into()), ("delayed-retry-multiplier", 2.into()), ("delivery-limit", 9.into())];
+    story.administer([policy("p", "", 0, &definition)]).skip().say(2, 1, [reject(21)]);
+    assert_returns_after(story, 100, "c:a+1");
+}
+
+#[test]
+fn a_policy_that_matches_its_own_dead_letter_queue_drops_nothing_there() {
+    let story = &mut holding(&[]);
+    let to_itself = [("dead-letter-exchange", text_value("")), ("dead-letter-routing-key", text_value("q"))];
+    let limited = [("delayed-retry-min", 1.into()), ("delivery-limit", 1.into())];
+    story.administer([policy("p", "", 0, &[to_itself, limited].concat())]).skip();
+    for tag in 1..=6 {
+        assert_eq!(delivered(story.say(2, 1, [reject(tag)]).wait(10)), format!("c:a+{tag}"));
     }
 }

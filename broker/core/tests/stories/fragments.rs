@@ -268,6 +268,17 @@ fn a_pulled_message_is_not_routed_or_checked_again() {
 }
 
 #[test]
+fn a_pulled_message_keeps_its_failures_for_delayed_retry() {
+    let mut story = spread(&crate::delayed_retry::retry("all", 1));
+    story.core.set_cluster_version(6);
+    let counted =
+        BasicProperties { headers: Some(FieldTable::new().with("x-delivery-count", 2_i64)), ..Default::default() };
+    story.say(DESTINATION, 1, [publish_with("", "q", "a", "mandatory", &counted)]);
+    story.say(1, 1, [consume("q", "c", "")]).say(1, 1, [reject(1)]).wait(2);
+    assert!(replies(&mut story).ends_with("deliver 2 to c: 'a' redelivered x3\n"));
+}
+
+#[test]
 fn a_pulled_message_keeps_its_deadline_and_no_client_sees_how() {
     let deliver = |story: &mut Story, connection: u64| {
         let mut out = understudy_core::Outputs::default();

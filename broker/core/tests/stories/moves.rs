@@ -519,3 +519,23 @@ fn a_moved_message_keeps_the_annotations_of_its_consumers() {
     let headers = Properties::from_raw(story.messages("to")[0].1.properties.clone()).headers().unwrap();
     assert_eq!(headers.get("x-opt-tries").and_then(FieldValue::as_int), Some(3));
 }
+
+#[test]
+fn waiting_retries_are_moved_like_ready_messages() {
+    use crate::delayed_retry::{delivered, id, queue_with, retry};
+    let story = &mut queue_with(&[retry("all", 1000), vec![("x-ordering", text_value("serial"))]].concat());
+    story.say(1, 1, [declare("to", "durable")]).say(1, 1, ["a", "b", "c"].map(|body| persistent("q", body)));
+    story.say(2, 1, [get("q", ""), get("q", ""), reject(1), reject(2)]).evict();
+    let waiting = story.core.waiting_retries(id(story), Index(0), 9);
+    assert_eq!(waiting.len(), 2);
+    let by_id = MoveRequest { selection: MoveSelection::Ids(vec![waiting[0].message]), ..request("q", "to") };
+    for request in [by_id, request("q", "to")] {
+        let batch = story.first_batch(&request);
+        assert_eq!(story.ask(&batch).unwrap().skipped, []);
+    }
+    assert_eq!(
+        delivered(story.skip().say(2, 1, [consume("q", "c", ""), consume("to", "d", "")]).wait(2000)),
+        "d:a d:b d:c"
+    );
+    assert!(story.replica().deferral(id(story), waiting[1].message).is_none());
+}

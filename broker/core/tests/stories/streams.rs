@@ -354,6 +354,8 @@ fn waiting_consumers_take_over_a_stored_offset_in_turn_once_it_is_settled_and_co
     let waiting = || [qos(2, false), subscribe(&[&named()[..], &[(SINGLE_ACTIVE, true.into())]].concat())];
     let mut story = with_stream(&[]);
     append(&mut story, 0..8);
+    let nameless = [qos(2, false), subscribe(&[(SINGLE_ACTIVE, true.into())])];
+    assert!(story.say(5, 1, nameless).take_text().contains("needs 'x-stream-offset-name'"));
     assert_eq!(delivered(story.skip().say(2, 1, waiting())), [0, 1]);
     assert_eq!(delivered(story.say(3, 1, waiting()).say(4, 1, waiting()).wait(20)), [0; 0]);
     assert_eq!(delivered(story.say(2, 1, [cancel("reader"), ack(1)]).wait(20)), [0; 0]);

@@ -3,12 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use understudy_core::{
-    BrowsePage, BrowsedMessage, Core, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget,
-};
+use understudy_core::{BrowsePage, BrowsedMessage, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget};
 use understudy_definitions::Entry;
 use understudy_node::ControlEvent;
-use understudy_record::{Deferral, Index, QueueId};
+use understudy_record::Index;
 
 use super::ids::IdPrefix;
 use super::source::{self, Listed, Source};
@@ -50,15 +48,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     if call.query("offset").or(call.query("time_ms")).is_some() {
         return Err(ApiError::bad_request("a start offset or time applies only to streams"));
     }
-    let (id, indexes): (QueueId, Vec<Index>) = (source.id(), page.messages.iter().map(|it| it.index).collect());
-    let find = move |core: &Core| Vec::from_iter(indexes.into_iter().filter_map(|index| core.waiting_retry(id, index)));
-    let waiting: Vec<Deferral> = call.primary().inspect(find).await?;
-    let add_time = |listed: &Listed, item: &mut Value| {
-        if let Some(deferral) = waiting.iter().find(|it| it.message.0 == listed.id()) {
-            (item["state"], item["due_ms"]) = ("delayed".into(), deferral.due_ms.into());
-        }
-    };
-    let (items, next) = describe_page(&call, page, truncate, source.prefix(), add_time).await?;
+    let (items, next) = describe_page(&call, page, truncate, source.prefix(), |_, _| {}).await?;
     Ok(message::page(&call, &items, json!({"next": next, "numbering": source.numbering()})))
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Listed {
 }
 
 enum Place {
-    Queue { state: MessageState, delivery_count: u32, redelivered: bool },
+    Queue { state: MessageState, delivery_count: u32, redelivered: bool, retry_at_ms: Option<u64> },
     Stream { time_ms: u64 },
 }
 
@@ -144,13 +144,13 @@ fn fitting<'a>(messages: impl Iterator<Item = &'a BrowsedMessage>) -> usize {
 impl Listed {
     /// `None` if the message could not be loaded, because it has been consumed and compacted meanwhile.
     pub(super) fn of_queue(browsed: BrowsedMessage) -> Option<Self> {
-        let envelope: Option<Bytes> = browsed.envelope();
+        let (envelope, retry_at_ms): (Option<Bytes>, Option<u64>) = (browsed.envelope(), browsed.retry_at_ms());
         let BrowsedMessage { index, state, delivery_count, redelivered, message, .. } = browsed;
         Some(Self {
             id: index.0,
             message: message?,
             envelope,
-            place: Place::Queue { state, delivery_count, redelivered },
+            place: Place::Queue { state, delivery_count, redelivered, retry_at_ms },
         })
     }
 
@@ -186,13 +186,17 @@ impl Listed {
     pub(super) fn to_json(&self, payload: &[u8], as_base64: bool, prefix: IdPrefix) -> Value {
         let mut item: Value = message::to_json(&self.message, payload, as_base64);
         let (state, delivery_count, redelivered): (MessageState, u32, bool) = match self.place {
-            Place::Queue { state, delivery_count, redelivered } => (state, delivery_count, redelivered),
+            Place::Queue { state, delivery_count, redelivered, retry_at_ms } => {
+                retry_at_ms.into_iter().for_each(|due_ms| item["due_ms"] = due_ms.into());
+                (state, delivery_count, redelivered)
+            }
             Place::Stream { time_ms } => {
                 (item["offset"], item["time_ms"]) = (self.id.into(), time_ms.into());
                 (MessageState::Ready, 0, false)
             }
         };
         let state: &str = match state {
+            _ if item.get("due_ms").is_some() => "delayed",
             MessageState::Ready => "ready",
             MessageState::Unacknowledged => "unacknowledged",
             MessageState::DeadLetter => "dead-letter",

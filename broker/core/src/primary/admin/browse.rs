@@ -40,6 +40,7 @@ pub struct BrowsedMessage {
     parts: Option<Arc<[PartRef]>>,
     /// As stored, with the private ones.
     properties: Option<Bytes>,
+    retry_at_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +98,11 @@ impl BrowsedBlock {
 }
 
 impl BrowsedMessage {
+    /// The due time, if it waits for a retry. Its state is then [`MessageState::Unacknowledged`].
+    pub fn retry_at_ms(&self) -> Option<u64> {
+        self.retry_at_ms
+    }
+
     /// The encoded sections that an AMQP 1.0 publisher sent besides the body. [`Self::message`] omits them.
     pub fn envelope(&self) -> Option<Bytes> {
         envelope_in(self.properties.as_ref()?)
@@ -167,6 +173,7 @@ impl Primary {
             message: entry.message().cloned().map(for_client),
             parts: self.state.parts().of(index).cloned(),
             properties: entry.message().map(|message| message.properties.clone()),
+            retry_at_ms: queue.deferral(index).filter(|_| queue.is_waiting(index)).map(|it| it.due_ms),
         }
     }
 }

@@ -12,10 +12,11 @@ use crate::primary::features::moves::SelectionScan;
 use crate::queue::Queue;
 
 impl Primary {
-    /// Fails unless the message is in the queue and ready.
+    /// Fails unless the message is in the queue, and is ready or waits for a retry.
     pub(super) fn check_ready(&self, queue: &Queue, index: Index) -> Result<(), SkipReason> {
         match queue.contains(index).then(|| self.message_state(queue, index)) {
             None => Err(SkipReason::NotInQueue),
+            Some(MessageState::Unacknowledged) if queue.is_waiting(index) => Ok(()),
             Some(MessageState::Unacknowledged) => Err(SkipReason::Unacknowledged),
             Some(MessageState::DeadLetter) => Err(SkipReason::DeadLetter),
             Some(MessageState::Ready) => match queue.expires(index) {

@@ -55,10 +55,11 @@ impl Fate {
     }
 
     fn of_requeue(queue: &Queue, index: Index, reason: RequeueReason, cx: &Context) -> Self {
-        let Some(earlier) = queue.entry(index).map(|it| queue.failures(index, it.delivery_count)) else {
-            return Self::Requeued;
-        };
+        let Some(entry) = queue.entry(index) else { return Self::Requeued };
         let retry = queue.rules.retry.as_deref().filter(|_| cx.cluster_version >= EXTENDED_RECORDS_SINCE);
+        // Every failure then leaves a deferral. Requeues without one precede the settings, and may be thousands from a loop.
+        let defers_failures: bool = retry.is_some_and(|it| it.delays_failures());
+        let earlier: u32 = queue.failures(index, if defers_failures { 0 } else { entry.delivery_count });
         let is_failure: bool = match reason {
             RequeueReason::Returned => !retry.is_some_and(|it| it.has_returns()),
             reason => reason.counts(),
@@ -74,7 +75,9 @@ impl Fate {
         match delay_ms {
             // The clock is rounded down, so one more millisecond keeps the retry from being early.
             Some(ms) => Self::Deferred(Deferral { message: index, due_ms: now_ms + ms + 1, failures }),
-            None if reason.counts() && !is_failure => Self::Deferred(Deferral { message: index, due_ms: 0, failures }),
+            None if reason.counts() && (!is_failure || defers_failures) => {
+                Self::Deferred(Deferral { message: index, due_ms: 0, failures })
+            }
             None => Self::Requeued,
         }
     }

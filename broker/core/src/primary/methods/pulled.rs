@@ -4,8 +4,9 @@
 //! properties, and the rest of its TTL. The flag `mandatory` says that the source has flagged it as redelivered.
 
 use understudy_protocol::{FieldValue, Properties};
-use understudy_record::{Message, ShortStr, VhostRole};
+use understudy_record::{Deferral, Message, ShortStr, VhostRole};
 
+use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::command::Publish;
 use crate::effect::Outputs;
 use crate::error::Failure;
@@ -59,6 +60,14 @@ impl Primary {
         let index = self.write_publish_at(routed, self.cx.time.wall_ms.saturating_sub(age), out);
         for _ in 0..if is_redelivered { requeues(&sent) } else { 0 } {
             self.state.write_requeue(id, vec![index], out);
+        }
+        // With delayed retry, only the requeues in a deferral count.
+        let queue = self
+            .state
+            .queue(id)
+            .filter(|it| it.rules.retry.is_some() && self.cx.cluster_version >= EXTENDED_RECORDS_SINCE);
+        if let Some(failures) = queue.and_then(|it| Some(it.entry(index)?.delivery_count)).filter(|count| *count > 0) {
+            self.state.write_deferrals(id, &[Deferral { message: index, due_ms: 0, failures }], false, out);
         }
         self.fragments.note_pulled(id, &self.cx);
         self.connections.confirm_after(origin, ConfirmGate { index: self.state.last_index(), from_memory: false });

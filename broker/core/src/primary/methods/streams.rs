@@ -85,6 +85,9 @@ impl Primary {
         let name = offset_name(table, &spec.tag).map_err(invalid)?;
         let is_tracked = table.get(OFFSET_TRACKING).and_then(FieldValue::as_bool) != Some(false);
         let name = name.filter(|_| is_tracked || !is_restored);
+        if can_wait(table) && !is_restored && !(name.is_some() && is_tracked) {
+            return Err(invalid(format!("'{SINGLE_ACTIVE}' needs '{OFFSET_NAME}', which the consumers share")));
+        }
         let stored = name.as_ref().and_then(|name| stream.offsets().get(name)).copied().filter(|_| is_tracked);
         // A resuming reader that has a position has the offset already.
         let is_new: bool = !is_restored || ReaderPosition::of_arguments(table).is_some_and(|it| it.offset == WAITING);

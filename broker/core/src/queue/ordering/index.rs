@@ -128,7 +128,10 @@ impl KeyIndex {
             hasher.write(name);
             let hash: u64 = hasher.finish();
             let key: &mut Key = self.keys.entry(hash).or_insert_with(|| Key {
-                name: name[..name.len().min(NAME_BYTES)].into(),
+                name: match name.split_at_checked(NAME_BYTES) {
+                    Some((start, [_, ..])) => [start, "…".as_bytes()].concat().into(),
+                    _ => name.into(),
+                },
                 ready: VecDeque::new(),
                 held: 0,
                 blocking: 0,

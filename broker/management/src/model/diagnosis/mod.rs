@@ -170,7 +170,8 @@ impl QueueView {
         let has_clients: bool = self.consumers.or_default() > 0 || rates.get > 0.0;
         // A client that works on a message before it fails loops slowly. A single redelivery rounds to a rate of 0.
         let is_repeated: bool = looping > 1.0 || requeued.min(rates.redeliver) > 0.0;
-        (has_messages && has_clients && is_repeated && looping > 2.0 * done).then(|| {
+        let is_delayed: bool = self.messages_delayed.or_default() as f64 > looping;
+        (has_messages && has_clients && is_repeated && !is_delayed && looping > 2.0 * done).then(|| {
             warning(
                 "RequeueLoop",
                 format!("Consumers keep returning messages: {} are requeued, {} completed.", rate(looping), rate(done)),

@@ -64,6 +64,11 @@ fn each_situation_has_its_reason() {
         ("Measuring", json!({}), vec![busy()]),
         ("DeadLettersWaiting", json!({"messages_ready": 0, "dead_letters_waiting": 4}), vec![]),
         ("RetriesWaiting", json!({"messages_ready": 0, "messages_delayed": 4}), vec![]),
+        (
+            "RetriesWaiting",
+            json!({"messages_ready": 0, "messages_delayed": 4}),
+            vec![with(busy(), json!({"requeue_rate": 2}))],
+        ),
         ("OrderingKeyBlocksQueue", json!({"ordering": {"scan_full": true}}), vec![]),
         ("NoDeadLetterRoute", json!({"messages_ready": 0, "dead_letter_fault": "it is missing"}), vec![]),
         ("NoConsumers", json!({"dead_letter_fault": "it is missing"}), vec![]),
