@@ -1,6 +1,9 @@
 //! Validates the argument tables of declares, binds and consumes, and compares those of repeated declarations. Values
 //! are checked as in RabbitMQ, even for arguments that have no effect here (see [`crate::unenforced`]).
 
+pub(crate) mod ordering;
+pub(crate) mod retry;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use understudy_protocol::extension::{DECLARED_ON_USE_ARGUMENT, SUBSCRIPTION_ARGUMENT};
 use understudy_protocol::stream::interval_ms;
@@ -8,8 +11,6 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::Replicate;
 
 use crate::error::{Failure, malformed_table, precondition_failed};
-use crate::queue::ordering::rules as ordering;
-use crate::queue::retry;
 
 /// Largest expiry or TTL, in milliseconds: ten years.
 pub(crate) const MAX_EXPIRY_MS: i64 = 10 * 365 * 24 * 3600 * 1000;

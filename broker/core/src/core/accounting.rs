@@ -6,9 +6,11 @@ use crate::balance::{Balance, Departures};
 use crate::core::{Core, Role};
 use crate::inspection::{Contents, KeyFigures, RemovalEntry};
 use crate::primary::Primary;
+use crate::queue::Queue;
 use crate::queue::rules::DeadLetterTo;
+use crate::queue::warnings::settings_without_effect;
 use crate::routing::exchange::Exchange;
-use crate::unenforced;
+use crate::state::State;
 
 impl Core {
     /// Of a queue, or of [delayed messages](Self::find_delay_queue).
@@ -55,8 +57,8 @@ impl Core {
     /// Why some of the queue's arguments or policy keys do nothing, as sentences with unescaped names.
     pub fn settings_without_effect(&self, id: QueueId) -> Vec<String> {
         let Some(queue) = self.state().queue(id) else { return Vec::new() };
-        let causes: Vec<String> = unenforced::settings_without_effect(queue, self.cluster_version());
-        causes.into_iter().chain(unenforced::skipped_limit(queue, self.state())).collect()
+        let causes: Vec<String> = settings_without_effect(queue, self.cluster_version());
+        causes.into_iter().chain(skipped_limit(queue, self.state())).collect()
     }
 
     /// `None` unless the queue has ordering keys. Visits all blocked keys, and lists at most `count`.
@@ -101,4 +103,18 @@ impl Core {
         let ignored = routing_key.as_ref().filter(|key| exchange.ignores_key(key));
         ignored.map(|key| format!("no binding of its dead-letter exchange '{name}' matches the key '{key}'"))
     }
+}
+
+/// For a classic queue whose arguments set retry or ordering, and whose policy would limit the attempts.
+fn skipped_limit(queue: &Queue, state: &State) -> Option<String> {
+    let rules = &queue.rules;
+    let lacks_limit: bool =
+        (rules.retry.is_some() || queue.is_ordered()) && !rules.is_quorum && rules.delivery_limit.is_none();
+    let skipped =
+        lacks_limit.then(|| state.vhost(queue.vhost).policies.skipped_for_limit(&queue.spec.name, state.work()));
+    skipped.flatten().map(|policy| {
+        format!(
+            "a classic queue skips policy '{policy}' for its 'delivery-limit'; repeat a retry or ordering setting in it"
+        )
+    })
 }

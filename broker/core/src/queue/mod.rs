@@ -25,7 +25,6 @@ pub(crate) mod property_sizes;
 pub(crate) mod read_ahead;
 pub(crate) mod residency;
 pub(crate) mod retained;
-pub(crate) mod retry;
 pub(crate) mod rules;
 pub(crate) mod scan;
 pub(crate) mod snapshot;
@@ -33,6 +32,7 @@ pub(crate) mod stream;
 pub(crate) mod table;
 pub(crate) mod tally;
 pub(crate) mod unreplicated;
+pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;

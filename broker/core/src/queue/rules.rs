@@ -5,6 +5,8 @@ use understudy_protocol::stream::interval_ms;
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{QueueSpec, Replicate, ShortStr};
 
+use crate::arguments::ordering::{Mode, OrderingRules};
+use crate::arguments::retry::{self, RetryRules};
 use crate::arguments::{
     self, AT_LEAST_ONCE, AUTO_DELETE, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY,
     DEAD_LETTER_STRATEGY, DELIVERY_LIMIT, EXPIRES, MAX_AGE, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL,
@@ -13,8 +15,6 @@ use crate::arguments::{
 use crate::command::is_reply_queue;
 use crate::policy::keys;
 use crate::policy::selection::{Settings, Target};
-use crate::queue::ordering::rules::{Mode, OrderingRules};
-use crate::queue::retry::{self, RetryRules};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueRules {

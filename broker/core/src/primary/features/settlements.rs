@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use understudy_record::{DeathReason as Reason, Deferral, Index, QueueId};
 
+use crate::arguments::retry::MAX_DELAY_MS;
 use crate::balance::Departure;
 use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::context::Context;
@@ -13,7 +14,6 @@ use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::features::dead_letters::DeadLetters;
 use crate::primary::records::Settling;
 use crate::queue::Queue;
-use crate::queue::retry::MAX_DELAY_MS;
 use crate::state::State;
 
 #[derive(Debug, Default)]

@@ -9,9 +9,9 @@ use crate::context::Context;
 use crate::error;
 use crate::primary::features::router::Obstacle;
 use crate::queue::Queue;
+use crate::queue::warnings::settings_without_effect;
 use crate::routing::batch::RoutingBatch;
 use crate::state::State;
-use crate::unenforced::settings_without_effect;
 
 /// Clients can cause warnings, so they must not be able to flood the log.
 const MAX_WARNINGS_PER_MINUTE: usize = 100;

@@ -9,12 +9,12 @@ use understudy_record::{Admin, QueueId, Record, ShortStr, VhostId, VhostPlacemen
 
 use crate::admin_command::{Refusal, refused};
 use crate::arguments;
+use crate::arguments::ordering::OrderingRules;
 use crate::bounds::{MAX_GROUP_STATE_BYTES, SETTINGS_SINCE};
 use crate::effect::Outputs;
 use crate::error;
 use crate::policy::keys::of_argument;
 use crate::primary::Primary;
-use crate::queue::ordering::rules::OrderingRules;
 use crate::state::vhost::Vhost;
 use crate::transfer::Assignment;
 

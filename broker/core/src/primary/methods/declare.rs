@@ -9,6 +9,7 @@ use understudy_record::{
     ExchangeKind, ExchangeSpec, Index, OutcomeKind, QueueId, QueueSpec, QueueType, Record, Replicate, ShortStr, VhostId,
 };
 
+use crate::arguments::ordering::OrderingRules;
 use crate::arguments::{self, ALTERNATE_EXCHANGE, AUTO_DELETE, MAX_PRIORITY, OWNER, QUEUE_TYPE};
 use crate::command::{RESERVED_PREFIX, bridged_name, is_reply_queue};
 use crate::compat::stream_probe::stream_marker;
@@ -24,7 +25,6 @@ use crate::primary::methods::equivalence::{assert_same_exchange, assert_same_que
 use crate::primary::methods::exchange_types::check_exchange_type;
 use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default_exchange};
 use crate::primary::methods::selective::{replication, replication_of_exclusive};
-use crate::queue::ordering::rules::OrderingRules;
 use crate::routing::delay::routing_kind;
 use crate::unenforced::exchange_arguments_without_effect;
 

@@ -8,8 +8,8 @@ use understudy_record::Index;
 use understudy_record::variant::ExtraVariant;
 
 use super::owners::Owners;
-use super::rules::Mode;
 use super::{Rank, Taker};
+use crate::arguments::ordering::Mode;
 use crate::inspection::BlockedKey;
 
 /// A message in the map of members, in its key's list and among the heads.

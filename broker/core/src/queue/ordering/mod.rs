@@ -3,7 +3,6 @@
 
 mod index;
 mod owners;
-pub(crate) mod rules;
 
 use hashbrown::HashMap;
 use understudy_record::variant::ExtraVariant;
@@ -11,7 +10,7 @@ use understudy_record::{Index, Message};
 
 use self::index::KeyIndex;
 use self::owners::Owners;
-use self::rules::Mode;
+use crate::arguments::ordering::Mode;
 use crate::inspection::KeyFigures;
 use crate::queue::Queue;
 
