@@ -11,6 +11,7 @@ mod memory;
 #[cfg(test)]
 mod reference;
 mod settings;
+mod single_sign_on;
 mod slow_replicas;
 mod standby;
 mod tokens;
@@ -35,6 +36,7 @@ use management::Management;
 use memory::MIN_MEMORY_WATERMARK;
 pub(crate) use memory::MemoryFlags;
 pub(crate) use settings::{SettingsError, SettingsFile};
+pub(crate) use single_sign_on::{Grant, SingleSignOn};
 use standby::Standby;
 pub(crate) use tokens::{KeyLocation, Oidc, TokenSettings, https_url};
 
@@ -112,6 +114,7 @@ pub struct Config {
     pub(crate) group: Option<group::GroupConfig>,
     pub(crate) links: links::Links,
     pub(crate) wait_for_store: bool,
+    pub(crate) hold_clients_until: Option<PathBuf>,
 }
 
 /// The address of each replica, for one kind of port.
@@ -232,6 +235,7 @@ impl TryFrom<Arguments> for Config {
             group: given.group.into_config(),
             links: given.links,
             wait_for_store: given.wait_for_store,
+            hold_clients_until: given.hold_clients_until,
             name,
             cluster: given.cluster,
             data_dir: given.data_dir,

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use understudy_protocol::{Claim, DeliveryTag};
 use understudy_record::{Body, ShortStr};
 
+use crate::principal::Principal;
+
 pub const DEFAULT_VHOST: &str = "/";
 
 /// Identifies a client connection on this primary. The caller assigns it and never reuses it within a process.
@@ -298,8 +300,13 @@ impl Default for ConnectionInfo {
 }
 
 impl ConnectionInfo {
+    pub(crate) fn principal(&self) -> Principal<'_> {
+        Principal::parse(&self.user)
+    }
+
+    /// The name without its roles.
     pub(crate) fn user_name(&self) -> Option<ShortStr> {
-        ShortStr::try_from(self.user.as_str()).ok()
+        ShortStr::try_from(self.principal().person()).ok()
     }
 
     pub(crate) fn is_same_user(&self, other: &Self) -> bool {

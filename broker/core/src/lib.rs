@@ -41,6 +41,7 @@
 //! | `work` | A deterministic measure of CPU time |
 //! | `memory` | The weights of replicated state, and the rule for sharing memory |
 //! | `context` | Settings, time and commit position, as given by the caller |
+//! | `principal` | The names of clients that have roles |
 //! | `command` | Client commands and connection details |
 //! | `effect` | Outputs: replies, deliveries, records and load requests |
 //! | `error` | AMQP reply codes and error texts |
@@ -109,6 +110,7 @@ mod memory;
 mod move_command;
 mod policy;
 mod primary;
+mod principal;
 mod queue;
 mod request;
 mod routing;
@@ -155,6 +157,7 @@ pub use primary::admin::browse::{BrowsePage, BrowsedBlock, BrowsedMessage, Messa
 pub use primary::admin::trace::{RouteStep, RouteTrace};
 pub use primary::consumers::dispatch::progress::ConsumerProgress;
 pub use primary::flows::announcement::Membership;
+pub use principal::Principal;
 pub use queue::image::SnapshotScope;
 pub use request::admin::AdminRequest;
 pub use spread::{FragmentCounts, FragmentUse, QueueLifetime, SpreadObject, SpreadStep};

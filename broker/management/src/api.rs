@@ -8,7 +8,6 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, Request};
 use tokio::time::{Instant, timeout_at};
 use understudy_core::Account;
-use understudy_record::ShortStr;
 
 use crate::error::{ApiError, Result};
 use crate::request::budget::Reservation;
@@ -21,7 +20,7 @@ use crate::request::{body, cross_site, sending, unread};
 use crate::response::Response;
 use crate::routes::Routes;
 use crate::sets::{Asked, Routed, Sets};
-use crate::state::access::User;
+use crate::state::access::{User, access_of};
 use crate::state::connections::Connections;
 use crate::state::events::EventLog;
 use crate::state::host::{Caller, Client, Host, NodeReport};
@@ -252,9 +251,8 @@ impl Api {
         if account == Account::OpenGuest {
             cross_site::check_host_is_local(headers)?;
         }
-        // A name in the users file may be longer, and is not looked up.
-        let stored = ShortStr::try_from(name.as_str()).unwrap_or_default();
-        let access = self.context.primary().inspect(move |core| core.user_access(&stored, account)).await?;
+        let asked: String = name.clone();
+        let access = self.context.primary().inspect(move |core| access_of(core, &asked, account)).await?;
         Ok(User::new(name, account, access.ok_or_else(refused)?))
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use understudy_core::Account;
+use understudy_core::{Account, Principal};
 use understudy_management::Client;
 use understudy_node::Shared;
 use understudy_protocol::sasl;
@@ -27,6 +27,9 @@ use crate::metrics::Metrics;
 
 /// The log target of logins. `docs/logging.md` lists them under `understudy_broker::amqp`.
 const LOG_TARGET: &str = "understudy_broker::amqp::login";
+
+/// The core would give such a user the roles in its name.
+const RESERVED_NAME: &str = "names that end in (roles: ...) are reserved for single sign-on; rename the user";
 
 pub(crate) struct Authenticator {
     passwords: Arc<Passwords>,
@@ -149,29 +152,50 @@ impl Authenticator {
     pub(crate) async fn verify_token(&self, token: &[u8]) -> Result<Admitted, Refused> {
         let verified = self.tokens.verify(token).await.map_err(|reason| Refused { user: String::new(), reason })?;
         let (user, proof) = (verified.user, Proof::Token { expires: verified.expires });
-        let reason = match self.passwords.account_of(&user) {
+        if Principal::parse(&user).has_roles() {
+            return Err(Refused { user, reason: RESERVED_NAME.to_owned() });
+        }
+        let reason: String = match self.passwords.account_of(&user) {
             Some(account @ Account::Recorded) if !self.passwords.has_stored_password(&user) => {
                 return Ok(Admitted { user, account, proof });
             }
-            Some(Account::Elsewhere) => "is in the users file, and needs its password",
-            Some(_) => "has a password; tokens are only for users without one",
-            None => "does not exist; create it without a password",
+            Some(Account::Elsewhere) => "is in the users file, and needs its password".into(),
+            Some(_) => "has a password; tokens are only for users without one".into(),
+            None => match verified.by_groups {
+                Some(Ok((user, account))) if account == Account::Elsewhere || self.has_stored_role(&user) => {
+                    return Ok(Admitted { user, account, proof });
+                }
+                Some(Ok((name, _))) => {
+                    format!("would be {name:?}, but none of these roles is a stored user; create them")
+                }
+                Some(Err(reason)) => reason,
+                None => "does not exist; create it without a password".into(),
+            },
         };
         // Repeat the name, because the log truncates its `user` field and a ServiceAccount's name can be long.
         Err(Refused { reason: format!("the token's user {user:?} {reason}"), user })
+    }
+
+    fn has_stored_role(&self, name: &str) -> bool {
+        Principal::parse(name).grantees().any(|role| self.passwords.is_stored(&role))
+    }
+
+    pub(crate) fn token_endpoint(&self) -> Option<http::Uri> {
+        self.tokens.token_endpoint()
     }
 
     /// Returns the user that the credentials name, if it exists and has a password. Does not check the password.
     pub(crate) fn password_user(&self, sasl::Credentials { user, password }: &sasl::Credentials) -> Option<Admitted> {
         let user =
             std::str::from_utf8(user).ok().filter(|_| !(sasl::is_token(password) && self.tokens.is_enabled()))?;
-        let account = self.passwords.account_of(user)?;
+        let account = self.passwords.account_of(user).filter(|_| !Principal::parse(user).has_roles())?;
         let has_password = account != Account::Recorded || self.passwords.has_stored_password(user);
         has_password.then(|| Admitted { user: user.to_owned(), account, proof: Proof::Lasting })
     }
 
     fn admit(user: String, account: Option<Account>, reason: &str) -> Result<Admitted, Refused> {
         match account {
+            _ if Principal::parse(&user).has_roles() => Err(Refused { user, reason: RESERVED_NAME.to_owned() }),
             Some(account) => Ok(Admitted { user, account, proof: Proof::Lasting }),
             None => Err(Refused { user, reason: reason.to_owned() }),
         }

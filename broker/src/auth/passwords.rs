@@ -70,6 +70,10 @@ impl Passwords {
         (self.open_guest && login.has_open_guest && user == GUEST).then_some(Account::OpenGuest)
     }
 
+    pub(crate) fn is_stored(&self, user: &ShortStr) -> bool {
+        self.login.borrow().users.contains_key(user)
+    }
+
     /// Whether a stored user of this name has a password.
     pub(crate) fn has_stored_password(&self, user: &str) -> bool {
         let login = self.login.borrow();

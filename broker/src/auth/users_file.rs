@@ -64,6 +64,10 @@ impl UsersFile {
 }
 
 fn read(path: &Path) -> Result<HashMap<String, String>, UsersError> {
+    // Any other empty file is more likely a mistake.
+    if path == Path::new("/dev/null") {
+        return Ok(HashMap::new());
+    }
     let text = std::fs::read(path).and_then(|bytes| understudy_text::decode(&bytes).map_err(std::io::Error::other));
     parse(path, &text.map_err(|source| UsersError::Read { path: path.into(), source })?)
 }

@@ -89,7 +89,7 @@ pub struct Arguments {
     #[arg(long, default_value = "/etc/understudy/tls")]
     pub(super) tls_dir: PathBuf,
     /// File of users with full access to every virtual host, one NAME:HASH per line, with Argon2id hashes in PHC
-    /// format. Required unless --open-guest is set. Create other users with `understudy user`.
+    /// format, or /dev/null for none. Required unless --open-guest is set. Create other users with `understudy user`.
     #[arg(long, required_unless_present = "open_guest")]
     pub(super) users_file: Option<PathBuf>,
     /// Allow the user guest, with the password guest and full access, until `understudy user` or an import changes it.
@@ -184,6 +184,9 @@ pub struct Arguments {
     /// below 3, otherwise the number of CPUs.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=256))]
     pub(super) io_threads: Option<u16>,
+    /// Keep AMQP and management clients waiting until this file exists, so that definitions can be imported first.
+    #[arg(long, value_name = "FILE")]
+    pub(super) hold_clients_until: Option<PathBuf>,
     /// Exit when the parent process exits.
     #[arg(long)]
     pub(super) exit_with_parent: bool,

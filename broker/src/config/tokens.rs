@@ -7,6 +7,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use http::Uri;
 
+use super::single_sign_on::SingleSignOn;
 use super::{ConfigError, millis};
 
 #[derive(Debug, Args)]
@@ -45,6 +46,8 @@ pub(super) struct TokenArguments {
     /// Milliseconds between fetches of an issuer's keys. A token with an unknown key causes an earlier fetch.
     #[arg(long, value_name = "MS", default_value_t = 300_000)]
     token_key_refresh_ms: u64,
+    #[command(flatten)]
+    single_sign_on: SingleSignOn,
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +67,7 @@ pub(crate) struct Oidc {
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) username_claim: String,
     pub(crate) username_prefix: String,
+    pub(crate) single_sign_on: SingleSignOn,
 }
 
 #[derive(Clone, Debug)]
@@ -95,6 +99,7 @@ impl TryFrom<TokenArguments> for TokenSettings {
                     ca_file: given.token_ca_file,
                     username_claim: given.token_username_claim,
                     username_prefix: given.token_username_prefix,
+                    single_sign_on: given.single_sign_on,
                 })
             }
             None => None,
@@ -150,6 +155,9 @@ mod tests {
             ("--token-issuer https://id.example".to_owned(), "--token-audience"),
             ("--token-username-claim email".to_owned(), "--token-issuer"),
             ("--token-kubernetes-audience=".to_owned(), "a value is required"),
+            ("--sso-admin-group sre".to_owned(), "--token-issuer"),
+            (format!("{oidc} https://id.example --sso-role a,b=sre"), "the name of a role"),
+            (format!("{oidc} https://id.example --sso-role sre"), "both sides of ="),
             (format!("{oidc} http://id.example"), "expected an https URL"),
             (format!("{oidc} id.example"), "expected an https URL"),
             (format!("{oidc} https://"), "expected an https URL"),

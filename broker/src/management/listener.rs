@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
-use understudy_management::{ApiError, Client, MAX_BODY_BYTES, Response, console_file};
+use understudy_management::{ApiError, Client, MAX_BODY_BYTES, Response};
 use understudy_net::listen::canonical;
 use understudy_net::tls::Acceptor;
 
@@ -113,7 +113,7 @@ impl Management {
             return request
                 .method()
                 .is_safe()
-                .then(|| console_file(request.uri().path()))
+                .then(|| self.console_file(request.uri().path()))
                 .flatten()
                 .ok_or_else(ApiError::not_found);
         }

@@ -3,6 +3,7 @@
 //! Every broker listens and serves the console's files. Only the primary answers the API: a backup forwards each request over
 //! gRPC (`forward`, `service`). In a group, the primary may pass it on to other sets (`sets`).
 
+mod console;
 mod forward;
 mod host;
 mod listener;
@@ -23,12 +24,14 @@ pub(crate) use self::rabbitmq_metrics::Endpoint;
 pub(crate) use self::service::ViaGroupPort;
 use self::sets::OtherSets;
 use crate::amqp::BEHAVES_AS;
+use crate::auth::Authenticator;
 use crate::config::{Config, Users};
 use crate::handle::CoreHandle;
 use crate::peers::Dialer;
 
 pub(crate) struct Management {
     api: Arc<Api>,
+    auth: Arc<Authenticator>,
     config: Arc<Config>,
     core: CoreHandle,
     dialer: Dialer,
@@ -37,6 +40,7 @@ pub(crate) struct Management {
 impl Management {
     pub(crate) fn start(host: Process, replica: Replica, connections: Arc<Connections>) -> Arc<Self> {
         let (config, core, dialer) = (host.config.clone(), host.control.core.clone(), host.dialer.clone());
+        let auth: Arc<Authenticator> = host.auth.clone();
         let settings = Settings {
             cluster: config.cluster.clone(),
             compatible_version: BEHAVES_AS.1,
@@ -49,7 +53,7 @@ impl Management {
         options.memory_limit = config.memory_limit;
         options.redacts_link_passwords = config.management.redact_link_passwords;
         let api = Api::start_with(Box::new(host), Box::new(sets), replica, settings, connections, options);
-        Arc::new(Self { api, config, core, dialer })
+        Arc::new(Self { api, auth, config, core, dialer })
     }
 
     pub(crate) fn event_log(&self) -> Arc<EventLog> {

@@ -17,6 +17,7 @@ mod preview;
 mod problems;
 mod quotas;
 mod revocation;
+mod roles;
 mod search;
 mod streams;
 mod tokens;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 use understudy_core::{
     AdminCommand, AdminRequest, ChannelId, ConnectionDescription, ConnectionId, ConsumerDescription, ConsumerProgress,
-    Core, SessionDescription,
+    Core, Principal, SessionDescription,
 };
 use understudy_definitions::from_arguments;
+use understudy_record::ShortStr;
 
 use crate::error::{ApiError, Result};
 use crate::model::{ConsumerView, Field, rounded};
@@ -57,7 +58,7 @@ pub(super) async fn connection(call: Call) -> Result<Response> {
 /// Closes one connection, or all of one user.
 pub(super) async fn close(call: Call) -> Result<Response> {
     let (connections, user) = (selected(&call).await?, call.user());
-    let may_close = |owner: &str| user.is_administrator() || owner == user.name();
+    let may_close = |owner: &str| user.is_administrator() || user.is(owner);
     if !connections.iter().all(|connection| may_close(&connection.state.user)) {
         return Err(not_the_owner());
     }
@@ -66,7 +67,8 @@ pub(super) async fn close(call: Call) -> Result<Response> {
     let close = |id| AdminCommand::CloseConnection { id, reason: reason.clone() }.into();
     let mut requests: Vec<AdminRequest> = connections.iter().map(|connection| close(connection.state.id)).collect();
     // Sessions without a connection are not listed, and would resume even after a password change.
-    let name = call.optional("user").filter(|name| may_close(&name.to_text()));
+    let name: Option<String> = call.optional_text("user")?.filter(|name| may_close(name));
+    let name = name.and_then(|name| ShortStr::try_from(Principal::parse(&name).person()).ok());
     requests.extend(name.map(|user| AdminRequest::DisconnectUser { user, reason }));
     call.primary().administer(requests).await?;
     Ok(response::no_content())
@@ -164,9 +166,10 @@ async fn selected(call: &Call) -> Result<Vec<Arc<Connection>>> {
         return Err(not_the_owner());
     }
     let mut all = describe(call, call.api().connections().all().into_iter().map(|(id, _)| id).collect()).await?;
+    let person: Option<&str> = user.as_deref().map(|user| Principal::parse(user).person());
     all.retain(|connection| {
         call.user().sees_clients_of(&connection.state.user)
-            && user.as_ref().is_none_or(|user| *user == connection.state.user)
+            && person.is_none_or(|person| person == Principal::parse(&connection.state.user).person())
             && vhost.as_ref().is_none_or(|vhost| *vhost == connection.state.vhost)
     });
     Ok(all)

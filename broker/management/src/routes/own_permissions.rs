@@ -1,25 +1,42 @@
 //! What the caller's own permissions allow, so that the console offers only those actions. Topic permissions are not considered.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use serde::Serialize;
 use serde_json::{Value, json};
 use understudy_core::{Account, Command, Core};
 use understudy_record::ShortStr;
 
 use super::stored::{self, Section};
 use crate::error::Result;
-use crate::request::call::{Call, short};
+use crate::request::call::Call;
 use crate::request::list;
 use crate::response::{self, Response};
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Coverage {
+    #[default]
+    None,
+    Some,
+    All,
+}
 
 /// For each of the caller's virtual hosts, whether each permission covers `all` names, `some` or `none`.
 pub(super) async fn in_vhosts(call: Call) -> Result<Response> {
     let rows = if call.user().account() == Account::Recorded {
-        let user = short("user", call.user().name())?;
-        let row = |entry: &Value| {
-            let [configure, write, read] = ["configure", "write", "read"].map(|need| coverage(&entry[need]));
-            json!({"vhost": entry["vhost"], "configure": configure, "write": write, "read": read})
-        };
-        stored::read(&call, Section::Permissions, None, Some(user)).await?.iter().map(row).collect()
+        let mut widest: BTreeMap<String, [Coverage; 3]> = BTreeMap::new();
+        for user in Vec::from_iter(call.user().principal().grantees()) {
+            for entry in stored::read(&call, Section::Permissions, None, Some(user)).await? {
+                let known = widest.entry(entry["vhost"].as_str().unwrap_or_default().to_owned()).or_default();
+                for (known, need) in known.iter_mut().zip(["configure", "write", "read"]) {
+                    *known = coverage(&entry[need]).max(*known);
+                }
+            }
+        }
+        let row = |(vhost, [configure, write, read]): (String, [Coverage; 3])| json!({"vhost": vhost, "configure": configure, "write": write, "read": read});
+        widest.into_iter().map(row).collect()
     } else {
         let row =
             |vhost: &ShortStr| json!({"vhost": vhost.to_text(), "configure": "all", "write": "all", "read": "all"});
@@ -57,10 +74,10 @@ async fn evaluate(call: &Call, bind: Command) -> Result<Response> {
 }
 
 /// Recognises only the usual spellings. Any other pattern counts as `some`.
-fn coverage(pattern: &Value) -> &'static str {
+fn coverage(pattern: &Value) -> Coverage {
     match pattern.as_str() {
-        Some(".*" | "^.*") => "all",
-        Some("" | "^$") => "none",
-        _ => "some",
+        Some(".*" | "^.*") => Coverage::All,
+        Some("" | "^$") => Coverage::None,
+        _ => Coverage::Some,
     }
 }

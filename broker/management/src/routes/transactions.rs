@@ -86,7 +86,7 @@ async fn find(call: &Call) -> Result<BranchDescription> {
 
 fn is_visible(branch: &BranchDescription, user: &User) -> bool {
     user.is_administrator()
-        || (branch.user.as_bytes() == user.name().as_bytes() && user.is_member(branch.vhost.as_bytes()))
+        || (branch.user.as_bytes() == user.principal().person().as_bytes() && user.is_member(branch.vhost.as_bytes()))
 }
 
 fn is_overdue(branch: &BranchDescription, now_ms: u64) -> bool {

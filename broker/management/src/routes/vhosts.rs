@@ -113,7 +113,7 @@ async fn create(call: &Call, VhostSpec { name, description, tags }: VhostSpec, k
     let (name, tags) = (name.to_string(), tags.iter().map(ToString::to_string).collect());
     let vhost = VhostDefinition { name: name.clone(), description, tags, ..VhostDefinition::default() };
     let mut changes = vec![Change::AddVhost(vhost)];
-    if call.user().account() == Account::Recorded {
+    if call.user().account() == Account::Recorded && !call.user().principal().has_roles() {
         let (user, [configure, write, read]) = (call.user().name().to_owned(), [".*"; 3].map(str::to_owned));
         changes.push(Change::SetPermission(PermissionDefinition { user, vhost: name.clone(), configure, write, read }));
     }

@@ -1,6 +1,6 @@
 //! What a user's tags allow, as in RabbitMQ. AMQP permissions are checked by the core.
 
-use understudy_core::{Account, ConnectionInfo, UserAccess};
+use understudy_core::{Account, ConnectionInfo, Core, Principal, UserAccess};
 use understudy_record::ShortStr;
 
 use crate::error::{ApiError, Result};
@@ -35,12 +35,31 @@ pub(crate) struct User {
     has_certificate: bool,
 }
 
+/// The tags and virtual hosts of a user, or of all its roles. `None` if they have been deleted.
+pub(crate) fn access_of(core: &Core, name: &str, account: Account) -> Option<UserAccess> {
+    if account != Account::Recorded {
+        return core.user_access(&ShortStr::EMPTY, account);
+    }
+    let stored = Principal::parse(name).grantees().filter_map(|user| core.user_access(&user, account));
+    stored.reduce(|mut all, one| {
+        if let (UserAccess::Stored { tags, vhosts }, UserAccess::Stored { tags: mut more_tags, vhosts: more_vhosts }) =
+            (&mut all, one)
+        {
+            more_tags.retain(|tag| !tags.contains(tag));
+            tags.extend(more_tags);
+            vhosts.extend(more_vhosts);
+        }
+        all
+    })
+}
+
 impl User {
     pub(crate) fn new(name: String, account: Account, access: UserAccess) -> Self {
         let (tags, vhosts) = match access {
             UserAccess::Full => (vec![ADMINISTRATOR.to_owned()], None),
             UserAccess::Stored { tags, mut vhosts } => {
                 vhosts.sort_unstable();
+                vhosts.dedup();
                 (tags.iter().map(ToString::to_string).collect(), Some(vhosts))
             }
         };
@@ -57,6 +76,15 @@ impl User {
 
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+
+    pub(crate) fn principal(&self) -> Principal<'_> {
+        Principal::parse(&self.name)
+    }
+
+    /// Whether `name` is this user's, with any roles.
+    pub(crate) fn is(&self, name: &str) -> bool {
+        self.principal().person() == Principal::parse(name).person()
     }
 
     pub(crate) fn account(&self) -> Account {
@@ -95,7 +123,7 @@ impl User {
 
     /// Whether the user may see the connections, channels and sessions of `owner`.
     pub(crate) fn sees_clients_of(&self, owner: &str) -> bool {
-        self.is_monitor() || self.name == owner
+        self.is_monitor() || self.is(owner)
     }
 
     pub(crate) fn check(&self, need: Need, vhost: Option<&ShortStr>) -> Result<()> {

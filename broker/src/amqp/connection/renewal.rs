@@ -23,7 +23,13 @@ impl Connection {
             // Waiting for keys may have taken seconds, which must not count as missed heartbeats.
             self.protocol.handle_unread(self.now());
             match verified {
-                Ok(admitted) if admitted.user == self.user => self.proof = admitted.proof,
+                // A person who has left a group must not keep its access by renewing.
+                Ok(admitted) if admitted.user == self.user && admitted.account == self.account => {
+                    self.proof = admitted.proof
+                }
+                Ok(other) if other.user == self.user => {
+                    return self.refuse_secret("the token gives other access").await;
+                }
                 Ok(other) => return self.refuse_secret(&format!("the token is for the user {:?}", other.user)).await,
                 Err(Refused { reason, .. }) => return self.refuse_secret(&reason).await,
             }

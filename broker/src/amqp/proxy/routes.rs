@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use understudy_core::{AdminCommand, BRIDGE_ID, ConnectionInfo, Core, bridge_name, bridged_name};
+use understudy_core::{AdminCommand, BRIDGE_ID, ConnectionInfo, Core, Principal, bridge_name, bridged_name};
 use understudy_definitions::links::{UPSTREAM, Upstream};
 use understudy_link::proxy::Request;
 use understudy_link_plan::bridges::{self, Inlet};
@@ -209,7 +209,7 @@ impl Routes {
             return Err(precondition("a message for a proxy queue cannot name further queues in CC or BCC"));
         }
         if let (Some(place), Some(claimed)) = (&place, publish.properties.user_id()) {
-            if claimed.as_bytes() != self.client.user.as_bytes() {
+            if claimed.as_bytes() != Principal::parse(&self.client.user).person().as_bytes() {
                 let user = &self.client.user;
                 return Err(precondition(&format!(
                     "user_id property set to '{claimed}' but authenticated user was '{user}'"

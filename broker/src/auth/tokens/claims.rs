@@ -8,6 +8,7 @@ use jsonwebtoken::{AlgorithmFamily, Header, Validation};
 use serde_json::{Map, Value};
 use understudy_record::ShortStr;
 
+use super::groups;
 use super::keys::KeySet;
 use super::{Refusal, Verified, printable};
 use crate::config::Oidc;
@@ -89,7 +90,11 @@ impl Rules {
         // The library rounds to whole seconds, and would admit a connection that must be closed at once.
         let lifetime = token.lifetime().ok_or_else(|| self.explain(token, &ErrorKind::ExpiredSignature))?;
         let user = self.user(token).map_err(Refusal::Invalid)?;
-        Ok(Verified { user, expires: Instant::now().checked_add(lifetime) })
+        let by_groups = match self {
+            Self::Kubernetes { .. } => None,
+            Self::Oidc(oidc) => groups::access(&user, &token.claims, &oidc.single_sign_on),
+        };
+        Ok(Verified { user, by_groups, expires: Instant::now().checked_add(lifetime) })
     }
 
     fn check_signature_and_claims(&self, token: &Token, keys: &KeySet) -> Result<(), Refusal> {

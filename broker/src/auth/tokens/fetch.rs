@@ -35,7 +35,10 @@ const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 pub(super) async fn fetch(rules: &Rules) -> Result<KeySet, String> {
     let fetched = async {
         match rules {
+            #[cfg(feature = "kubernetes")]
             Rules::Kubernetes { .. } => from_api_server().await,
+            #[cfg(not(feature = "kubernetes"))]
+            Rules::Kubernetes { .. } => Err("this build has no Kubernetes client".to_owned()),
             Rules::Oidc(oidc) => from_issuer(oidc).await,
         }
     };
@@ -57,6 +60,7 @@ pub(super) fn check_files(oidc: &Oidc) -> anyhow::Result<()> {
 }
 
 /// Ignores `jwks_uri`, which on managed Kubernetes points outside the cluster and may be unreachable.
+#[cfg(feature = "kubernetes")]
 async fn from_api_server() -> Result<KeySet, String> {
     let client = kube::Client::try_default().await;
     let client = client.map_err(|error| format!("no access to the Kubernetes API: {}", with_causes(&error)))?;
@@ -79,6 +83,7 @@ async fn from_api_server() -> Result<KeySet, String> {
 }
 
 async fn from_issuer(oidc: &Oidc) -> Result<KeySet, String> {
+    let mut token_endpoint: Option<Uri> = None;
     let document = match &oidc.keys {
         KeyLocation::File(path) => {
             let path = path.clone();
@@ -91,12 +96,13 @@ async fn from_issuer(oidc: &Oidc) -> Result<KeySet, String> {
             if *issuer != oidc.issuer {
                 return Err(format!("the discovery document names the issuer {issuer}; --token-issuer must equal it"));
             }
+            token_endpoint = discovery["token_endpoint"].as_str().and_then(https_url);
             let url = keys.as_str().and_then(https_url);
             let url = url.ok_or_else(|| format!("the discovery document's jwks_uri, {keys}, is not an https URL"))?;
             get_https(&url, oidc).await?
         }
     };
-    KeySet::parse(oidc.issuer.clone(), &document)
+    Ok(KeySet::parse(oidc.issuer.clone(), &document)?.with_token_endpoint(token_endpoint))
 }
 
 /// Reads the CA file on every call, so that it can be replaced without a restart.

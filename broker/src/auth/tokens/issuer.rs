@@ -47,10 +47,13 @@ impl Issuer {
         &self.rules
     }
 
+    pub(super) fn keys(&self) -> Option<Arc<KeySet>> {
+        self.fetched.borrow().keys.clone()
+    }
+
     /// Verifies the token with the current keys, without fetching.
     pub(super) fn verify(&self, token: &Token) -> Result<Verified, Refusal> {
-        let keys = self.fetched.borrow().keys.clone();
-        let keys = keys.ok_or_else(|| Refusal::NeedsKeys(format!("no keys of {} are known yet", self.rules)))?;
+        let keys = self.keys().ok_or_else(|| Refusal::NeedsKeys(format!("no keys of {} are known yet", self.rules)))?;
         self.rules.verify(token, &keys)
     }
 

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::Uri;
 use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde_json::Value;
@@ -12,6 +13,7 @@ const MAX_KEYS: usize = 100;
 pub(super) struct KeySet {
     issuer: String,
     keys: Vec<Key>,
+    token_endpoint: Option<Uri>,
 }
 
 struct Key {
@@ -29,7 +31,15 @@ impl KeySet {
         if keys.len() > MAX_KEYS {
             return Err(format!("the key set has {} signing keys; the limit is {MAX_KEYS}", keys.len()));
         }
-        Ok(Self { issuer, keys })
+        Ok(Self { issuer, keys, token_endpoint: None })
+    }
+
+    pub(super) fn with_token_endpoint(self, token_endpoint: Option<Uri>) -> Self {
+        Self { token_endpoint, ..self }
+    }
+
+    pub(super) fn token_endpoint(&self) -> Option<&Uri> {
+        self.token_endpoint.as_ref()
     }
 
     /// The `iss` claim of the tokens that these keys sign.

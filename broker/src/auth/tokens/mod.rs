@@ -6,6 +6,7 @@
 mod claims;
 mod crypto;
 mod fetch;
+mod groups;
 mod issuer;
 mod keys;
 mod metrics;
@@ -31,6 +32,8 @@ pub(crate) struct Tokens {
 #[derive(Debug)]
 pub(crate) struct Verified {
     pub(crate) user: String,
+    /// Applies unless the user is stored.
+    pub(crate) by_groups: Option<groups::GroupAccess>,
     /// The expiry, including the leeway. `None` if it is too far in the future to represent.
     pub(crate) expires: Option<Instant>,
 }
@@ -57,6 +60,11 @@ impl Tokens {
 
     pub(crate) fn is_enabled(&self) -> bool {
         !self.issuers.is_empty()
+    }
+
+    /// The token endpoint in the OIDC issuer's discovery document, once that has been fetched.
+    pub(crate) fn token_endpoint(&self) -> Option<http::Uri> {
+        self.issuers.iter().find_map(|issuer| issuer.keys()?.token_endpoint().cloned())
     }
 
     /// Verifies a token. Waits for up to [`KEY_WAIT`] if its key is unknown.

@@ -46,3 +46,20 @@ fn an_update_during_a_failover_is_answered_only_if_the_new_primary_accepts_it() 
     // 320 if the resume has used the token, or 530 if the update came just after it.
     assert!([320, 530].contains(&clients[1].await_secret_accepted().unwrap_err().code()));
 }
+
+#[test]
+fn a_session_with_roles_resumes_with_their_permissions() {
+    let issuer = Issuer::start();
+    let mut cluster = Cluster::start_with(|settings| {
+        issuer.configure(settings);
+        settings.extra.push("--sso-role=shop=team-shop".to_owned());
+    });
+    let (old, gateway) = (cluster.primary(), Gateway::start(&cluster.addresses(), &[]));
+    cluster.brokers[old].add_user("shop", "");
+    let token = issuer.token_with("anna", serde_json::json!({"groups": ["team-shop"]}));
+    let mut client = Client::with_token(gateway.address, &token).unwrap().publishing_to("work");
+    client.publish_confirmed("work", "before").unwrap();
+    cluster.brokers[old].kill();
+    client.publish_confirmed("work", "after").unwrap();
+    assert_eq!(client.declare("work").unwrap().message_count, 2);
+}

@@ -181,7 +181,7 @@ impl Primary {
 
     fn delete_user(&mut self, name: &ShortStr, out: &mut Outputs) {
         let is_of_user =
-            |_, it: &Connection| it.info.account != Account::Elsewhere && it.info.user.as_bytes() == name.as_bytes();
+            |_, it: &Connection| it.info.account != Account::Elsewhere && it.info.principal().has_grantee(name);
         self.revoke_unattached(name, Account::Recorded, out);
         let closed = self.end_connections(is_of_user, out);
         let gate = self.state.write(Record::Admin(Admin::UserDelete { name: name.clone() }), out);

@@ -8,6 +8,7 @@ use understudy_record::{
 
 use crate::admin_command::{AdminCommand, Limit, LimitOf, Refusal, refused};
 use crate::arguments;
+use crate::arguments::ordering::OrderingRules;
 use crate::bounds::{
     ADMINISTRATION_SINCE, EXTENDED_RECORDS_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS,
     MAX_INTERNAL_PARAMETERS, MAX_PARAMETERS, MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES,
@@ -16,7 +17,6 @@ use crate::bounds::{
 use crate::policy::keys::{check_definition, delivery_setting, of_argument};
 use crate::policy::selection::PolicyChange;
 use crate::primary::connections::access::{check_pattern, check_topic_pattern};
-use crate::queue::ordering::rules::OrderingRules;
 use crate::state::State;
 use crate::state::accounts::{GUEST, User};
 use crate::state::parameters::{SHOVEL_RUN, is_internal_component, shovel_run_name};

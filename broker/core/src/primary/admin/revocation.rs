@@ -15,7 +15,7 @@ use crate::primary::connections::origin::Origin;
 impl Primary {
     /// Checks the first slice. [`Self::continue_revocation`] checks the rest.
     pub(super) fn begin_revocation(&mut self, user: &ShortStr, out: &mut Outputs) {
-        let is_of_user = |connection: &Connection| connection.info.user.as_bytes() == user.as_bytes();
+        let is_of_user = |connection: &Connection| connection.info.principal().has_grantee(user);
         let mut consumers = Vec::new();
         for (connection, it) in self.connections.iter().filter(|(_, it)| is_of_user(it)) {
             for (channel, it) in it.channels() {

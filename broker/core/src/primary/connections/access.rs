@@ -21,6 +21,8 @@
 //! A delay exchange of AMQP 1.0 passes its messages to one target. Declaring it and writing to it are checked as writing to
 //! that target. A binding from it, or any other declaration, would divert other users' messages and needs full access.
 //!
+//! A client with several [roles](Principal) may do what any one of them may do.
+//!
 //! Each connection caches the names and routing keys it was allowed, so a repeated publish costs one table lookup. A user with full
 //! access needs no lookup. The caches are cleared when a permission changes.
 
@@ -39,6 +41,7 @@ use crate::policy::pattern::pattern_error;
 use crate::policy::pattern_cache::matches_all;
 use crate::policy::pcre::commented_text;
 use crate::policy::selection::Target;
+use crate::principal::Principal;
 use crate::routing::cc_bcc;
 use crate::state::State;
 use crate::work::Work;
@@ -71,8 +74,8 @@ pub(crate) enum Access {
 
 #[derive(Debug)]
 pub(crate) struct Restricted {
-    /// `None` is allowed nothing.
-    user: Option<ShortStr>,
+    /// The stored users whose permissions apply.
+    grantees: Box<[ShortStr]>,
     has_topic_permissions: bool,
     /// The allowed names, indexed by [`Need`].
     names: [HashSet<ShortStr>; 3],
@@ -120,6 +123,11 @@ pub(crate) fn check_topic_pattern(text: &str, cluster_version: u32, state: &Stat
 /// Indexed by [`Need`].
 fn patterns(permission: &Permission) -> [&str; 3] {
     [&permission.configure, &permission.write, &permission.read]
+}
+
+fn permits(state: &State, user: &ShortStr, vhost: VhostId, need: Need, name: &ShortStr) -> bool {
+    let is_match = |text| state.permission_patterns().is_match(text, name.as_bytes(), state.work());
+    state.accounts().permission(user, vhost).is_some_and(|it| is_match(patterns(it)[need as usize]))
 }
 
 fn remember<T: Eq + Hash>(cache: &mut HashSet<T>, allowed: T) {
@@ -176,13 +184,11 @@ impl Check<'_> {
     }
 
     fn allows(&mut self, need: Need, name: &ShortStr) -> bool {
-        let (Restricted { user, names, .. }, state) = (&mut *self.restricted, self.state);
+        let Restricted { grantees, names, .. } = &mut *self.restricted;
         if names[need as usize].contains(name) {
             return true;
         }
-        let permission = user.as_ref().and_then(|user| state.accounts().permission(user, self.vhost));
-        let is_match = |text| state.permission_patterns().is_match(text, name.as_bytes(), state.work());
-        let is_allowed = permission.is_some_and(|it| is_match(patterns(it)[need as usize]));
+        let is_allowed = grantees.iter().any(|user| permits(self.state, user, self.vhost, need, name));
         if is_allowed {
             remember(&mut names[need as usize], name.detached());
         }
@@ -210,12 +216,14 @@ impl Check<'_> {
         let exchange = proxy.as_ref().unwrap_or(exchange);
         let (names_queues, default): (bool, ShortStr) = (exchange.is_empty(), ShortStr::from_static(DEFAULT_EXCHANGE));
         let exchange = if names_queues { &default } else { exchange };
-        let Restricted { user: Some(user), has_topic_permissions: true, topics, .. } = &mut *self.restricted else {
+        let Restricted { grantees, has_topic_permissions: true, topics, .. } = &mut *self.restricted else {
             return Ok(());
         };
-        let Some(permission) = self.state.accounts().topic_permission(user, self.vhost, exchange) else {
+        let (state, vhost) = (self.state, self.vhost);
+        let topic_permission = |user: &ShortStr| state.accounts().topic_permission(user, vhost, exchange);
+        if grantees.iter().all(|user| topic_permission(user).is_none()) {
             return Ok(());
-        };
+        }
         let here = self.state.vhost(self.vhost);
         // The type of a proxy is not known here.
         let is_proxy = || self.state.proxy_upstream(self.vhost, Target::Exchange, exchange).is_some();
@@ -224,9 +232,15 @@ impl Check<'_> {
         {
             return Ok(());
         }
-        let (pattern, remembered) = match need {
-            Need::Read => (&permission.read, &mut topics[1]),
-            Need::Write | Need::Configure => (&permission.write, &mut topics[0]),
+        let remembered = &mut topics[usize::from(need == Need::Read)];
+        // One pattern for each user that may use the exchange. `None` allows any key.
+        let key_patterns = || -> Vec<Option<String>> {
+            let person = ShortStr::try_from(Principal::parse(self.user).person()).unwrap_or_default();
+            let users =
+                grantees.iter().filter(|user| grantees.len() == 1 || permits(state, user, vhost, need, exchange));
+            let texts = users
+                .map(|user| topic_permission(user).map(|it| if need == Need::Read { &it.read } else { &it.write }));
+            texts.map(|text| Some(expand(text?, &person, here.name()))).collect()
         };
         // A message can have a thousand keys, each of which may be expensive.
         let (work, mut expanded) = (Work::default(), None);
@@ -234,9 +248,12 @@ impl Check<'_> {
             if remembered.contains(&(exchange.clone(), key.clone())) {
                 return true;
             }
-            let pattern = expanded.get_or_insert_with(|| expand(pattern, user, here.name()));
-            let is_allowed = work.units() <= MAX_MATCH_MICROSECONDS
-                && self.state.permission_patterns().is_match(pattern, key.as_bytes(), &work);
+            let is_match = |pattern: &String| {
+                work.units() <= MAX_MATCH_MICROSECONDS
+                    && state.permission_patterns().is_match(pattern, key.as_bytes(), &work)
+            };
+            let is_allowed =
+                expanded.get_or_insert_with(key_patterns).iter().any(|it| it.as_ref().is_none_or(is_match));
             if is_allowed {
                 remember(remembered, (exchange.detached(), key.detached()));
             }
@@ -368,15 +385,17 @@ impl Check<'_> {
 }
 
 impl Access {
-    pub(super) fn of(user: Option<ShortStr>, vhost: VhostId, state: &State) -> Self {
-        let permission = user.as_ref().and_then(|user| state.accounts().permission(user, vhost));
-        let has_topic_permissions =
-            user.as_ref().is_some_and(|user| state.accounts().topic_permissions_of(user, vhost).next().is_some());
-        if !has_topic_permissions && permission.is_some_and(|it| patterns(it).into_iter().all(matches_all)) {
+    pub(super) fn of(principal: Principal<'_>, vhost: VhostId, state: &State) -> Self {
+        let (grantees, accounts): (Box<[ShortStr]>, _) = (principal.grantees().collect(), state.accounts());
+        let has_topics = |user: &ShortStr| accounts.topic_permissions_of(user, vhost).next().is_some();
+        let has_all =
+            |user| accounts.permission(user, vhost).is_some_and(|it| patterns(it).into_iter().all(matches_all));
+        if grantees.iter().any(|user| has_all(user) && !has_topics(user)) {
             return Self::All;
         }
+        let has_topic_permissions = grantees.iter().any(has_topics);
         let (names, topics) = Default::default();
-        Self::By(Box::new(Restricted { user, has_topic_permissions, names, topics }))
+        Self::By(Box::new(Restricted { grantees, has_topic_permissions, names, topics }))
     }
 
     /// `None` if the user may do everything.

@@ -43,7 +43,7 @@ impl Admission {
             check_connection_limits(&info, vhost.id, others, state)?;
         }
         let is_permitted = |user: ShortStr| state.accounts().permission(&user, vhost.id).is_some();
-        if !has_full_access(state, &info) && !info.user_name().is_some_and(is_permitted) {
+        if !has_full_access(state, &info) && !info.principal().grantees().any(is_permitted) {
             return Err(error::vhost_refused(vhost.name(), &info.user, ""));
         }
         let access = access_of(&info, vhost.id, state);
@@ -68,7 +68,7 @@ impl Admission {
 /// Applies a change of the user's permissions to its connections, in one virtual host or in all.
 pub(crate) fn renew_access(user: &ShortStr, vhost: Option<VhostId>, connections: &mut Connections, state: &State) {
     let is_changed =
-        |it: &Connection| it.info.user.as_bytes() == user.as_bytes() && vhost.is_none_or(|vhost| vhost == it.vhost);
+        |it: &Connection| it.info.principal().has_grantee(user) && vhost.is_none_or(|vhost| vhost == it.vhost);
     for connection in connections.values_mut().filter(|it| !it.failed && is_changed(it)) {
         connection.access = access_of(&connection.info, connection.vhost, state);
     }
@@ -111,7 +111,7 @@ pub(crate) fn check_publish(
 }
 
 fn access_of(info: &ConnectionInfo, vhost: VhostId, state: &State) -> Access {
-    if has_full_access(state, info) { Access::All } else { Access::of(info.user_name(), vhost, state) }
+    if has_full_access(state, info) { Access::All } else { Access::of(info.principal(), vhost, state) }
 }
 
 /// Fails if the virtual host or the user has no room for a connection beside `others`.
@@ -128,7 +128,7 @@ pub(crate) fn check_connection_limits<'a, I: Iterator<Item = &'a Connection>>(
         let because = format!(": connection limit ({limit}) is reached");
         return Err(error::vhost_refused(vhost.name(), &info.user, &because));
     }
-    if let Some(limit) = stored_user(state, info).and_then(|user| effective(user.limits.max_connections))
+    if let Some(limit) = stored_users(state, info).find_map(|user| effective(user.limits.max_connections))
         && open().filter(|other| other.info.is_same_user(info)).count() as u64 >= limit
     {
         return Err(error::too_many_connections(&info.user, limit));
@@ -148,7 +148,7 @@ pub(crate) fn check_channel_limit(id: ConnectionId, connections: &Connections, s
     {
         return Ok(());
     }
-    let Some(limit) = stored_user(state, info).and_then(|user| effective(user.limits.max_channels)) else {
+    let Some(limit) = stored_users(state, info).find_map(|user| effective(user.limits.max_channels)) else {
         return Ok(());
     };
     let of_user = connections.of_clients().filter(|(_, other)| other.info.is_same_user(info));
@@ -156,9 +156,10 @@ pub(crate) fn check_channel_limit(id: ConnectionId, connections: &Connections, s
     if open as u64 >= limit { Err(error::too_many_channels(&info.user, limit)) } else { Ok(()) }
 }
 
-/// `None` for a user who is not in the log, even if a stored user has the same name.
-pub(crate) fn stored_user<'a>(state: &'a State, info: &ConnectionInfo) -> Option<&'a User> {
-    state.accounts().user(&(info.account != Account::Elsewhere).then(|| info.user_name())??)
+/// The user or its roles. Empty for a user who is not in the log, even if a stored user has the same name.
+pub(crate) fn stored_users<'a>(state: &'a State, info: &'a ConnectionInfo) -> impl Iterator<Item = &'a User> {
+    let names = info.principal().grantees().filter(|_| info.account != Account::Elsewhere);
+    names.filter_map(|name| state.accounts().user(&name))
 }
 
 /// Saves counting the connections.

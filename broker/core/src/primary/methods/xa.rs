@@ -35,8 +35,7 @@ const RESERVE_FRACTION: u64 = 8;
 impl Primary {
     pub(super) fn handle_xa(&mut self, caller: Caller, request: XaRequest, out: &mut Outputs) -> Result<(), Failure> {
         let (origin, is_prepare) = (caller.origin, request == XaRequest::Prepare);
-        let user =
-            self.connections.get(origin.connection).and_then(|it| ShortStr::try_from(it.info.user.as_str()).ok());
+        let user = self.connections.get(origin.connection).and_then(|it| it.info.user_name());
         let user = user.filter(|_| origin.connection.rules().processes_messages);
         let user = user.ok_or_else(|| precondition_failed("XA needs a user whose name has at most 255 bytes"))?;
         let answer = match request {

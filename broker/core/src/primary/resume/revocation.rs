@@ -25,7 +25,8 @@ impl Primary {
         self.revoke_unattached(user, Account::Recorded, out);
         self.revoke_unattached(user, Account::Elsewhere, out);
         let failure = error::connection_forced(reason);
-        self.close_connections(|id, it| !id.is_internal() && it.info.user.as_bytes() == user.as_bytes(), failure, out);
+        let is_of_user = |info: &ConnectionInfo| info.principal().person().as_bytes() == user.as_bytes();
+        self.close_connections(|id, it| !id.is_internal() && is_of_user(&it.info), failure, out);
     }
 
     /// Call it before ending the user's connections, which ends the sessions that have attached to this primary.

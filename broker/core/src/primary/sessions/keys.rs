@@ -37,7 +37,7 @@ impl PortableKey {
     pub(crate) fn of(info: &ConnectionInfo, secret: &[u8]) -> Self {
         let hash =
             half(Sha256::new().chain_update("portable").chain_update(secret).chain_update(info.vhost.as_bytes()));
-        Self(joined(hash, UserTag::of(info.user.as_bytes(), info.account).0))
+        Self(joined(hash, UserTag::of(info.principal().person().as_bytes(), info.account).0))
     }
 
     pub(crate) fn user(self) -> UserTag {

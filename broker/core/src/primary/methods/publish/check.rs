@@ -8,7 +8,7 @@ use crate::arguments;
 use crate::command::{ConnectionInfo, Publish};
 use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
-use crate::primary::connections::admission::stored_user;
+use crate::primary::connections::admission::stored_users;
 use crate::primary::connections::origin::Caller;
 use crate::primary::features::letter::{mark_client_deaths, mark_moved_deaths};
 use crate::primary::methods::lookup::exchange_named;
@@ -71,9 +71,9 @@ impl Primary {
 
 fn check_user_id(claimed: &ShortStr, info: &ConnectionInfo, state: &State) -> Result<(), Failure> {
     let may_impersonate = |user: &User| user.tags.iter().any(|tag| tag.as_bytes() == IMPERSONATOR);
-    if claimed.as_bytes() == info.user.as_bytes()
+    if claimed.as_bytes() == info.principal().person().as_bytes()
         || info.is_link()
-        || stored_user(state, info).is_some_and(may_impersonate)
+        || stored_users(state, info).any(may_impersonate)
     {
         return Ok(());
     }
