@@ -4,6 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::single_sign_on::Clients;
 use crate::spec::SecretKeyRef;
 
 /// The additions to the spec of a BrokerCluster.
@@ -18,6 +19,8 @@ pub struct Additions {
     /// The PodDisruptionBudget of the brokers. Default: one eviction at a time, or no budget with one replica.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disruption_budget: Option<DisruptionBudget>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub clients: Clients,
     #[serde(default, skip_serializing_if = "is_default")]
     pub storage: Storage,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -183,6 +186,6 @@ impl Additions {
     }
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

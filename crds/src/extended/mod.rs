@@ -2,6 +2,7 @@
 
 mod fields;
 pub(crate) mod schema;
+mod single_sign_on;
 
 use std::borrow::Cow;
 use std::ops::Deref;

@@ -35,7 +35,10 @@ pub(crate) fn add_to_group(spec: &mut Value) {
     let all: Value = added();
     let only = |names: &[&str]| json!({"properties": names.iter().map(|name| (*name, all["properties"][name].clone())).collect::<Value>()});
     add(spec, &only(&["gateway", "sidecars"]));
-    add(&mut spec["properties"]["template"], &only(&["disruptionBudget", "failover", "storage", "topology"]));
+    add(
+        &mut spec["properties"]["template"],
+        &only(&["clients", "disruptionBudget", "failover", "storage", "topology"]),
+    );
 }
 
 fn root(crd: &mut Value) -> &mut Value {

@@ -185,6 +185,8 @@ fn add_settings(
     if let Some(group) = origin.group {
         build::group::share_user_secret(&mut built.objects, cluster, group);
     }
+    let valid: Option<&Additions> = origin.additions.filter(|_| origin.is_valid);
+    build::single_sign_on::apply(&mut built.objects, valid, observed.stateful_set.as_ref());
     let Some(additions) = origin.additions else { return Ok(()) };
     if additions.storage.replace_volumes {
         Claims::of(cluster, &observed.claims).skip_expansion(built);

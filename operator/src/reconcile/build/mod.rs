@@ -26,6 +26,7 @@ mod pull_policy;
 mod security;
 mod service;
 mod settings;
+pub(crate) mod single_sign_on;
 mod standby;
 mod stateful_set;
 pub(crate) mod volumes;
