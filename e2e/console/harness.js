@@ -21,7 +21,7 @@ after(async () => {
 function browserTest(name, body, timeout = 120_000) {
   test(name, { timeout }, async () => {
     await cluster.settled();
-    const page = await (await browser).newPage({ viewport: { width: 1280, height: 900 } });
+    const page = await (await browser).newPage({ viewport: { width: 1280, height: 900 }, ignoreHTTPSErrors: true });
     if (process.env.CONSOLE_FROM_SOURCE) await serveFromSource(page);
     const ui = new ConsolePage(page, cluster.url);
     try {

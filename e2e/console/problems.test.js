@@ -93,3 +93,25 @@ browserTest("a chart is redrawn only when its points change", async (ui) => {
   history.points = [history.fields.map(() => Date.now())];
   await redrawn.waitFor();
 });
+
+browserTest("a name cannot reverse the text around it", async (ui) => {
+  const [name, shown] = ["reversed\u202e5999", "reversed\\u{202e}5999"];
+  await cluster.fill(name, ["body\u2067"]);
+  await cluster.api("PUT", "parameters/shovel/%2F/reversed%E2%80%AE", {
+    value: { "src-uri": "amqp://", "src-queue": name, "dest-uri": "amqp://127.0.0.1:1", "dest-queue": name },
+  });
+  try {
+    await ui.logIn("#/queues");
+    await ui.link(shown).click();
+    await ui.heading(shown).waitFor();
+    for (const page of ["", "Links", "Overview"]) {
+      if (page) await ui.open(page);
+      await ui.page.getByText("reversed\\u{202e}").first().waitFor({ timeout: 90_000 });
+      const text = (await ui.page.title()) + (await ui.page.locator("body").textContent());
+      assert.doesNotMatch(text, /\p{Bidi_Control}/u);
+    }
+  } finally {
+    await cluster.api("DELETE", "parameters/shovel/%2F/reversed%E2%80%AE");
+    await cluster.api("DELETE", `queues/%2F/${encodeURIComponent(name)}`);
+  }
+});

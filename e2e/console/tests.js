@@ -1,6 +1,7 @@
 // All tests run in one process, so that they share the cluster and the browser.
 
 require("./login.test.js");
+require("./sso.test.js");
 require("./queues.test.js");
 require("./messages.test.js");
 require("./diagnosis.test.js");

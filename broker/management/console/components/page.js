@@ -1,6 +1,7 @@
 // The building blocks of a page.
 
 import { href } from "../lib/route.js";
+import { escapeControls } from "../lib/text.js";
 import { html, useId, useLayoutEffect } from "../lib/vendor.js";
 
 /** @import { Content } from "../lib/types.js" */
@@ -21,7 +22,7 @@ export function focusHeading() {
  */
 export function PageHeader({ title, subtitle, parent, children }) {
   useLayoutEffect(() => {
-    document.title = `${title} · Understudy`;
+    document.title = `${escapeControls(title)} · Understudy`;
     focusHeading();
   }, [title]);
   return html`<div class="page-header">

@@ -1,7 +1,8 @@
 // The navigation and the account. On a narrow screen they fold into a menu.
 
-import { account, logOut } from "../lib/account.js";
+import { account } from "../lib/account.js";
 import { href } from "../lib/route.js";
+import { signOut } from "../lib/sso.js";
 import { useStore } from "../lib/store.js";
 import { theme } from "../lib/theme.js";
 import { html, useState } from "../lib/vendor.js";
@@ -45,7 +46,7 @@ function Account() {
     </select>
     <div>
       <span class="name">${account.get()?.name}</span>
-      <button type="button" class="small" onClick=${() => logOut()}>Log out</button>
+      <button type="button" class="small" onClick=${signOut}>Log out</button>
     </div>
   </div>`;
 }

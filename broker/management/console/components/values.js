@@ -9,17 +9,11 @@ import { html } from "../lib/vendor.js";
 /** @type {(text: string, tone?: "" | "good" | "warn" | "bad" | "accent") => Content} */
 export const badge = (text, tone = "") => html`<span class="badge ${tone}">${text}</span>`;
 
-/** Characters that are invisible or reorder the text, apart from tabs and line feeds. */
-const CONTROLS = /(?![\t\n])[\p{Cc}\p{Bidi_Control}]/gu;
-
-/** @type {(text: string) => string} */
-const escapeControls = (text) => text.replace(CONTROLS, (it) => `\\u{${it.charCodeAt(0).toString(16)}}`);
-
 /**
- * A name with its spaces preserved, and its control characters escaped.
+ * A name with its spaces preserved.
  * @type {(text?: string | null) => Content}
  */
-export const nameText = (text) => (text ? html`<span class="name">${escapeControls(text)}</span>` : ABSENT);
+export const nameText = (text) => (text ? html`<span class="name">${text}</span>` : ABSENT);
 
 /** @type {(text: string) => Content} */
 export const codeText = (text) => (text ? html`<code>${text}</code>` : html`<span class="muted">(empty)</span>`);

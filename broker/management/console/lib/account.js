@@ -2,7 +2,7 @@
 
 import { createSavedStore, createStore } from "./store.js";
 
-/** @typedef {import("./types.js").User & {authorization: string}} Account */
+/** @typedef {import("./types.js").User & {authorization: string, grant?: import("./sso.js").Grant}} Account */
 
 export const account = createSavedStore("sessionStorage", "account", /** @type {Account | null} */ (null));
 
