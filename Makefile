@@ -22,13 +22,22 @@ help: ## List the targets
 need:
 	@tools/need-rust
 
-# The demo and the tests share one debug build, which takes far less time than a release build. RELEASE=1 selects the latter.
+# A debug build takes far less time than a release build. RELEASE=1 selects the latter.
 COMMANDS = $(if $(filter 1,$(RELEASE)),release,debug)
 COMMANDS_DIR = $(abspath $(if $(filter 1,$(RELEASE)),target/release,$(TARGET)/debug))
 
-demo: $(COMMANDS) ## Freeze and kill the primary of three local brokers under load; count reconnects, lost messages and duplicates
-	@[ $(COMMANDS) = release ] || echo 'This debug build pauses several times longer after a kill than a release build: make demo RELEASE=1' >&2
-	"$(COMMANDS_DIR)/understudy" demo $(DEMO)
+# The demo's debug build omits everything that it does not run. With huge pages, the compiler takes less CPU time.
+DEMO_BUILD = MALLOC_CONF=thp:always,metadata_thp:always $(CARGO) build --locked --profile demo --no-default-features \
+	--features understudy/demo-program -p understudy --bin understudy-demo -p understudy-broker --bin understudy-broker
+
+demo: $(if $(filter 1,$(RELEASE)),release,need) ## Freeze and kill the primary of three local brokers under load; count reconnects, lost messages and duplicates
+ifeq ($(RELEASE),1)
+	target/release/understudy demo $(DEMO)
+else
+	$(DEMO_BUILD)
+	@echo 'This debug build pauses several times longer after a kill than a release build: make demo RELEASE=1' >&2
+	"$(TARGET)/demo/understudy-demo" $(DEMO)
+endif
 
 test: $(COMMANDS) ## Run the Rust tests and the client library tests; needs no Kubernetes. RELEASE=1 tests a release build
 	BIN_DIR="$(or $(BIN_DIR),$(COMMANDS_DIR))" e2e/clients/run
@@ -129,7 +138,7 @@ clean: ## Delete the build output
 .PHONY: check check-all test-and-lint clients-and-sim fmt fmt-check lint lint-rust lint-scripts deny advisories
 .PHONY: manifests-check monitoring-check
 
-GATE_TESTS = demo amqp10 combination overload-quick 'behaviours BEHAVIOURS="--only ours"' \
+GATE_TESTS = 'demo RELEASE=1' amqp10 combination overload-quick 'behaviours BEHAVIOURS="--only ours"' \
 	lint-scripts deny manifests-check interface-check 'dist-check UNDERSTUDY_OPTIMISE_ALL= PGO=0' 'test RELEASE=1'
 
 # Steps that a busy machine disturbs run alone. The others leave much CPU time unused, which goes to the simulator and the linters.
@@ -155,7 +164,7 @@ STEPS_combination = "combination COMBINATION='--seed $$seed --seeds 200 --keep-g
 STEPS_overload = $(foreach limit,256MiB 1GiB,"overload OVERLOAD='--limit $(limit) --seconds 1800 --seed $$seed'") \
 	"overload OVERLOAD='--volume 400MiB --seconds 900 --seed $$seed'"
 STEPS_kubernetes = e2e e2e-ipv6 upgrade-check
-STEPS_packaging = dist-check cargo-install-check push-check oldest-kubernetes apple-check
+STEPS_packaging = container dist-check cargo-install-check push-check oldest-kubernetes apple-check
 steps_of = $(or $(STEPS_$(1)),$(error unknown part '$(1)'; use $(sort $(patsubst STEPS_%,%,$(filter STEPS_%,$(.VARIABLES))))))
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run, and PARTS="simulation clients" selects
@@ -247,7 +256,7 @@ fuzz: need ## Fuzz the network and disk decoders with coverage guidance; FUZZ=10
 
 ##@ Suites with local brokers (e2e/README.md)
 .PHONY: clients transparent amqp10 jms-comparison xa jms-xa behaviours conformance programs links combination chaos
-.PHONY: frameworks ordering overload overload-quick management-suites management-fuzz console
+.PHONY: container frameworks ordering overload overload-quick management-suites management-fuzz console
 
 clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before and after a failover
 	e2e/clients/run
@@ -311,6 +320,10 @@ management-fuzz: release ## Send random API requests and patterns to brokers wit
 
 console: release ## Test the web console in headless Chromium: CONSOLE="--only redrive", "--pictures DIR" for every view, or --screenshot for the README's picture
 	e2e/console/run $(CONSOLE)
+
+container: export UNDERSTUDY_STATIC = 1
+container: release ## Test the standalone image with Docker Compose and Testcontainers on a private Docker engine; needs root
+	e2e/container/run $(CONTAINER)
 
 ##@ Suites on Kubernetes
 .PHONY: e2e e2e-kind e2e-quick e2e-main e2e-ipv6

@@ -15,6 +15,8 @@
 //!
 //! Other crates decide what a queue does, what is committed, who is elected and which set owns a virtual host.
 
+#![cfg_attr(not(feature = "kubernetes"), allow(dead_code, unused_imports))]
+
 mod admin;
 mod amqp;
 mod auth;
@@ -31,6 +33,7 @@ mod http;
 mod inactive;
 mod inspect;
 mod journal_thread;
+#[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod lease_requests;
 mod links;

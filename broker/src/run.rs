@@ -1,5 +1,7 @@
 //! Startup and shutdown of the broker process. [`serve`] lists the steps in dependency order.
 
+#[cfg_attr(not(feature = "kubernetes"), path = "run/no_api_server.rs")]
+mod api_server;
 mod ports;
 
 use std::sync::atomic::AtomicU64;
@@ -12,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use understudy_journal::{Bypasses, Journal, LogReader, Mark, OpenError, Peers};
-use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
+use understudy_lease::{LeaseStore, LocalLease};
 use understudy_management::{Connections, Replica};
 use understudy_net::memory::MemoryAccount;
 use understudy_net::open_files::allow_many_files;
@@ -20,6 +22,7 @@ use understudy_net::tls::{AmqpsMetrics, ClientCertificate};
 use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
 use understudy_record::{Identity, ProcessId, StoreId};
 
+use self::api_server::ApiServer;
 use self::ports::{ClientListeners, GrpcListeners, listen};
 use crate::admin::LocalNode;
 use crate::amqp::{self, Amqp, ClientListener, ClientRuntimes, Encryption};
@@ -36,7 +39,6 @@ use crate::handle::CoreHandle;
 use crate::http::Health;
 use crate::inactive::{Inactive, stay_inactive};
 use crate::journal_thread::{JournalHandle, Queued};
-use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
 use crate::links::{LinkMetrics, Links};
 use crate::management::{Management, Process, QueueMetrics};
@@ -57,9 +59,6 @@ const EVENT_INBOX: usize = 4096;
 
 /// Capacity for batches of clients' commands. A batch is at most one socket read, so this bounds their memory.
 const CLIENT_INBOX: usize = 256;
-
-/// A Lease request that takes longer has an unknown outcome (rule 3).
-const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long connections have to send their close frames after the core thread has ended.
 const CLOSE_GRACE: Duration = Duration::from_millis(300);
@@ -134,18 +133,20 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
     })?;
 
     let (amqp, management) = broker.start_services(clients, reader, lease.clone(), amqps.as_ref(), ports, catch_ups)?;
+    tokio::spawn(pass_signals(broker.events.clone()));
     if is_standby {
         // A standby serves no clients. With the ports closed, they are refused at once and try their next address.
         drop(listeners);
     } else {
         broker.start_elector(lease);
-        if let Some(client) = kubernetes {
-            broker.announce_role(client);
+        if let Some(api) = kubernetes {
+            api.announce_role(&broker.config, broker.shared.clone());
         }
         management.preserve_statistics();
-        broker.serve_clients(amqp, management, listeners, amqps);
+        if ports::await_release(&broker.config, &ended).await {
+            broker.serve_clients(amqp, management, listeners, amqps);
+        }
     }
-    tokio::spawn(pass_signals(broker.events.clone()));
     broker.wait_for_shutdown(ended, &unwritten).await
 }
 
@@ -318,15 +319,12 @@ impl Broker {
         stay_inactive(why, self.control(lease), &self.tls, grpc, self.heartbeat.clone(), inbox).await
     }
 
-    async fn lease_store(&self) -> anyhow::Result<(Arc<dyn LeaseStore>, Option<kube::Client>)> {
+    async fn lease_store(&self) -> anyhow::Result<(Arc<dyn LeaseStore>, Option<ApiServer>)> {
         match &self.config.lease {
             LeasePlace::Local(directory) => Ok((self.addresses.attach(LocalLease::new(directory.clone())), None)),
             LeasePlace::Kubernetes { namespace, name, .. } => {
-                let client = understudy_lease::client_without_retries().await;
-                let client =
-                    client.context("no access to the Kubernetes API: is this a pod with a service account?")?;
-                let lease = KubernetesLease::new(client.clone(), namespace, name, LEASE_REQUEST_TIMEOUT);
-                Ok((self.addresses.attach(lease), Some(client)))
+                let api = ApiServer::connect().await?;
+                Ok((api.lease(namespace, name, &self.addresses), Some(api)))
             }
         }
     }
@@ -488,22 +486,6 @@ impl Broker {
             events: self.events.clone(),
         };
         tokio::spawn(elector.run());
-    }
-
-    /// Keeps the pod's role label and the failover Service's EndpointSlice current.
-    fn announce_role(&self, client: kube::Client) {
-        let LeasePlace::Kubernetes { namespace, pod_ip, node, .. } = &self.config.lease else { return };
-        let announcer = Announcer {
-            client,
-            namespace: namespace.clone(),
-            cluster: self.config.cluster.clone(),
-            pod: self.config.name.to_string(),
-            pod_ip: pod_ip.clone(),
-            node: node.clone(),
-            label_is_selector: self.config.group.is_some() || self.config.standby.listen.is_some(),
-            shared: self.shared.clone(),
-        };
-        tokio::spawn(announcer.run());
     }
 
     fn serve_clients(

@@ -9,6 +9,7 @@ mod commands;
 mod control;
 #[cfg(test)]
 mod fake_api;
+mod invocation;
 mod kubernetes;
 mod local;
 mod object_storage;
@@ -18,22 +19,26 @@ mod progress;
 mod prompt;
 mod summary;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::CommandFactory;
 use understudy_allocator as _;
 use understudy_text::escape;
 
 use arguments::{Arguments, Command};
 use commands::admin::management::{self, Kind};
-use commands::{admin, completion, demo, dev, gateway, logs, overrides, perf, report, status, switchover};
+use commands::rabbitmq_tools::{self, Translated};
+use commands::{admin, completion, demo, dev, gateway, logs, overrides, perf, report, standalone, status, switchover};
 
 fn main() -> ExitCode {
-    let version = option_env!("UNDERSTUDY_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION"));
-    let words = arguments::with_connection_flags_last(std::env::args_os().collect());
-    let matches = Arguments::command().version(version).get_matches_from(words);
-    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    run(arguments.command).unwrap_or_else(|error| {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let run_words = |words| run(invocation::parse(words).unwrap_or_else(|error| error.exit()).command);
+    let outcome = rabbitmq_tools::translate(words).and_then(|translated| match translated {
+        Translated::Words(words) => run_words(words),
+        Translated::Action(action) => tokio::runtime::Runtime::new()?.block_on(action.run()),
+    });
+    outcome.unwrap_or_else(|error| {
         eprintln!("{}: {}", arguments::bin_name(), escape(&format!("{error:#}")));
         ExitCode::FAILURE
     })
@@ -50,6 +55,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     match command {
         Command::Dev(options) => runtime.block_on(dev::run(options)),
+        Command::Standalone(options) => runtime.block_on(standalone::run(options)),
         Command::Status(options) => runtime.block_on(status::run(options)),
         Command::Problems(options) => runtime.block_on(management::health::problems(options)),
         Command::Failovers(options) => runtime.block_on(management::health::failovers(options)),

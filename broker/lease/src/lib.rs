@@ -6,9 +6,12 @@
 //! applied, or has an unknown outcome ([`SwapError`]). A primary that mistakes an unknown outcome for a refusal can
 //! confirm messages that a failover then loses (rule 3 in `docs/replication.md`).
 
+#![cfg_attr(not(feature = "kubernetes"), allow(dead_code))]
+
 mod addresses;
 mod causes;
 mod continuity;
+#[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod local;
 
@@ -16,7 +19,10 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use understudy_election::{Lease, Stored, Version};
 
-pub use causes::{api_error_text, with_causes};
+#[cfg(feature = "kubernetes")]
+pub use causes::api_error_text;
+pub use causes::with_causes;
+#[cfg(feature = "kubernetes")]
 pub use kubernetes::{
     ADDRESSES_ANNOTATION, CONTINUITY_ANNOTATION, DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION,
     KubernetesLease, VERSION_ANNOTATION, client_without_retries, without_retries,

@@ -1,7 +1,10 @@
 //! Binds the broker's listening sockets.
 
+use std::time::Duration;
+
 use anyhow::Context;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::config::Config;
 
@@ -48,4 +51,16 @@ impl ClientListeners {
 pub(super) fn listen(config: &Config, address: std::net::SocketAddr, option: &str) -> anyhow::Result<TcpListener> {
     understudy_net::listen::bind(address, config.dual_stack, LISTEN_BACKLOG)
         .with_context(|| format!("cannot listen on {address}; choose another address with --{option}"))
+}
+
+/// Waits for the file of `--hold-clients-until`. Returns `false` if the core thread has `ended` first.
+pub(super) async fn await_release(config: &Config, ended: &watch::Receiver<bool>) -> bool {
+    const INTERVAL: Duration = Duration::from_millis(10);
+    while config.hold_clients_until.as_ref().is_some_and(|file| !file.exists()) {
+        if *ended.borrow() {
+            return false;
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+    true
 }

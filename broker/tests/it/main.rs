@@ -51,6 +51,7 @@ mod selective;
 mod shared_store;
 mod slow_backup;
 mod snapshot_source;
+mod standalone;
 mod standby;
 mod storage;
 mod successor;

@@ -11,7 +11,7 @@ use super::kubernetes::KubeOptions;
 /// Selects the cluster to administer.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TargetOptions {
-    /// Name of the BrokerCluster or BrokerGroup; required unless --dir or --brokers is set
+    /// Name of the BrokerCluster or BrokerGroup; required unless --dir or --brokers is set, or a local cluster is found
     #[arg(long, short, value_name = "NAME", required_unless_present_any = ["dir", "brokers"], conflicts_with = "dir")]
     pub(crate) cluster: Option<String>,
     /// Use the local cluster in this `understudy dev` directory instead of Kubernetes

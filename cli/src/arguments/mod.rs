@@ -16,6 +16,7 @@ mod local;
 mod problems;
 mod queues;
 mod recovery;
+mod standalone;
 mod topology;
 mod transactions;
 
@@ -31,6 +32,7 @@ pub(crate) use local::*;
 pub(crate) use problems::*;
 pub(crate) use queues::*;
 pub(crate) use recovery::*;
+pub(crate) use standalone::*;
 pub(crate) use topology::*;
 pub(crate) use transactions::*;
 
@@ -45,6 +47,8 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Run a local cluster on loopback addresses, with user guest and password guest
     Dev(DevOptions),
+    /// Run one broker without replicas on all addresses, configured like RabbitMQ's container image
+    Standalone(StandaloneOptions),
     /// Show the primary, the in-sync set and each replica's position
     Status(StatusOptions),
     /// List what is wrong, with remedies; exits with 0 (nothing), 1 (warnings), 2 (critical) or 3 (unknown)

@@ -8,6 +8,8 @@ pub(crate) mod gateway;
 pub(crate) mod logs;
 pub(crate) mod overrides;
 pub(crate) mod perf;
+pub(crate) mod rabbitmq_tools;
 pub(crate) mod report;
+pub(crate) mod standalone;
 pub(crate) mod status;
 pub(crate) mod switchover;

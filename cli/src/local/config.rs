@@ -11,7 +11,8 @@ use super::directory::Directory;
 use super::elector::BrokerAddresses;
 use super::group::{self, Layout, LayoutError};
 use super::ports::{self, PortError, loopback};
-use super::set_config::{Member, SetConfig};
+use super::set_config::{Exposure, Member, SetConfig};
+use super::supervisor::Output;
 use crate::arguments::DevOptions;
 
 pub(crate) const CLUSTER: &str = "dev";
@@ -65,6 +66,21 @@ struct Allocation {
     group: Vec<SocketAddr>,
 }
 
+impl Config {
+    pub(crate) fn sets(&self) -> impl Iterator<Item = &SetConfig> {
+        self.others.iter().chain([&self.first])
+    }
+
+    pub(crate) fn is_group(&self) -> bool {
+        self.layout.is_some()
+    }
+
+    /// Makes a new group the continuation of a restored one.
+    pub(crate) fn adopt_group_id(&mut self, id: &str) -> Result<(), LayoutError> {
+        self.layout.as_mut().map_or(Ok(()), |layout| layout.adopt_id(self.first.dir.path(), id))
+    }
+}
+
 impl TryFrom<&DevOptions> for Config {
     type Error = ConfigError;
 
@@ -112,7 +128,8 @@ impl TryFrom<&DevOptions> for Config {
                 durability: options.durability,
                 confirm_transient_from_memory: options.confirm_transient_from_memory,
                 timings: Timings::default(),
-                verbose: options.verbose,
+                output: if options.verbose { Output::LogAndConsole } else { Output::Log },
+                exposure: Exposure::Loopback,
                 standby_ports: part(&all.standby),
                 source: options.recovery.replica_of.clone().zip(options.recovery.source_tls_dir.clone()),
                 standby_filter: standby_filter(options),
@@ -198,7 +215,7 @@ fn allocate_addresses(names: &[String], amqp_port: u16, tls: Option<u16>) -> Res
     Ok(others.chunks_exact(3).enumerate().map(broker).collect())
 }
 
-fn find_broker() -> Option<PathBuf> {
+pub(super) fn find_broker() -> Option<PathBuf> {
     let beside = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.join(BROKER)));
     let on_path = std::env::var_os("PATH").map(|path| std::env::split_paths(&path).collect::<Vec<_>>());
     let on_path = on_path.into_iter().flatten().map(|dir| dir.join(BROKER));

@@ -14,9 +14,10 @@ mod observed;
 pub(crate) mod pki;
 mod ports;
 pub(crate) mod query;
-mod restore;
+pub(crate) mod registry;
 mod set;
 mod set_config;
+mod standalone;
 mod standby;
 mod supervisor;
 
@@ -32,14 +33,14 @@ use understudy_lease::LocalLease;
 pub(crate) use config::Config;
 pub(crate) use directory::Directory;
 pub(crate) use events::{Event, Events};
-pub(crate) use group::{GROUP_NAME, set_dirs};
-pub(crate) use restore::restore;
+pub(crate) use group::{GROUP_NAME, count_sets, set_dirs};
+pub(crate) use set_config::SetConfig;
+pub(crate) use standalone::{PublicPorts, Standalone};
 pub(crate) use standby::LocalStandby;
 
 use group::LocalGroup;
 use management::ManagementProxy;
 use set::{LocalSet, SharedPorts};
-use set_config::SetConfig;
 
 /// How long the gateway may take to close its clients and end their sessions when the cluster stops.
 const GATEWAY_DRAIN: Duration = Duration::from_millis(500);

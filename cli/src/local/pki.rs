@@ -17,9 +17,9 @@ use time::{Duration, OffsetDateTime};
 use crate::private_file;
 
 const NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
-const VALIDITY: Duration = Duration::days(365);
-/// A cluster may run for weeks after it starts.
-const RENEW_BEFORE: Duration = Duration::days(60);
+const VALIDITY: Duration = Duration::days(3650);
+/// A container may run for years after it starts.
+const RENEW_BEFORE: Duration = Duration::days(1825);
 /// Tolerates a clock that is set back a little.
 const BACKDATED: Duration = Duration::days(1);
 /// Written last, so that a directory without it is known to be incomplete.
@@ -199,8 +199,8 @@ mod tests {
             fs::read(dir.path().join("tls.key")).unwrap()
         };
         let first = key_after(now);
-        assert_eq!(key_after(now + Duration::days(300)), first);
-        let second = key_after(now + Duration::days(320));
+        assert_eq!(key_after(now + Duration::days(1800)), first);
+        let second = key_after(now + Duration::days(1850));
         assert_ne!(second, first);
         fs::remove_file(dir.path().join("tls.crt")).unwrap();
         assert_ne!(key_after(now), second);

@@ -10,7 +10,7 @@ use super::cluster_file::{BrokerEntry, ClusterFile};
 use super::directory::Directory;
 use super::elector::BrokerAddresses;
 use super::pki::{self, PkiError};
-use super::supervisor::Launch;
+use super::supervisor::{Launch, Output};
 use crate::arguments::Durability;
 
 #[derive(Debug)]
@@ -32,13 +32,23 @@ pub(crate) struct SetConfig {
     pub(super) durability: Durability,
     pub(super) confirm_transient_from_memory: bool,
     pub(super) timings: Timings,
-    pub(super) verbose: bool,
+    pub(super) output: Output,
+    pub(super) exposure: Exposure,
     /// One for each broker, or none.
     pub(super) standby_ports: Vec<SocketAddr>,
     /// The addresses and the certificate directory of the cluster to follow.
     pub(super) source: Option<(String, PathBuf)>,
     /// The broker flags that choose a standby's queues.
     pub(super) standby_filter: Vec<String>,
+}
+
+/// Who can reach the brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exposure {
+    /// Only this machine, so the built-in user `guest` is allowed.
+    Loopback,
+    /// Other hosts, at addresses that the brokers do not know. Only stored users are allowed.
+    Network { has_plaintext: bool },
 }
 
 /// A cluster's place in its group.
@@ -51,6 +61,18 @@ pub(super) struct Member {
 }
 
 impl SetConfig {
+    pub(crate) fn dir(&self) -> &Directory {
+        &self.dir
+    }
+
+    pub(crate) fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    pub(crate) fn name_in_group(&self) -> Option<&str> {
+        self.member.as_ref().map(|member| member.set.as_str())
+    }
+
     /// The data directory of the broker that is restored, or that runs as a standby.
     pub(crate) fn first_store(&self) -> PathBuf {
         self.dir.data(&self.brokers[0].name)
@@ -88,11 +110,17 @@ impl SetConfig {
     fn launch(&self, broker: &BrokerAddresses) -> Launch {
         let peers: Vec<_> = self.brokers.iter().map(|broker| format!("{}={}", broker.name, broker.grpc)).collect();
         let timings = &self.timings;
+        let (users, amqp): (&str, String) = match self.exposure {
+            Exposure::Loopback => ("--open-guest", broker.amqp.to_string()),
+            Exposure::Network { has_plaintext } => {
+                ("--users-file=/dev/null", if has_plaintext { broker.amqp.to_string() } else { "none".to_owned() })
+            }
+        };
         let with_value = [
             ("--name", broker.name.to_string()),
             ("--cluster", self.cluster.clone()),
             ("--data-dir", self.dir.data(&broker.name).display().to_string()),
-            ("--amqp-listen", broker.amqp.to_string()),
+            ("--amqp-listen", amqp),
             ("--grpc-listen", broker.grpc.to_string()),
             ("--http-listen", broker.http.to_string()),
             ("--peers", peers.join(",")),
@@ -108,7 +136,7 @@ impl SetConfig {
         ];
         let mut arguments: Vec<String> =
             with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
-        arguments.extend(["--open-guest".into(), "--exit-with-parent".into()]);
+        arguments.extend([users.into(), "--exit-with-parent".into()]);
         arguments.extend(self.confirm_transient_from_memory.then(|| "--confirm-transient-from-memory".into()));
         if let Some(amqps) = broker.amqps {
             let file = |name: &str| self.amqps_dir.join(name).display().to_string();
@@ -144,7 +172,7 @@ impl SetConfig {
             arguments,
             environment: self.environment(broker),
             log: self.dir.log(&broker.name),
-            verbose: self.verbose,
+            output: self.output,
         }
     }
 
@@ -152,7 +180,8 @@ impl SetConfig {
     fn environment(&self, broker: &BrokerAddresses) -> Vec<(&'static str, String)> {
         let list = |address: fn(&BrokerAddresses) -> Option<SocketAddr>| {
             let entries = self.brokers.iter().map(|broker| Some(format!("{}={}", broker.name, address(broker)?)));
-            entries.collect::<Option<Vec<_>>>().map_or("none".to_owned(), |entries| entries.join(","))
+            let known = entries.collect::<Option<Vec<_>>>().filter(|_| self.exposure == Exposure::Loopback);
+            known.map_or("none".to_owned(), |entries| entries.join(","))
         };
         vec![
             ("UNDERSTUDY_KNOWN_HOSTS", list(|broker| Some(broker.amqp))),

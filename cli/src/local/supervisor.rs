@@ -43,8 +43,17 @@ pub(crate) struct Launch {
     pub(crate) arguments: Vec<String>,
     pub(crate) environment: Vec<(&'static str, String)>,
     pub(crate) log: PathBuf,
-    /// Also copy its output to standard error.
-    pub(crate) verbose: bool,
+    pub(crate) output: Output,
+}
+
+/// Where a broker's output goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Output {
+    Log,
+    /// Also to standard error, with the broker's name before each line.
+    LogAndConsole,
+    /// Only to this process's own streams, unchanged.
+    Console,
 }
 
 pub(crate) struct Supervisor {
@@ -174,7 +183,7 @@ impl BrokerTask {
                 }
             }
             self.early_exits = if began.elapsed() < MIN_UPTIME { self.early_exits + 1 } else { 0 };
-            if self.early_exits == EARLY_EXITS_BEFORE_LOG {
+            if self.early_exits == EARLY_EXITS_BEFORE_LOG && self.launch.output != Output::Console {
                 self.show_log();
             }
             if let End::Stopped = self.wait_to_restart(backoff(self.early_exits)).await {
@@ -203,11 +212,11 @@ impl BrokerTask {
         // A separate process group keeps Ctrl-C from reaching the brokers, so that they can be stopped in order.
         command.process_group(0);
         let log = || OpenOptions::new().create(true).append(true).open(&self.launch.log);
-        if self.launch.verbose {
-            command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        } else {
-            command.stdout(log()?).stderr(log()?);
-        }
+        match self.launch.output {
+            Output::Log => command.stdout(log()?).stderr(log()?),
+            Output::LogAndConsole => command.stdout(Stdio::piped()).stderr(Stdio::piped()),
+            Output::Console => &mut command,
+        };
         let mut child = command.spawn()?;
         if let Some(output) = child.stdout.take() {
             tokio::spawn(show(self.launch.name.clone(), output, log()?));
@@ -360,7 +369,7 @@ mod tests {
             arguments: vec!["-c".into(), script.into(), (*name).into()],
             environment: Vec::new(),
             log: dir.path().join(format!("{name}.log")),
-            verbose: false,
+            output: Output::Log,
         };
         let launches = names.iter().map(launch).collect();
         let listeners = Listeners { elector, events, cluster_file: Arc::new(ClusterFileWriter::new(dir.path(), file)) };

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::imports::{imported_modules, violations};
 
 // Each list has all modules of one folder. A module may import only those listed before it.
-const CORE: &str = "bounds work memory context command effect error arguments definitions inspection balance collections policy \
+const CORE: &str = "bounds work memory context principal command effect error arguments definitions inspection balance collections policy \
                     routing unenforced transfer admin_command group_repair spread request compat move_command \
                     branch_description queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.
@@ -19,7 +19,7 @@ const MANAGEMENT_STATE: &str =
 const MANAGEMENT_REQUEST: &str =
     "bounds held load budget logins cross_site warnings body sending context call unread readable message list";
 const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology group controller http leader";
-const CLI: &str = "progress output prompt private_file object_storage backup_file arguments control kubernetes fake_api local summary commands";
+const CLI: &str = "progress output prompt private_file object_storage backup_file arguments control kubernetes fake_api local invocation summary commands demo_main";
 
 fn check(src: &str, folder: Option<&str>, layers: &str) -> Vec<String> {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(src);

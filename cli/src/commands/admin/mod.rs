@@ -17,7 +17,7 @@ mod wording;
 
 use std::collections::HashMap;
 use std::io::{IsTerminal, Read};
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
@@ -197,31 +197,53 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
             if dry_run {
                 return management::preview::definitions(&text, &vhost, json, target).await;
             }
-            let target = Target::try_from(target)?;
-            let current = target.definitions(false).await?;
-            let progress: Progress = Progress::on_terminal("checking the file");
-            let plan = understudy_definitions::plan_unhashed(&text, Reading::new(&vhost, current.open_guest));
-            progress.finish();
-            let mut plan = plan.with_context(|| format!("{} is not a valid definitions file", file.display()))?;
-            hash_passwords(&mut plan, &current)?;
-            let changes = plan.changes();
-            let BatchResult { outcomes, sent, failure } = target.administer(&changes).await;
-            let notice: Option<&str> = imports::notice(&changes, &outcomes);
-            let mut report = plan.report_of(outcomes, sent);
-            if json {
-                notice.into_iter().for_each(output::warn);
-                output::print_line(serde_json::to_string_pretty(&report)?)?;
-            } else {
-                notice.into_iter().try_for_each(output::print_line)?;
-                report.refused.iter_mut().for_each(|reason| *reason = wording::plain(reason));
-                output::print(&report.to_string())?;
-            }
-            if let Some(failure) = failure {
-                return Err(failure.context("the import is incomplete; it is safe to run it again"));
-            }
-            Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            import(Target::try_from(target)?, &text, &file, &vhost, json).await
         }
     }
+}
+
+/// Imports a file into the local cluster in `dir`, as `definitions import` does.
+pub(crate) async fn import_locally(dir: &Path, file: &Path) -> anyhow::Result<ExitCode> {
+    import(Target::Local(dir.into()), &read_file(file)?, file, "/", false).await
+}
+
+/// Imports `definitions` into the local cluster in `dir`. Fails if any entry is refused.
+pub(crate) async fn define_locally(dir: &Path, definitions: &serde_json::Value) -> anyhow::Result<()> {
+    let target = Target::Local(dir.into());
+    let mut plan: Plan =
+        understudy_definitions::plan_unhashed(definitions.to_string().as_bytes(), Reading::new("/", false))?;
+    hash_passwords(&mut plan, &Definitions::default())?;
+    let BatchResult { outcomes, sent, failure } = target.administer(&plan.changes()).await;
+    failure.map_or(Ok(()), Err)?;
+    let report = plan.report_of(outcomes, sent);
+    ensure!(report.is_clean(), "{}", report.to_string().trim_end());
+    Ok(())
+}
+
+/// `text` is the content of `file`.
+async fn import(target: Target, text: &[u8], file: &Path, vhost: &str, json: bool) -> anyhow::Result<ExitCode> {
+    let current = target.definitions(false).await?;
+    let progress: Progress = Progress::on_terminal("checking the file");
+    let plan = understudy_definitions::plan_unhashed(text, Reading::new(vhost, current.open_guest));
+    progress.finish();
+    let mut plan = plan.with_context(|| format!("{} is not a valid definitions file", file.display()))?;
+    hash_passwords(&mut plan, &current)?;
+    let changes = plan.changes();
+    let BatchResult { outcomes, sent, failure } = target.administer(&changes).await;
+    let notice: Option<&str> = imports::notice(&changes, &outcomes);
+    let mut report = plan.report_of(outcomes, sent);
+    if json {
+        notice.into_iter().for_each(output::warn);
+        output::print_line(serde_json::to_string_pretty(&report)?)?;
+    } else {
+        notice.into_iter().try_for_each(output::print_line)?;
+        report.refused.iter_mut().for_each(|reason| *reason = wording::plain(reason));
+        output::print(&report.to_string())?;
+    }
+    if let Some(failure) = failure {
+        return Err(failure.context("the import is incomplete; it is safe to run it again"));
+    }
+    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// A password that a user has already keeps its hash, so that the import changes nothing.
@@ -241,7 +263,7 @@ fn hash_passwords(plan: &mut Plan, current: &Definitions) -> anyhow::Result<()> 
     Ok(())
 }
 
-fn read_file(file: &PathBuf) -> anyhow::Result<Vec<u8>> {
+fn read_file(file: &Path) -> anyhow::Result<Vec<u8>> {
     let unreadable = || format!("cannot read {}", file.display());
     let mut text = Vec::new();
     let opened = std::fs::File::open(file).with_context(unreadable)?;

@@ -15,8 +15,9 @@ use tokio_util::task::AbortOnDropHandle;
 use understudy_group::GroupSpec;
 use understudy_text::escape;
 
+pub(crate) use layout::count_sets;
 pub(crate) use layout::set_dirs;
-pub(super) use layout::{Layout, LayoutError, count_sets, set_dir};
+pub(super) use layout::{Layout, LayoutError, set_dir};
 
 use super::set::{LocalSet, SharedPorts};
 use super::set_config::{Member, SetConfig};

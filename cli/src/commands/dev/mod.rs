@@ -1,6 +1,9 @@
 //! `understudy dev`: runs a local cluster and prints its events until SIGINT or SIGTERM.
 
+mod restore;
+
 use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -8,7 +11,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::arguments::DevOptions;
-use crate::local::{self, Config, Event, Events, LocalCluster, LocalStandby};
+use crate::local::registry::Registration;
+use crate::local::{Config, Event, Events, LocalCluster, LocalStandby};
 
 /// Limits the wait for the last events to be printed, in case the output is blocked.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -17,7 +21,7 @@ pub(crate) async fn run(options: DevOptions) -> anyhow::Result<ExitCode> {
     let config = match &options.recovery.restore {
         None => Config::try_from(&options)?,
         Some(file) => {
-            let (config, restored) = local::restore(&options, file).await?;
+            let (config, restored) = restore::restore(&options, file).await?;
             eprintln!("restored {}", restored.describe());
             if let Some(warning) = restored.warning() {
                 eprintln!("warning: {warning}");
@@ -36,7 +40,13 @@ pub(crate) async fn run(options: DevOptions) -> anyhow::Result<ExitCode> {
         eprintln!("stopping");
     };
     let (events, reported) = Events::channel();
-    let printer = print_events(reported, options.json);
+    let dir: &Path = config.first.dir().path();
+    let _registration: Option<Registration> = Registration::new(dir)
+        .inspect_err(|error| {
+            crate::output::warn(&format!("other commands will need --dir to find this cluster: {error}"))
+        })
+        .ok();
+    let printer = print_events(reported, options.json, dir.to_owned());
     run_until(stop, config, events).await?;
     // All senders are gone, so the printer ends unless its output is blocked.
     let deadline = Instant::now() + FLUSH_TIMEOUT;
@@ -65,13 +75,17 @@ async fn run_until(stop: impl Future<Output = ()>, config: Config, events: Event
 }
 
 /// Prints events until all senders are dropped. Runs on its own thread because standard output may block.
-fn print_events(mut events: mpsc::Receiver<Event>, json: bool) -> std::thread::JoinHandle<()> {
+fn print_events(mut events: mpsc::Receiver<Event>, json: bool, dir: PathBuf) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
         while let Some(event) = events.blocking_recv() {
             // The cluster keeps running if the output is closed.
             let _ = match (json, event.to_json()) {
                 (true, Some(line)) => writeln!(std::io::stdout().lock(), "{line}"),
                 (true, None) => writeln!(std::io::stderr().lock(), "{}", event.to_text()),
+                (false, _) if matches!(event, Event::Ready { .. }) => {
+                    let hint: &str = "Commands such as `understudy top` find this cluster by themselves, or with --dir";
+                    writeln!(std::io::stdout().lock(), "{}{hint} {}", event.to_text(), dir.display())
+                }
                 (false, _) => writeln!(std::io::stdout().lock(), "{}", event.to_text()),
             };
         }

@@ -10,20 +10,19 @@ use understudy_backup_file::{Backup, Contents, GroupReader, PendingStore};
 use understudy_journal::DirStorage;
 use understudy_record::StoreId;
 
-use super::group::count_sets;
-use super::{Config, SetConfig};
 use crate::arguments::DevOptions;
 use crate::backup_file::{GroupFiles, GroupSummary, Source, Verified, fill_stores, membership};
+use crate::local::{Config, SetConfig, count_sets};
 use crate::object_storage::Purpose;
 
 /// Creates the store of each set's first broker. The stores appear under their names only when all are complete.
 ///
 /// Returns the configuration to start, because the backup of a group determines the number of sets.
-pub(crate) async fn restore(options: &DevOptions, file: &Path) -> anyhow::Result<(Config, Verified)> {
+pub(super) async fn restore(options: &DevOptions, file: &Path) -> anyhow::Result<(Config, Verified)> {
     let config = Config::try_from(options)?;
     ensure_unused(&config)?;
     let source = Source::find(file, Purpose::Restore).await?;
-    let dir: &Path = config.first.dir.path();
+    let dir: &Path = config.first.dir().path();
     source.ensure_fits(dir.ancestors().find(|it| it.exists()).unwrap_or(".".as_ref()), None)?;
     source.read(|backup| match backup {
         Backup::Cluster(input) => {
@@ -40,16 +39,12 @@ pub(crate) async fn restore(options: &DevOptions, file: &Path) -> anyhow::Result
     })
 }
 
-fn sets(config: &Config) -> impl Iterator<Item = &SetConfig> {
-    config.others.iter().chain([&config.first])
-}
-
 fn ensure_unused(config: &Config) -> anyhow::Result<()> {
     ensure!(
-        !sets(config).any(|set| set.dir.has_cluster() || set.first_store().exists()),
+        !config.sets().any(|set| set.dir().has_cluster() || set.first_store().exists()),
         "{} already holds a cluster, and a restore never overwrites data. Choose an empty --dir, or omit --restore to start \
          that cluster",
-        config.first.dir.path().display()
+        config.first.dir().path().display()
     );
     Ok(())
 }
@@ -57,7 +52,7 @@ fn ensure_unused(config: &Config) -> anyhow::Result<()> {
 fn restore_cluster(config: &Config, input: impl Read) -> anyhow::Result<Contents> {
     let staging = Staging::new(config)?;
     let store = PendingStore::fill(input, staging.open(&config.first)?, StoreId(rand::random()), &mut |_| {})?;
-    if let Some(set) = membership(store.contents()).filter(|_| config.layout.is_some()) {
+    if let Some(set) = membership(store.contents()).filter(|_| config.is_group()) {
         bail!(
             "it has only {set}, so the other sets would start empty. Restore a backup of the whole group, or omit --sets \
              to run this set alone"
@@ -85,15 +80,13 @@ fn with_sets(options: &DevOptions, sets: &[String]) -> anyhow::Result<DevOptions
 fn restore_group(config: &mut Config, mut reader: GroupReader<impl Read>) -> anyhow::Result<GroupSummary> {
     let (staging, names, mut stores) = (Staging::new(config)?, reader.sets().to_vec(), Vec::new());
     for name in &names {
-        let set = sets(config).find(|set| set.member.as_ref().is_some_and(|member| member.set == *name));
+        let set = config.sets().find(|set| set.name_in_group() == Some(name));
         let set = set.with_context(|| format!("the local group has no set {name}"))?;
         stores.push((name.as_str(), staging.open(set)?));
     }
     let contents = fill_stores(&mut reader, stores)?.into_iter().map(PendingStore::finish).collect::<Result<_, _>>()?;
     let summary = GroupFiles::new(&names, contents, reader.is_synchronized())?.finish(reader.position())?;
-    if let Some(layout) = &mut config.layout {
-        layout.adopt_id(config.first.dir.path(), summary.id())?;
-    }
+    config.adopt_group_id(summary.id())?;
     staging.publish(config)?;
     Ok(summary)
 }
@@ -103,21 +96,21 @@ struct Staging(PathBuf);
 
 impl Staging {
     fn new(config: &Config) -> anyhow::Result<Self> {
-        let staging = Self(config.first.dir.path().join(".understudy-restore"));
+        let staging = Self(config.first.dir().path().join(".understudy-restore"));
         remove(&staging.0).map_err(cannot_write(&staging.0))?;
         Ok(staging)
     }
 
     fn open(&self, set: &SetConfig) -> anyhow::Result<Arc<DirStorage>> {
-        let path = self.0.join(&set.cluster);
+        let path = self.0.join(set.cluster());
         fs::create_dir_all(&self.0).map_err(cannot_write(&path))?;
         Ok(Arc::new(DirStorage::open(&path)?))
     }
 
     fn publish(self, config: &Config) -> anyhow::Result<()> {
-        for set in sets(config).filter(|set| self.0.join(&set.cluster).exists()) {
-            let renamed = fs::rename(self.0.join(&set.cluster), set.first_store());
-            renamed.and_then(|()| File::open(set.dir.path())?.sync_all()).map_err(cannot_write(set.dir.path()))?;
+        for set in config.sets().filter(|set| self.0.join(set.cluster()).exists()) {
+            let renamed = fs::rename(self.0.join(set.cluster()), set.first_store());
+            renamed.and_then(|()| File::open(set.dir().path())?.sync_all()).map_err(cannot_write(set.dir().path()))?;
         }
         Ok(())
     }
