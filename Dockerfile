@@ -1,9 +1,10 @@
-# Builds two images that contain only static binaries. `make push` builds and pushes both; to build one by hand:
+# Builds three images that contain only static binaries. `make push` builds and pushes them; to build one by hand:
 #
 #   docker build --target broker -t understudy/broker:dev .
 #   docker build --target operator -t understudy/operator:dev .
+#   docker build --target standalone -t understudy/standalone:dev .
 #
-# e2e/images builds the same images without Docker or buildah.
+# e2e/images builds the first two without Docker or buildah.
 
 # A Debian image with the Rust version of rust-toolchain.toml.
 ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-bookworm
@@ -40,6 +41,10 @@ RUN --mount=type=cache,id=understudy-registry-${TARGETARCH},target=/usr/local/ca
       objcopy --strip-debug target/release/understudy-$part /out/broker/usr/local/bin/understudy-$part; \
     done
 
+FROM build AS standalone-files
+RUN apt-get update && apt-get install -y --no-install-recommends bash-static busybox-static && rm -rf /var/lib/apt/lists/*
+RUN tools/standalone-root /out/broker/usr/local/bin /out/standalone
+
 # Each image starts with its binaries. If it started with a layer that is the same on all architectures, buildah would take
 # that layer, and with it the architecture, from its cache.
 FROM scratch AS operator
@@ -47,6 +52,17 @@ COPY --from=build /out/operator/ /
 # Numeric, so that the kubelet can verify runAsNonRoot. The programs also run under any other user ID.
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/understudy-operator"]
+
+# One broker in place of rabbitmq:management; see docs/container.md. That image's user has the same ID, so its volumes are
+# writable. Compose files mount /var/lib/rabbitmq or its directory mnesia, and either keeps the data.
+FROM scratch AS standalone
+COPY --from=standalone-files /out/standalone/ /
+ENV PATH=/usr/local/bin:/bin UNDERSTUDY_DIR=/var/lib/rabbitmq/mnesia/understudy
+USER 999:999
+VOLUME /var/lib/rabbitmq
+EXPOSE 5672 15672 15692
+HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["rabbitmq-diagnostics", "check_running"]
+CMD ["rabbitmq-server"]
 
 # Also contains the gateway, the command line for backups, and the load generator for `kubectl understudy perf`.
 FROM scratch AS broker

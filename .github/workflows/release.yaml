@@ -72,6 +72,7 @@ jobs:
       REGISTRY: ${{ needs.names.outputs.registry }}
       TAG: ${{ needs.names.outputs.tag }}
       PLATFORMS: linux/${{ matrix.architecture }}
+      STANDALONE: "1"
     steps:
       - uses: actions/checkout@v4
       - uses: docker/login-action@v3
@@ -80,10 +81,11 @@ jobs:
           username: ${{ github.actor }}
           password: ${{ github.token }}
       - run: tools/push-images build
-      - name: Run both images
+      - name: Run the images
         run: |
           docker run --rm "$REGISTRY/broker:$TAG-${PLATFORMS#linux/}" --version
           docker run --rm "$REGISTRY/operator:$TAG-${PLATFORMS#linux/}" --help
+          docker run --rm "$REGISTRY/standalone:$TAG-${PLATFORMS#linux/}" understudy --version
 
   publish:
     needs: [names, archive, build]
@@ -96,6 +98,7 @@ jobs:
       REGISTRY: ${{ needs.names.outputs.registry }}
       TAG: ${{ needs.names.outputs.tag }}
       PLATFORMS: linux/amd64,linux/arm64
+      STANDALONE: "1"
     steps:
       - uses: actions/checkout@v4
       - uses: docker/login-action@v3
