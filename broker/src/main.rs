@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+#[cfg(feature = "jemalloc")]
 use understudy_allocator as _;
 use understudy_broker::{Arguments, Config, INSPECT, init_logging_as, run, run_inspect};
 

@@ -19,7 +19,6 @@ mod progress;
 use std::process::ExitCode;
 
 use clap::Parser;
-use understudy_allocator as _;
 
 /// Freeze and kill the primary of a local cluster under load
 #[derive(Parser)]
