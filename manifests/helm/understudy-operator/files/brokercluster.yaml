@@ -574,6 +574,14 @@ spec:
                         description: 'Accepts tokens of an OpenID Connect provider, which must be reachable from the brokers. Default: not accepted.'
                         nullable: true
                         properties:
+                          adminGroups:
+                            description: 'Groups whose members have full access, unless they have a stored user. Requires brokers of version 0.3.0. Default: none.'
+                            items:
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            maxItems: 256
+                            type: array
                           audience:
                             description: Audience required in a token's `audienceClaim` claim.
                             maxLength: 253
@@ -597,6 +605,44 @@ spec:
                             minLength: 1
                             nullable: true
                             type: string
+                          console:
+                            description: 'Offers single sign-on in the web console. Requires brokers of version 0.3.0. Default: only passwords.'
+                            nullable: true
+                            properties:
+                              clientId:
+                                description: |-
+                                  ID of a public client at the provider, with the console's URL as a redirect URI. If it equals `audience`, the console
+                                  logs in with the ID token, and otherwise with the access token.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[!-~]+$
+                                type: string
+                              parameters:
+                                additionalProperties:
+                                  type: string
+                                description: 'Further parameters of the authorization request, such as `audience` or `resource`. Default: none.'
+                                type: object
+                              scopes:
+                                description: 'Scopes to request besides `openid`. Default: `profile` and `email`.'
+                                items:
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[!-~]+$
+                                  type: string
+                                maxItems: 32
+                                type: array
+                            required:
+                            - clientId
+                            type: object
+                          groupsClaim:
+                            description: |-
+                              Claim that lists a person's groups. Dots select a nested claim, as in `realm_access.roles`. Requires brokers of version
+                              0.3.0. Default: `groups`.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            pattern: ^[!-~]+$
+                            type: string
                           issuer:
                             description: HTTPS URL of the provider, exactly as in its tokens' `iss` claim, without credentials, query or fragment.
                             maxLength: 512
@@ -616,6 +662,29 @@ spec:
                             x-kubernetes-validations:
                             - message: clients.tokens.oidc.jwksUri must be an https:// URL without credentials or fragment
                               rule: self.matches('^https://[^/?#@ ]+([/?][^# ]*)?$') && isURL(self)
+                          roles:
+                            description: |-
+                              Gives the members of groups the tags and permissions of stored users. A person gets those of all matching entries,
+                              unless the person has a stored user. Requires brokers of version 0.3.0. Default: none.
+                            items:
+                              properties:
+                                group:
+                                  description: Name of the group, exactly as in the tokens.
+                                  maxLength: 253
+                                  minLength: 1
+                                  type: string
+                                user:
+                                  description: Stored user that serves as the role. It needs no password.
+                                  maxLength: 63
+                                  minLength: 1
+                                  pattern: ^[A-Za-z0-9_.:@-]+$
+                                  type: string
+                              required:
+                              - group
+                              - user
+                              type: object
+                            maxItems: 256
+                            type: array
                           usernameClaim:
                             default: sub
                             description: 'Claim that holds the user name. Default: `sub`.'

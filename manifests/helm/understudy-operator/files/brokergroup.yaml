@@ -998,6 +998,13 @@ spec:
                           oidc:
                             nullable: true
                             properties:
+                              adminGroups:
+                                items:
+                                  maxLength: 253
+                                  minLength: 1
+                                  type: string
+                                maxItems: 256
+                                type: array
                               audience:
                                 maxLength: 253
                                 minLength: 1
@@ -1014,6 +1021,35 @@ spec:
                                 minLength: 1
                                 nullable: true
                                 type: string
+                              console:
+                                nullable: true
+                                properties:
+                                  clientId:
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[!-~]+$
+                                    type: string
+                                  parameters:
+                                    additionalProperties:
+                                      type: string
+                                    type: object
+                                  scopes:
+                                    items:
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[!-~]+$
+                                      type: string
+                                    maxItems: 32
+                                    type: array
+                                required:
+                                - clientId
+                                type: object
+                              groupsClaim:
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                pattern: ^[!-~]+$
+                                type: string
                               issuer:
                                 maxLength: 512
                                 minLength: 1
@@ -1029,6 +1065,24 @@ spec:
                                 x-kubernetes-validations:
                                 - message: clients.tokens.oidc.jwksUri must be an https:// URL without credentials or fragment
                                   rule: self.matches('^https://[^/?#@ ]+([/?][^# ]*)?$') && isURL(self)
+                              roles:
+                                items:
+                                  properties:
+                                    group:
+                                      maxLength: 253
+                                      minLength: 1
+                                      type: string
+                                    user:
+                                      maxLength: 63
+                                      minLength: 1
+                                      pattern: ^[A-Za-z0-9_.:@-]+$
+                                      type: string
+                                  required:
+                                  - group
+                                  - user
+                                  type: object
+                                maxItems: 256
+                                type: array
                               usernameClaim:
                                 default: sub
                                 maxLength: 253
