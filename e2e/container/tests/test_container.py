@@ -102,6 +102,8 @@ def test_common_health_checks_pass_only_while_the_broker_answers(compose):
     for check in [*checks, "nc -z localhost 5672", "bash -c 'echo >/dev/tcp/localhost/5672'"]:
         project("exec", "broker", "sh", "-c", check)
     project("exec", "broker", "rabbitmq-diagnostics", "check_port_listener", "1883", status=1)
+    project("exec", "broker", "nc", "-zv", "-w", "2", "localhost", "5672")
+    project("exec", "broker", "nc", "-zv", "-w", "2", "localhost", "1883", status=1)
     project("exec", "broker", "killall", "-STOP", "understudy-broker")
     for check in checks:
         project("exec", "broker", "sh", "-c", f"! ( {check} )")
