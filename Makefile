@@ -256,7 +256,7 @@ fuzz: need ## Fuzz the network and disk decoders with coverage guidance; FUZZ=10
 
 ##@ Suites with local brokers (e2e/README.md)
 .PHONY: clients transparent amqp10 jms-comparison xa jms-xa behaviours conformance programs links combination chaos
-.PHONY: container frameworks ordering overload overload-quick management-suites management-fuzz console
+.PHONY: container frameworks ordering overload overload-quick soak management-suites management-fuzz console
 
 clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before and after a failover
 	e2e/clients/run
@@ -309,6 +309,9 @@ overload: release ## Run misbehaving tenants beside a quiet one in memory cgroup
 
 overload-quick: release ## Run the gate's round of `make overload`: two tenants fill the state, and all brokers are killed
 	e2e/overload/run --seed 1 --seconds 20 --only binding-leak,delayed-fanout --faults kill-all
+
+soak: release ## Run `make overload` for two hours with an exact ledger, and fail on leaks; needs root: SOAK="--seconds 900 --seed 7"
+	e2e/overload/run --soak --volume 400MiB --seconds 7200 $(SOAK)
 
 management-suites: release ## Run third-party HTTP API suites and tools against Understudy and RabbitMQ: MANAGEMENT_SUITES="--suite amqpstorm --only ours"
 	e2e/management/run $(MANAGEMENT_SUITES)

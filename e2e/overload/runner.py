@@ -6,6 +6,8 @@ not cause, an error in a log, or if the quiet tenant is blocked, is refused or l
 
 With small volumes, a further tenant fills them before each fault. A disk alarm blocks every tenant, so the quiet one
 may then wait until the virtual hosts are deleted.
+
+With --soak, the test also fails on a leak, or if a further load loses, repeats or reorders a message.
 """
 
 import argparse
@@ -24,16 +26,19 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
+import failure
 from brokers import BrokerError
 from fillers import FILLERS
 from misbehaviours import MISBEHAVIOURS
 from quiet import QuietTenant
+from soak import FAULTS as SOAK_FAULTS
+from soak import Soak
 from system import BROKERS, ROUTES, System
 from tenant import Tenant
 from xa.processes import Failure, await_that
 
 FAULTS = ("kill-primary", "kill-backup", "kill-gateway", "kill-all", "restart-primary", "wipe-backup")
-FAILURES = (Failure, BrokerError, subprocess.TimeoutExpired)
+FAILURES = (Failure, failure.Failure, BrokerError, subprocess.TimeoutExpired)
 POLL_SECONDS = 0.05
 MIN_LIMIT_MIB = 64
 # Most of a round precedes its fault, so that the load has built up.
@@ -41,8 +46,8 @@ SHARE_BEFORE_FAULT = 0.7
 
 
 class Run:
-    def __init__(self, system: System, quiet: QuietTenant, arguments: argparse.Namespace) -> None:
-        self._system, self._quiet, self._arguments = system, quiet, arguments
+    def __init__(self, system: System, quiet: QuietTenant, soak: Soak | None, arguments: argparse.Namespace) -> None:
+        self._system, self._quiet, self._soak, self._arguments = system, quiet, soak, arguments
         self._tenants: list[Tenant] = []
 
     def play(self) -> None:
@@ -60,11 +65,15 @@ class Run:
             fault = next(faults, None)
             load = ", ".join(f"{kind} via {route}" for kind, route in mix.items()) or "no misbehaviour"
             print(f"{time.monotonic() - began:4.0f} s: {load}; {fault or 'no fault'}", flush=True)
+            if self._soak:
+                self._soak.begin_round(fault)
             self._overload(mix, fault)
             self._system.await_in_sync()
             for name in mix:
                 self._system.delete_tenant(name)
             self._await("the end of all alarms", self._system.has_no_alarm)
+            if self._soak:
+                self._soak.end_round(self._await)
             self._await_service()
             self._quiet.fault_ended_at = min(self._quiet.fault_ended_at, time.monotonic())
             print(f"        quiet p99 {self._quiet.recent_p99_ms():.0f} ms; up to {self._system.recent_peaks()}")
@@ -115,6 +124,8 @@ class Run:
         print(f"        recovered from {fault} in {time.monotonic() - began:.1f} s", flush=True)
 
     def _finish(self) -> None:
+        if self._soak:
+            self._soak.finish(self._await)
         # The session of a killed gateway holds its deliveries until it times out.
         self._await("the delivery of every confirmed message", lambda: not self._quiet.missing())
         self._quiet.stop()
@@ -147,6 +158,8 @@ class Run:
     def _check(self) -> None:
         if problems := self.problems():
             raise Failure(problems[0])
+        if self._soak:
+            self._soak.check()
         for tenant in self._tenants:
             tenant.check()
             tenant.port.value = self._system.port(tenant.route)
@@ -193,11 +206,16 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--round-seconds", type=positive, help="load in a round (default: 20 for each 256 MiB)")
     parser.add_argument("--mix", type=positive, default=2, help="misbehaviours in a round (default: 2)")
     parser.add_argument("--max-p99-ms", type=float, default=math.inf, help="fail above this latency (default: never)")
+    parser.add_argument("--soak", action="store_true", help="add a steady load, and look for leaks; needs --volume")
     add_choice(parser, "--only", "misbehaviours", list(MISBEHAVIOURS), optional=True)
     add_choice(parser, "--fillers", "tenants that fill a --volume", list(FILLERS), optional=False)
     add_choice(parser, "--routes", "routes of the misbehaving clients", ROUTES, optional=False)
     add_choice(parser, "--faults", "faults", FAULTS, optional=True)
     arguments = parser.parse_args()
+    if arguments.soak:
+        arguments.faults = SOAK_FAULTS if arguments.faults is FAULTS else arguments.faults
+        if not arguments.volume or not set(arguments.faults) <= set(SOAK_FAULTS):
+            parser.error(f"--soak needs --volume, and allows only the faults {', '.join(SOAK_FAULTS)}")
     arguments.round_seconds = arguments.round_seconds or arguments.limit * 20 // 256
     return arguments
 
@@ -209,12 +227,12 @@ def find_failures(home: Path, arguments: argparse.Namespace) -> list[str]:
         quiet = QuietTenant(system)
         stack.callback(quiet.report)
         stack.callback(quiet.stop)
-        run = Run(system, quiet, arguments)
+        run = Run(system, quiet, Soak(stack, system, arguments.seed) if arguments.soak else None, arguments)
         try:
             run.play()
-        except FAILURES as failure:
+        except FAILURES as error:
             # The first symptom may have an OOM kill as its cause.
-            return list(dict.fromkeys([*run.problems(), str(failure)]))
+            return list(dict.fromkeys([*run.problems(), str(error)]))
     return []
 
 
@@ -225,8 +243,8 @@ def main() -> int:
     home = Path(tempfile.mkdtemp(prefix="understudy-overload-"))
     try:
         failures = find_failures(home, arguments)
-    except FAILURES as failure:
-        failures = [str(failure)]
+    except FAILURES as error:
+        failures = [str(error)]
     finally:
         # The stores can take gigabytes.
         for name in BROKERS:

@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import json
 import math
 import os
 import re
@@ -10,7 +11,7 @@ import shutil
 import signal
 import threading
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ import cgroups
 import volumes
 from connections import PASSWORD
 from local_group import Group
-from xa.processes import Process
+from xa.processes import Process, await_that
 
 ROUTES = ("primary", "backup", "gateway")
 BROKERS, GATEWAY = ("dev-0", "dev-1", "dev-2"), "gateway"
@@ -128,6 +129,30 @@ class System(Group):
     def delete_tenant(self, name: str) -> None:
         self.administer("vhost", "delete", name, "--yes")
         self.administer("user", "delete", name)
+
+    def add_queue(self, name: str, arguments: Mapping[str, object]) -> None:
+        queue = {"vhost": "/", "name": name, "durable": True, "auto_delete": False, "arguments": arguments}
+        (file := self._home / "queue.json").write_text(json.dumps({"queues": [queue]}))
+        self.administer("definitions", "import", str(file))
+
+    def queue_length(self, name: str) -> int:
+        return int(json.loads(self.administer("queue", "show", name, "--json"))["messages"])
+
+    def move_primary(self, name: str) -> None:
+        self.read_events()
+        if self.primary != name:
+            self._expects_election = True
+            self.administer("switchover", "--to", name)
+            await_that(f"the switchover to {name}", lambda: self.problems() or self.primary == name)
+            self.await_in_sync()
+
+    def resources(self, name: str) -> dict[str, int]:
+        """Of a running process. The disk is that of a broker with its own volume."""
+        [pid] = self._groups[name].pids()
+        used = {"memory MiB": self._memory(name, "RssAnon") >> 20, "descriptors": len(os.listdir(f"/proc/{pid}/fd"))}
+        if name != GATEWAY:
+            used["disk MiB"] = shutil.disk_usage(Path(self.brokers_directory, name)).used >> 20
+        return {f"{name} {resource}": value for resource, value in used.items()}
 
     def inject(self, fault: str) -> None:
         """The supervisor starts the brokers again."""
