@@ -879,13 +879,13 @@ spec:
                               parameters:
                                 additionalProperties:
                                   type: string
-                                description: 'Further parameters of the authorization
-                                  request, such as `audience` or `resource`. Default:
-                                  none.'
+                                description: |-
+                                  Further parameters of the authorization request, such as `audience` or `resource`. `scope` replaces all scopes.
+                                  Default: none.
                                 type: object
                               scopes:
-                                description: 'Scopes to request besides `openid`.
-                                  Default: `profile` and `email`.'
+                                description: 'Scopes to request besides `openid`,
+                                  `profile` and `email`. Default: none.'
                                 items:
                                   maxLength: 253
                                   minLength: 1

@@ -311,7 +311,7 @@ impl ConnectionInfo {
 
     pub(crate) fn is_same_user(&self, other: &Self) -> bool {
         let elsewhere = |info: &Self| info.account == Account::Elsewhere;
-        self.user == other.user && elsewhere(self) == elsewhere(other)
+        self.principal().person() == other.principal().person() && elsewhere(self) == elsewhere(other)
     }
 }
 

@@ -215,6 +215,7 @@ impl Api {
     ) -> Result<Response> {
         let (route, parameters) = self.routes.find(request.method(), request.uri().path())?;
         user.check(route.need, None)?;
+        let user: User = user.acting_as(route.need);
         // The original keeps its reservation.
         let _upload = request.body().clone();
         let request = if request.method().is_safe() { request } else { body::normalise(request, &warnings).await? };
@@ -253,7 +254,7 @@ impl Api {
         }
         let asked: String = name.clone();
         let access = self.context.primary().inspect(move |core| access_of(core, &asked, account)).await?;
-        Ok(User::new(name, account, access.ok_or_else(refused)?))
+        if access.is_empty() { Err(refused()) } else { Ok(User::new(name, account, access)) }
     }
 
     fn timed_out(&self) -> ApiError {

@@ -6,6 +6,8 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use understudy_core::Principal;
 
+const SCOPES: [&str; 3] = ["openid", "profile", "email"];
+
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Single sign-on")]
 pub(crate) struct SingleSignOn {
@@ -21,10 +23,11 @@ pub(crate) struct SingleSignOn {
     /// Offer single sign-on in the console, as this public client of the OIDC issuer. Default: only passwords.
     #[arg(long, value_name = "ID", requires = "token_issuer", value_parser = NonEmpty::new())]
     sso_client_id: Option<String>,
-    /// Scope that the console requests besides openid. Can be repeated.
-    #[arg(long, value_name = "SCOPE", requires = "sso_client_id", default_values = ["profile", "email"])]
+    /// Scope that the console requests besides openid, profile and email. Can be repeated.
+    #[arg(long, value_name = "SCOPE", requires = "sso_client_id")]
     sso_scope: Vec<String>,
-    /// Further parameter of the console's authorization request, such as audience=orders. Can be repeated.
+    /// Further parameter of the console's authorization request, such as audience=orders. scope replaces all
+    /// scopes. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", requires = "sso_client_id", value_parser = parse_pair)]
     sso_parameter: Vec<(String, String)>,
 }
@@ -59,9 +62,9 @@ impl SingleSignOn {
 
     /// The parameters of the authorization request that do not depend on the login.
     pub(crate) fn request_parameters(&self) -> BTreeMap<String, String> {
-        let scopes = self.sso_scope.iter().map(String::as_str).filter(|scope| *scope != "openid");
-        let scope: String = Vec::from_iter(["openid"].into_iter().chain(scopes)).join(" ");
-        self.sso_parameter.iter().cloned().chain([("scope".to_owned(), scope)]).collect()
+        let more = self.sso_scope.iter().map(String::as_str).filter(|scope| !SCOPES.contains(scope));
+        let scope: String = Vec::from_iter(SCOPES.into_iter().chain(more)).join(" ");
+        [("scope".to_owned(), scope)].into_iter().chain(self.sso_parameter.iter().cloned()).collect()
     }
 }
 

@@ -66,11 +66,12 @@ pub struct Console {
     /// logs in with the ID token, and otherwise with the access token.
     #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
     pub client_id: String,
-    /// Scopes to request besides `openid`. Default: `profile` and `email`.
+    /// Scopes to request besides `openid`, `profile` and `email`. Default: none.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(length(max = 32), inner(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253)))]
     pub scopes: Vec<String>,
-    /// Further parameters of the authorization request, such as `audience` or `resource`. Default: none.
+    /// Further parameters of the authorization request, such as `audience` or `resource`. `scope` replaces all scopes.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parameters: BTreeMap<String, String>,
 }

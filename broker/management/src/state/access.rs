@@ -31,43 +31,60 @@ pub(crate) struct User {
     tags: Vec<String>,
     /// Those in which it has permissions, sorted. `None`: all.
     vhosts: Option<Vec<ShortStr>>,
+    /// Those in which it, or one and the same of its roles, has permissions and the tag `policymaker`. Sorted.
+    policy_vhosts: Vec<ShortStr>,
     /// It holds a gRPC certificate, instead of a password or a token.
     has_certificate: bool,
 }
 
-/// The tags and virtual hosts of a user, or of all its roles. `None` if they have been deleted.
-pub(crate) fn access_of(core: &Core, name: &str, account: Account) -> Option<UserAccess> {
-    if account != Account::Recorded {
-        return core.user_access(&ShortStr::EMPTY, account);
-    }
-    let stored = Principal::parse(name).grantees().filter_map(|user| core.user_access(&user, account));
-    stored.reduce(|mut all, one| {
-        if let (UserAccess::Stored { tags, vhosts }, UserAccess::Stored { tags: mut more_tags, vhosts: more_vhosts }) =
-            (&mut all, one)
-        {
-            more_tags.retain(|tag| !tags.contains(tag));
-            tags.extend(more_tags);
-            vhosts.extend(more_vhosts);
+/// The tags and virtual hosts of a user, or of each of its roles. Empty if they have been deleted.
+pub(crate) fn access_of(core: &Core, name: &str, account: Account) -> Vec<UserAccess> {
+    match account {
+        Account::Recorded => {
+            Principal::parse(name).grantees().filter_map(|user| core.user_access(&user, account)).collect()
         }
-        all
-    })
+        _ => Vec::from_iter(core.user_access(&ShortStr::EMPTY, account)),
+    }
 }
 
 impl User {
-    pub(crate) fn new(name: String, account: Account, access: UserAccess) -> Self {
-        let (tags, vhosts) = match access {
-            UserAccess::Full => (vec![ADMINISTRATOR.to_owned()], None),
-            UserAccess::Stored { tags, mut vhosts } => {
-                vhosts.sort_unstable();
-                vhosts.dedup();
-                (tags.iter().map(ToString::to_string).collect(), Some(vhosts))
+    pub(crate) fn new(name: String, account: Account, roles: impl IntoIterator<Item = UserAccess>) -> Self {
+        let (mut all_tags, mut all_vhosts, mut policy_vhosts): (Vec<String>, Vec<ShortStr>, Vec<ShortStr>) =
+            Default::default();
+        let mut is_full: bool = false;
+        for role in roles {
+            let (mut tags, vhosts): (Vec<String>, Vec<ShortStr>) = match role {
+                UserAccess::Stored { tags, vhosts } => (tags.iter().map(ToString::to_string).collect(), vhosts),
+                UserAccess::Full => {
+                    is_full = true;
+                    (vec![ADMINISTRATOR.to_owned()], Vec::new())
+                }
+            };
+            if tags.iter().any(|tag| tag == POLICYMAKER) {
+                policy_vhosts.extend_from_slice(&vhosts);
             }
-        };
-        Self { name, account, tags, vhosts, has_certificate: false }
+            tags.retain(|tag| !all_tags.contains(tag));
+            all_tags.extend(tags);
+            all_vhosts.extend(vhosts);
+        }
+        for vhosts in [&mut all_vhosts, &mut policy_vhosts] {
+            vhosts.sort_unstable();
+            vhosts.dedup();
+        }
+        let vhosts: Option<Vec<ShortStr>> = (!is_full).then_some(all_vhosts);
+        Self { name, account, tags: all_tags, vhosts, policy_vhosts, has_certificate: false }
+    }
+
+    /// The user as a route sees it. One role's `policymaker` must not apply in another role's virtual hosts.
+    pub(crate) fn acting_as(mut self, need: Need) -> Self {
+        if need == Need::Policymaker && !self.is_administrator() {
+            self.vhosts = Some(self.policy_vhosts.clone());
+        }
+        self
     }
 
     pub(crate) fn administrator(name: &str) -> Self {
-        Self { has_certificate: true, ..Self::new(name.to_owned(), Account::Elsewhere, UserAccess::Full) }
+        Self { has_certificate: true, ..Self::new(name.to_owned(), Account::Elsewhere, [UserAccess::Full]) }
     }
 
     pub(crate) fn has_certificate(&self) -> bool {

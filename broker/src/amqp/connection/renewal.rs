@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use understudy_core::{Command, SessionCommand};
+use understudy_core::{Command, Principal, SessionCommand};
 use understudy_protocol::{ChannelId, MethodId, ReplyCode, connection};
 
 use super::Connection;
@@ -27,7 +27,7 @@ impl Connection {
                 Ok(admitted) if admitted.user == self.user && admitted.account == self.account => {
                     self.proof = admitted.proof
                 }
-                Ok(other) if other.user == self.user => {
+                Ok(other) if Principal::parse(&other.user).person() == Principal::parse(&self.user).person() => {
                     return self.refuse_secret("the token gives other access").await;
                 }
                 Ok(other) => return self.refuse_secret(&format!("the token is for the user {:?}", other.user)).await,

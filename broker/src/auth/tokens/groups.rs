@@ -22,9 +22,15 @@ pub(super) fn access(person: &str, claims: &Map<String, Value>, settings: &Singl
     };
     Some(match (settings.grant(&groups)?, claim) {
         (Grant::FullAccess, _) => Ok((person.to_owned(), Account::Elsewhere)),
+        (_, None) if claims.get("_claim_names").is_some_and(|elsewhere| elsewhere.get(name).is_some()) => Err(format!(
+            "has too many groups for the claim {name:?}; have the provider send only those assigned to this application"
+        )),
         (_, None) => Err(format!("has no claim {name:?}; have the provider add the groups to its tokens")),
         (Grant::Roles(roles), Some(claim)) => match roles.len() {
-            0 => Err(format!("is in no group that has a role; its groups are {}", printable(&claim.to_string()))),
+            0 => {
+                let (count, shown): (usize, String) = (groups.len(), printable(&claim.to_string()));
+                Err(format!("is in no group that has a role; its {count} groups begin with {shown}"))
+            }
             1..=MAX_ROLES => Ok((Principal::name_with_roles(person, &roles), Account::Recorded)),
             count => Err(format!("has {count} roles; the limit is {MAX_ROLES}")),
         },
@@ -34,7 +40,7 @@ pub(super) fn access(person: &str, claims: &Map<String, Value>, settings: &Singl
 /// A claim's own name may contain dots, as a URL does.
 fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| {
-        let (outer, inner) = name.split_once('.')?;
-        find(claims.get(outer)?.as_object()?, inner)
+        let mut splits = name.match_indices('.').map(|(dot, _)| (&name[..dot], &name[dot + 1..]));
+        splits.find_map(|(outer, inner)| find(claims.get(outer)?.as_object()?, inner))
     })
 }

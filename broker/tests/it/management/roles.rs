@@ -1,10 +1,10 @@
 //! Access by the groups in a token, over HTTP and AMQP.
 
 use serde_json::{Value, json};
-use understudy_protocol::{BasicProperties, ClientConfig};
+use understudy_protocol::BasicProperties;
 
 use super::http::{Api, column};
-use crate::harness::issuer::{Issuer, token_login};
+use crate::harness::issuer::Issuer;
 use crate::harness::{Client, Single, free_ports, loopback, short};
 
 const ANNA: &str = "oidc:anna (roles: billing, shop)";
@@ -89,8 +89,8 @@ fn a_person_has_the_access_of_all_roles_and_the_log_names_the_person() {
 
 #[test]
 fn an_admin_group_has_full_access_unless_the_person_has_a_stored_user() {
-    let company = Company::start(&["--sso-groups-claim=realm_access.roles"]);
-    let token = company.issuer.token_with("carl", json!({"realm_access": {"roles": "sre"}}));
+    let company = Company::start(&["--sso-groups-claim=resource_access.orders.example.roles"]);
+    let token = company.issuer.token_with("carl", json!({"resource_access": {"orders.example": {"roles": "sre"}}}));
     assert_eq!(company.api(&token).get("/api/whoami"), json!({"name": "oidc:carl", "tags": ["administrator"]}));
     company.client(&token).declare("anything").unwrap();
     company.admin.expect(201, "PUT", "/api/users/oidc:carl", json!({"tags": "monitoring"}));
@@ -103,15 +103,14 @@ fn a_person_without_a_role_is_refused_and_a_name_gives_no_role() {
     for (token, reason) in [
         (company.token("dora", &["Team-Shop", "SRE"]), "is in no group that has a role"),
         (company.issuer.token("dora"), "have the provider add the groups"),
+        (company.issuer.token_with("dora", json!({"_claim_names": {"groups": "src1"}})), "has too many groups"),
         (company.token("dora", &["team-new"]), "none of these roles is a stored user"),
         (company.token("dora (roles: billing)", &["team-shop"]), "reserved for single sign-on"),
     ] {
         company.api(&token).expect(401, "GET", "/api/whoami", Value::Null);
         company.broker.await_log(reason);
     }
-    company.admin.expect(201, "PUT", "/api/users/eve%20(roles:%20shop)", json!({"password": "secret", "tags": ""}));
-    let login = ClientConfig { user: "eve (roles: shop)".into(), ..token_login("secret") };
-    assert!(Client::connect(company.broker.amqp(), login).is_err());
+    company.admin.expect(400, "PUT", "/api/users/eve%20(roles:%20shop)", json!({"password": "secret", "tags": ""}));
 }
 
 #[test]
@@ -157,4 +156,36 @@ fn the_user_id_of_a_message_is_the_person() {
         client.publish_as("nowhere", BasicProperties { user_id: Some(short(user)), ..Default::default() }, "");
         assert_eq!(client.declare("shop.next").err().map(|it| it.code()), refusal, "{user}");
     }
+}
+
+#[test]
+fn a_tag_of_one_role_does_not_apply_in_the_virtual_hosts_of_another() {
+    let company = Company::start(&[]);
+    let (admin, anna, all) = (&company.admin, company.api(&company.anna()), ".*");
+    admin.expect(204, "PUT", "/api/users/billing", json!({"tags": "policymaker,impersonator"}));
+    admin.expect(201, "PUT", "/api/vhosts/test", json!({}));
+    admin.expect(201, "PUT", "/api/permissions/test/billing", json!({"configure": all, "write": all, "read": all}));
+    company.permit(204, "shop", all);
+    let refusal_of_foreign_id = || {
+        let mut client = company.client(&company.anna());
+        client.publish_as("nowhere", BasicProperties { user_id: Some(short("ben")), ..Default::default() }, "");
+        client.declare("shop.next").err().map(|it| it.code())
+    };
+    assert_eq!(refusal_of_foreign_id(), None);
+
+    admin.expect(204, "DELETE", "/api/permissions/%2F/billing", Value::Null);
+    assert_eq!(refusal_of_foreign_id(), Some(406));
+    let policy = json!({"pattern": all, "definition": {"max-length": 0}});
+    anna.expect(201, "PUT", "/api/policies/test/empty", policy.clone());
+    anna.expect(401, "PUT", "/api/policies/%2F/empty", policy);
+    anna.expect(200, "GET", "/api/queues/%2F", Value::Null);
+}
+
+#[test]
+fn a_limit_counts_the_connections_of_a_person_with_any_roles() {
+    let company = Company::start(&[]);
+    company.admin.expect(204, "PUT", "/api/user-limits/shop/max-connections", json!({"value": 1}));
+    let _open =
+        [company.token("anna", &["team-shop"]), company.token("ben", &["team-shop"])].map(|it| company.client(&it));
+    assert!(Client::with_token(company.broker.amqp(), &company.anna()).is_err());
 }

@@ -17,6 +17,7 @@ use crate::bounds::{
 use crate::policy::keys::{check_definition, delivery_setting, of_argument};
 use crate::policy::selection::PolicyChange;
 use crate::primary::connections::access::{check_pattern, check_topic_pattern};
+use crate::principal::Principal;
 use crate::state::State;
 use crate::state::accounts::{GUEST, User};
 use crate::state::parameters::{SHOVEL_RUN, is_internal_component, shovel_run_name};
@@ -143,13 +144,16 @@ impl Planner<'_> {
         if spec.name.is_empty() {
             return refused("a user needs a name");
         }
-        if std::str::from_utf8(spec.name.as_bytes()).is_err() {
+        let Ok(principal) = std::str::from_utf8(spec.name.as_bytes()).map(Principal::parse) else {
             return refused("a user name must be valid UTF-8");
-        }
+        };
         check_size(&spec.password.text, &spec.tags)?;
         match self.state.accounts().user(&spec.name) {
             Some(user) if user.password == spec.password && user.tags == spec.tags => return Ok(Vec::new()),
             Some(_) => {}
+            None if principal.has_roles() => {
+                return refused(format!("the roles are not part of a user's name; use '{}'", principal.person()));
+            }
             None => check_room(self.state.accounts().counts()[0], MAX_USERS, "users")?,
         }
         Ok(vec![Admin::UserPut(spec)])

@@ -157,7 +157,7 @@ pub(crate) fn check_channel_limit(id: ConnectionId, connections: &Connections, s
 }
 
 /// The user or its roles. Empty for a user who is not in the log, even if a stored user has the same name.
-pub(crate) fn stored_users<'a>(state: &'a State, info: &'a ConnectionInfo) -> impl Iterator<Item = &'a User> {
+fn stored_users<'a>(state: &'a State, info: &'a ConnectionInfo) -> impl Iterator<Item = &'a User> {
     let names = info.principal().grantees().filter(|_| info.account != Account::Elsewhere);
     names.filter_map(|name| state.accounts().user(&name))
 }

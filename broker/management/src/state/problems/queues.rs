@@ -317,7 +317,7 @@ mod tests {
         watch.note(Epoch(1), &[source], &[], at);
         for (vhost, expected) in [("/", (vec!["DeadLettersWaiting"], 1)), ("other", (vec![], 0))] {
             let access = UserAccess::Stored { tags: Vec::new(), vhosts: vec![ShortStr::from_static(vhost)] };
-            let found = watch.findings(Epoch(1), &User::new("ben".into(), Account::Elsewhere, access), at);
+            let found = watch.findings(Epoch(1), &User::new("ben".into(), Account::Elsewhere, [access]), at);
             assert_eq!((reasons_of(&found.problems), found.incomplete.len()), expected);
         }
     }

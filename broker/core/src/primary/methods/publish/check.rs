@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 use understudy_protocol::Properties;
-use understudy_record::ShortStr;
+use understudy_record::{ShortStr, VhostId};
 
 use crate::arguments;
-use crate::command::{ConnectionInfo, Publish};
+use crate::command::{Account, ConnectionInfo, Publish};
 use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
-use crate::primary::connections::admission::stored_users;
 use crate::primary::connections::origin::Caller;
 use crate::primary::features::letter::{mark_client_deaths, mark_moved_deaths};
 use crate::primary::methods::lookup::exchange_named;
@@ -43,7 +42,7 @@ impl Primary {
         if let Some(claimed) = properties.user_id()
             && let Some(connection) = self.connections.get(caller.origin.connection)
         {
-            check_user_id(&claimed, &connection.info, &self.state)?;
+            check_user_id(&claimed, &connection.info, caller.vhost, &self.state)?;
         }
         let replicate = self.check_properties(&properties)?;
         let addressed = self.direct_replies.address(caller.origin, &properties)?;
@@ -69,11 +68,15 @@ impl Primary {
     }
 }
 
-fn check_user_id(claimed: &ShortStr, info: &ConnectionInfo, state: &State) -> Result<(), Failure> {
-    let may_impersonate = |user: &User| user.tags.iter().any(|tag| tag.as_bytes() == IMPERSONATOR);
+fn check_user_id(claimed: &ShortStr, info: &ConnectionInfo, vhost: VhostId, state: &State) -> Result<(), Failure> {
+    // One role's tag does not apply in another role's virtual hosts.
+    let may_impersonate = |name: ShortStr| {
+        let has_tag = |user: &User| user.tags.iter().any(|tag| tag.as_bytes() == IMPERSONATOR);
+        state.accounts().user(&name).is_some_and(has_tag) && state.accounts().permission(&name, vhost).is_some()
+    };
     if claimed.as_bytes() == info.principal().person().as_bytes()
         || info.is_link()
-        || stored_users(state, info).any(may_impersonate)
+        || (info.account != Account::Elsewhere && info.principal().grantees().any(may_impersonate))
     {
         return Ok(());
     }
