@@ -135,6 +135,34 @@ ssoTest("a token is renewed while the provider allows it, and then expires", usu
   await expectRefusal(ui, "Your login has expired");
 });
 
+ssoTest("a copy of the tab and a long sleep do not end the login", usual, async ({ ui, provider }) => {
+  provider.tokenSeconds = 6;
+  provider.issuesRefreshTokens = true;
+  await signIn(ui, "anna");
+  await ui.heading("Overview").waitFor();
+  const [copy] = await Promise.all([ui.page.waitForEvent("popup"), ui.page.evaluate(() => void open(location.href))]);
+  await copy.getByText("Your login has expired").waitFor();
+  await copy.close();
+  await ui.page.reload();
+  const before = await saved(ui);
+  await eventually(async () => assert.notEqual(await saved(ui), before, "renewed"));
+
+  // Only the browser's clock advances, so the broker would still accept the old token.
+  await ui.page.evaluate(() => {
+    const [now, send] = [Date.now, fetch];
+    Date.now = () => now() + 10_000;
+    window.fetch = (url, options) => {
+      sessionStorage.sent = `${sessionStorage.sent} ${url}`;
+      return send(url, options);
+    };
+    location.hash = "#/queues";
+  });
+  await ui.page.getByText("There are no queues.").waitFor();
+  const sent = await ui.page.evaluate(() => sessionStorage.sent);
+  assert.match(sent.slice(0, sent.indexOf(" api/")), /\/token$/, "the renewal precedes every request");
+  assert(!provider.events.includes("grant.revoked"));
+});
+
 ssoTest(
   "an access token is used for another audience than the client",
   () => ({ "token-audience": API, "sso-parameter=resource": API }),

@@ -9,6 +9,9 @@ export const account = createSavedStore("sessionStorage", "account", /** @type {
 /** Why the user was logged out; empty if the user chose to. */
 export const logoutReason = createStore("");
 
+/** Single sign-on sets this function, which renews the token or logs out. */
+export const expiryHandler = createStore(async () => {});
+
 export function logOut(reason = "") {
   logoutReason.set(reason);
   account.set(null);

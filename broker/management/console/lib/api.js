@@ -1,6 +1,6 @@
 // Requests to the management API.
 
-import { account, logOut } from "./account.js";
+import { account, expiryHandler, logOut } from "./account.js";
 
 /** Longer than the 10 s for which a backup waits for a primary. */
 const TIMEOUT_MS = 30_000;
@@ -70,15 +70,14 @@ function reasonIn(text) {
  *   A `Blob` body is sent unchanged. With `raw`, the result is `{text, headers}`.
  * @returns {Promise<T>}
  */
-export async function request(
-  method,
-  target,
-  { body, onWarning, raw, authorization = account.get()?.authorization } = {},
-) {
+export async function request(method, target, { body, onWarning, raw, authorization } = {}) {
   // A browser removes these segments even if they are percent-encoded, so the request would reach another object.
   if (/(^|\/)\.\.?(\/|$)/.test(target.split("?")[0])) {
     throw new Error('Browsers cannot address the names "." and "..". Use the command line.');
   }
+  // The token may have expired while the computer slept.
+  if (!authorization && Date.now() >= (account.get()?.grant?.expires ?? Infinity)) await expiryHandler.get()();
+  authorization ??= account.get()?.authorization;
   if (!authorization) throw new Error("Not logged in.");
   const headers = new Headers({ Authorization: authorization, "X-Requested-With": "understudy-console" });
   if (body !== undefined) headers.set("Content-Type", "application/json");

@@ -2,7 +2,7 @@
 //
 // The tab keeps the tokens and sends one with every request. The brokers keep nothing, so a failover ends no login.
 
-import { account, logOut, logoutReason } from "./account.js";
+import { account, expiryHandler, logOut, logoutReason } from "./account.js";
 import { errorText, hasStatus, request } from "./api.js";
 import { createSavedStore, createStore } from "./store.js";
 
@@ -11,7 +11,8 @@ import { createSavedStore, createStore } from "./store.js";
 /**
  * @typedef {{issuer: string, client_id: string, parameters: Record<string, string>,
  *   token: "id_token" | "access_token"}} Settings
- * @typedef {{expires: number, renews: number, idToken?: string, refreshToken?: string}} Grant Times are in Unix ms.
+ * @typedef {{id: string, expires: number, renews: number, idToken?: string, refreshToken?: string}} Grant
+ *   `id` stays the same through renewals. Times are in Unix ms.
  */
 
 const TIMEOUT_MS = 15_000;
@@ -20,6 +21,8 @@ const CHECK_INTERVAL_MS = 1000;
 const RETRY_INTERVAL_MS = 10_000;
 /** The part of its lifetime after which a token is renewed. */
 const RENEWAL_POINT = 0.75;
+/** After a reload, the previous page may hold its lock for a moment. */
+const LOCK_TIMEOUT_MS = 2000;
 const EXPIRED = "Your login has expired. Log in again.";
 
 /** Null without single sign-on. */
@@ -97,6 +100,7 @@ function credentialsIn(oauth, own, tokens, previous) {
   const ofIdToken = claims && claims.exp - claims.iat;
   const lifetimeMs = 1000 * ((own.token === "id_token" ? ofIdToken : (tokens.expires_in ?? ofIdToken)) ?? 3600);
   const grant = {
+    id: previous?.id ?? crypto.randomUUID(),
     expires: Date.now() + lifetimeMs,
     renews: Date.now() + lifetimeMs * RENEWAL_POINT,
     idToken: tokens.id_token ?? previous?.idToken,
@@ -152,18 +156,47 @@ async function renew(grant, refreshToken) {
   if (current?.grant === grant) account.set({ ...current, ...credentials });
 }
 
-/** Renews the token when it is due, and logs out once it has expired and cannot be renewed. */
-async function keepCurrent() {
+/**
+ * Drops the refresh token if this tab is a copy of another. Providers end a login whose refresh token is used twice.
+ * @type {(grant: Grant) => Promise<void>}
+ */
+function claimRefreshToken(grant) {
+  return new Promise((resolve) => {
+    const holdUntilClosed = () => new Promise(() => resolve());
+    const options = { signal: AbortSignal.timeout(LOCK_TIMEOUT_MS) };
+    navigator.locks.request(`understudy:${grant.id}`, options, holdUntilClosed).catch(() => {
+      const current = account.get();
+      if (current?.grant === grant) account.set({ ...current, grant: { ...grant, refreshToken: undefined } });
+      resolve();
+    });
+  });
+}
+
+let claimed = Promise.resolve();
+let retriesAt = 0;
+
+/** Renews the token if it is due, and logs out once it has expired and cannot be renewed. */
+async function renewOrLogOut() {
+  await claimed;
   const grant = account.get()?.grant;
-  let delay = CHECK_INTERVAL_MS;
-  if (grant?.refreshToken && Date.now() >= grant.renews) {
+  if (grant?.refreshToken && Date.now() >= Math.max(grant.renews, Math.min(retriesAt, grant.expires))) {
     await renew(grant, grant.refreshToken).catch((error) => {
       console.warn("cannot renew the login", error);
-      delay = Math.max(delay, Math.min(RETRY_INTERVAL_MS, grant.expires - Date.now()));
+      retriesAt = Date.now() + RETRY_INTERVAL_MS;
     });
   }
   if (grant && grant === account.get()?.grant && Date.now() >= grant.expires) logOut(EXPIRED);
-  setTimeout(keepCurrent, delay);
+}
+
+/** @type {Promise<void> | null} */
+let checking = null;
+
+/** Callers share one renewal. */
+function keepCurrent() {
+  checking ??= renewOrLogOut().finally(() => {
+    checking = null;
+  });
+  return checking;
 }
 
 /**
@@ -176,14 +209,17 @@ export function failureText(cause) {
   return `Could not log in: ${text}`;
 }
 
-/** Completes a login if the provider has just sent the browser back, and renews an expired token before its first use. */
+/** Completes a login if the provider has just sent the browser back, and keeps its token current. */
 export async function startSingleSignOn() {
   const answer = new URLSearchParams(location.search);
   if (answer.has("code") || answer.has("error")) {
     await completeSignIn(answer).catch((error) => logoutReason.set(failureText(error)));
   }
   await loadSettings().catch((error) => console.warn("cannot read the settings for single sign-on", error));
-  await keepCurrent();
+  const grant = account.get()?.grant;
+  if (grant?.refreshToken) claimed = claimRefreshToken(grant);
+  expiryHandler.set(keepCurrent);
+  setInterval(keepCurrent, CHECK_INTERVAL_MS);
 }
 
 /** Logs out here, and then at the provider, so that the next person at this browser must log in again. */
