@@ -26,6 +26,9 @@ pub(crate) fn parse(words: Vec<OsString>) -> Result<Arguments, clap::Error> {
 
 fn parse_with_local_cluster(syntax: &mut Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
     if let Some(dir) = std::env::var_os(DIRECTORY_VARIABLE).filter(|dir| !dir.is_empty()) {
+        if is_kubernetes_configured() {
+            eprintln!("using the local cluster in {}, from {DIRECTORY_VARIABLE}", escape(&dir.to_string_lossy()));
+        }
         return syntax.try_get_matches_from_mut(with_dir(words, dir.as_ref()));
     }
     let (running, as_given): (Vec<PathBuf>, _) = (registry::running(), syntax.try_get_matches_from_mut(words));

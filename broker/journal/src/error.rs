@@ -87,13 +87,13 @@ pub enum OpenError {
     #[error("{place} contains {name}, which is not an Understudy file; give the broker an empty directory")]
     NotOurs { place: String, name: String },
     #[error(
-        "{place} contains a log but no `store` file to identify it; restore that file, or empty the directory so that \
-         this broker resyncs from the primary"
+        "{place} contains a log but no `store` file to identify it; restore that file. If another replica has the \
+         data, you can instead empty the directory so that this broker resyncs from the primary"
     )]
     StoreMissing { place: String },
     #[error(
-        "{place}/{name} is damaged ({reason}); restore it, or empty the directory so that this broker resyncs from \
-         the primary"
+        "{place}/{name} is damaged ({reason}); restore it. If another replica has the data, you can instead empty the \
+         directory so that this broker resyncs from the primary"
     )]
     MetaDamaged { place: String, name: String, reason: String },
     #[error(

@@ -132,6 +132,34 @@ fn messages_survive_a_restart_and_a_deleted_default_user_stays_deleted() {
 }
 
 #[test]
+fn a_restart_discards_no_message_and_reports_a_password_that_it_does_not_change() {
+    let mut container = Container::new("load_definitions = definitions.json");
+    let policy = json!({"vhost": "/", "name": "cap", "pattern": "work", "definition": {"max-length": 1}});
+    fs::write(container.home.path().join("definitions.json"), json!({"policies": [policy]}).to_string()).unwrap();
+    let mut restart = |variables: &[(&str, &str)]| {
+        container.process.is_some().then(|| container.stop());
+        container.start(variables);
+        container.await_startup();
+        container.log()
+    };
+    assert!(restart(&[]).contains("no user exists"));
+    let log = restart(&[("RABBITMQ_DEFAULT_PASS", "first")]);
+    assert!(!log.contains("warning"), "{log}");
+    let (code, output) = outcome(&mut container.command(), r#"policy set cap work {"max-length":9}"#);
+    assert_eq!(code, 0, "{output}");
+    let mut client = container.client("guest", "first").unwrap().publishing_to("work");
+    for body in ["a", "b", "c"] {
+        client.publish_confirmed("work", body).unwrap();
+    }
+    container.stop();
+    container.start(&[("RABBITMQ_DEFAULT_PASS", "second")]);
+    container.await_startup();
+    assert_eq!(container.client("guest", "first").unwrap().purge("work").unwrap(), 3);
+    let log = container.log();
+    assert!(log.contains("could discard messages (discards: ") && log.contains("keeps its stored password"), "{log}");
+}
+
+#[test]
 fn a_start_that_cannot_succeed_ends_with_the_cause() {
     for (settings, cause) in [
         ("load_definitions = missing.json", "cannot read missing.json"),

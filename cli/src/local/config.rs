@@ -32,7 +32,7 @@ pub(crate) enum ConfigError {
     Group(#[from] LayoutError),
     #[error("cannot use {}: {source}", path.display())]
     Directory { path: PathBuf, source: io::Error },
-    #[error("{} is in use by another `understudy dev`; stop it or choose another --dir", .0.display())]
+    #[error("{} is in use by another `understudy dev` or container; stop it, or choose another --dir or volume", .0.display())]
     InUse(PathBuf),
     #[error("--broker-bin {} is not a file; give the path of the {BROKER} executable", .0.display())]
     NoSuchBroker(PathBuf),

@@ -81,7 +81,9 @@ pub(crate) fn ensure(dir: &Path, purpose: Use, now: OffsetDateTime) -> Result<()
 fn usable(dir: &Path, purpose: Use, now: OffsetDateTime) -> bool {
     let expires = fs::read_to_string(dir.join(EXPIRY_FILE)).ok().and_then(|text| text.trim().parse::<i64>().ok());
     let leaves = purpose.leaves().iter().flat_map(|(name, ..)| [format!("{name}.crt"), format!("{name}.key")]);
-    let whole = leaves.chain(["ca.crt".into()]).all(|file| dir.join(file).is_file());
+    let whole = leaves
+        .chain(["ca.crt".into()])
+        .all(|file| fs::metadata(dir.join(file)).is_ok_and(|it| it.is_file() && it.len() > 0));
     whole && expires.is_some_and(|expires| now.unix_timestamp() + RENEW_BEFORE.whole_seconds() < expires)
 }
 
@@ -204,6 +206,8 @@ mod tests {
         assert_ne!(second, first);
         fs::remove_file(dir.path().join("tls.crt")).unwrap();
         assert_ne!(key_after(now), second);
+        fs::write(dir.path().join("tls.key"), "").unwrap();
+        assert!(!key_after(now).is_empty());
     }
 
     #[test]

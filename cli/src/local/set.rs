@@ -35,7 +35,12 @@ impl LocalSet {
     pub(super) async fn start(config: SetConfig, shared_ports: SharedPorts, events: Events) -> anyhow::Result<Self> {
         config.ensure_certificates(OffsetDateTime::now_utc())?;
         let store = LocalLease::new(config.dir.lease());
-        let before = store.read().await.context("cannot read the Lease in the cluster's directory")?;
+        let before = store.read().await.with_context(|| {
+            format!(
+                "cannot read the Lease in the cluster's directory; if it is damaged, delete {}",
+                config.dir.lease().display()
+            )
+        })?;
         let plan = Plan {
             cluster: config.cluster.clone(),
             brokers: config.brokers.clone(),

@@ -29,12 +29,12 @@ def compose(tmp_path):
     """Returns a function that takes a compose file or a service, and returns the project's command."""
     files = []
 
-    def project(source):
+    def project(source, volume=None, **others):
         file = source
         if isinstance(source, dict):
             file = tmp_path / "compose.json"
             service = {"image": IMAGE, "ports": ["127.0.0.1:5672:5672"], **source}
-            file.write_text(json.dumps({"services": {"broker": service}, "volumes": {"data": {}}}))
+            file.write_text(json.dumps({"services": {"broker": service, **others}, "volumes": {"data": volume}}))
         files.append(file)
         return lambda *words, status=0: run(os.environ["COMPOSE"], "-p", "test", "-f", file, *words, status=status)
 
@@ -137,6 +137,43 @@ def test_a_start_script_and_a_locked_down_container_work(compose):
     project("up", "--detach")
     project("exec", "broker", "rabbitmqctl", "await_startup")
     assert drain(connect("anna:secret"), "work") == [b"kept"]
+
+
+def test_a_volume_for_the_directory_of_a_rabbitmq_node_keeps_the_messages(compose, tmp_path):
+    (node := tmp_path / "node").mkdir()
+    os.chown(node, 999, 999)
+    project = compose({"volumes": [f"{node}:/var/lib/rabbitmq/mnesia/rabbit@my-rabbit"]})
+    project("up", "--wait")
+    project("exec", "broker", "rabbitmqadmin", "declare", "queue", "name=work")
+    publish(connect(), "", "work", [b"kept"])
+    project("down", "--volumes")
+    project("up", "--wait")
+    assert drain(connect(), "work") == [b"kept"]
+    assert "RabbitMQ's data" not in project("logs")
+
+
+def test_consumers_are_served_after_restarts_on_a_full_volume(compose, tmp_path):
+    (settings := tmp_path / "rabbitmq.conf").write_text("load_definitions = /definitions.json")
+    mounts = ["data:/var/lib/rabbitmq", f"{settings}:/etc/rabbitmq/rabbitmq.conf"]
+    mounts.append(f"{EXAMPLE.with_name('definitions.json')}:/definitions.json")
+    login = {"RABBITMQ_DEFAULT_USER": "app", "RABBITMQ_DEFAULT_VHOST": "shop"}
+    small = {"driver_opts": {"type": "tmpfs", "device": "tmpfs", "o": "size=64m,mode=1777"}}
+    # It also keeps the tmpfs mounted while the broker is stopped.
+    filler = {"image": IMAGE, "volumes": ["data:/data"], "command": "sleep 300", "healthcheck": {"disable": True}}
+    project = compose({"volumes": mounts, "environment": login}, small, filler=filler | {"stop_signal": "KILL"})
+
+    def fill():
+        assert "No space" in project("exec", "filler", "sh", "-c", "cat /dev/zero >>/data/other", status=1)
+
+    project("up", "--wait")
+    publish(connect("app:guest", "shop"), "", "orders", [b"kept"] * 100)
+    project("stop", "broker")
+    fill()
+    project("up", "--wait")
+    fill()
+    project("exec", "broker", "killall", "-KILL", "understudy-broker")
+    project("exec", "broker", "rabbitmqctl", "await_startup", "--timeout", "30")
+    assert drain(connect("app:guest", "shop"), "orders") == [b"kept"] * 100
 
 
 def test_a_directory_of_another_user_is_refused_with_the_remedy(tmp_path):

@@ -44,7 +44,9 @@ impl Node {
                 let Err(reason) = role.begin_switchover(None, cx) else {
                     return tracing::info!("stopping after a switchover");
                 };
-                tracing::warn!("stopping without a switchover, so clients must wait for an election: {reason}");
+                if cx.config.settings.replicas.len() > 1 {
+                    tracing::warn!("stopping without a switchover, so clients must wait for an election: {reason}");
+                }
                 role.close_clients(SHUTTING_DOWN);
             }
             // A standby is in no set, and its source keeps the log for it.

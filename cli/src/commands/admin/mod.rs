@@ -9,6 +9,7 @@ mod direct;
 mod imports;
 pub(crate) mod links;
 mod lists;
+pub(crate) mod local;
 pub(crate) mod management;
 mod port_forward;
 pub(crate) mod promotion;
@@ -200,24 +201,6 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
             import(Target::try_from(target)?, &text, &file, &vhost, json).await
         }
     }
-}
-
-/// Imports a file into the local cluster in `dir`, as `definitions import` does.
-pub(crate) async fn import_locally(dir: &Path, file: &Path) -> anyhow::Result<ExitCode> {
-    import(Target::Local(dir.into()), &read_file(file)?, file, "/", false).await
-}
-
-/// Imports `definitions` into the local cluster in `dir`. Fails if any entry is refused.
-pub(crate) async fn define_locally(dir: &Path, definitions: &serde_json::Value) -> anyhow::Result<()> {
-    let target = Target::Local(dir.into());
-    let mut plan: Plan =
-        understudy_definitions::plan_unhashed(definitions.to_string().as_bytes(), Reading::new("/", false))?;
-    hash_passwords(&mut plan, &Definitions::default())?;
-    let BatchResult { outcomes, sent, failure } = target.administer(&plan.changes()).await;
-    failure.map_or(Ok(()), Err)?;
-    let report = plan.report_of(outcomes, sent);
-    ensure!(report.is_clean(), "{}", report.to_string().trim_end());
-    Ok(())
 }
 
 /// `text` is the content of `file`.

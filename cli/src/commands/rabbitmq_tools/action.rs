@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::Value;
 
 use crate::arguments::DIRECTORY_VARIABLE;
-use crate::commands::admin;
+use crate::commands::admin::local::LocalAdmin;
 use crate::control::management::{self, Request};
 use crate::control::{self, Tls};
 use crate::local::cluster_file::ClusterFile;
@@ -38,7 +38,7 @@ impl Action {
             Self::Check(route) => check(&dir()?, route).await.map(|()| RUNNING.to_owned())?,
             Self::AwaitStartup(timeout) => await_startup(&dir()?, timeout).await.map(|()| RUNNING.to_owned())?,
             Self::Define(definitions) => {
-                admin::define_locally(&dir()?, &definitions).await.map(|()| "declared".to_owned())?
+                LocalAdmin::new(&dir()?).define(&definitions).await.map(|()| "declared".to_owned())?
             }
             Self::Print(text) => text,
         };

@@ -41,6 +41,7 @@ pub(super) fn translate(line: &Line) -> anyhow::Result<Translated> {
         ("set_policy", _) => ("policy set", true),
         ("clear_policy", _) => ("policy clear", true),
         ("import_definitions", _) => ("definitions import", false),
+        ("export_definitions", ["-"]) => return Ok(understudy(["definitions", "export"].map(String::from))),
         ("export_definitions", _) => ("definitions export", false),
         ("purge_queue", _) => ("queue purge --yes", true),
         ("list_queues", _) => ("queue list", true),

@@ -35,7 +35,21 @@ impl Line {
                 line.options.insert(name.to_owned(), value);
             }
         }
+        line.check_host()?;
         Ok(line)
+    }
+
+    /// A command that is meant for another container must not act on this one.
+    fn check_host(&self) -> anyhow::Result<()> {
+        let of_node: Option<&str> = self.option(&["-n", "--node"]).and_then(|node| Some(node.split_once('@')?.1));
+        let own: String = std::env::var("HOSTNAME").unwrap_or_default();
+        for host in of_node.into_iter().chain(self.option(&["-H", "--host"])) {
+            ensure!(
+                ["localhost", "127.0.0.1", "::1", &own].contains(&host),
+                "this command reaches only the broker in its own container, not {host}; omit the host, or use the HTTP API"
+            );
+        }
+        Ok(())
     }
 
     pub(super) fn words(&self) -> Vec<&str> {

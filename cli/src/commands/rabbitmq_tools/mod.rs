@@ -114,6 +114,10 @@ mod tests {
             ("rabbitmqctl add_user anna hash --pre-hashed-password", "--pre-hashed-password is not supported"),
             ("rabbitmqctl set_permissions -p", "-p needs a value"),
             ("rabbitmq-plugins enable --offline rabbitmq_shovel rabbitmq_mqtt", "no counterpart of rabbitmq_mqtt;"),
+            ("rabbitmqctl -n rabbit@another.invalid purge_queue q", "only the broker in its own container"),
+            ("rabbitmqadmin -H another.invalid declare vhost name=a", "only the broker in its own container"),
+            ("rabbitmqadmin declare user name=anna tags=monitoring", "needs password"),
+            ("rabbitmqadmin declare queue name=a durabel=false", "has no key durabel"),
             ("rabbitmqadmin publish payload=a", "supports only"),
             ("rabbitmqadmin declare queue name=a durable=yes", "durable=yes is not valid"),
         ] {

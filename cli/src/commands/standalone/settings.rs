@@ -55,13 +55,13 @@ impl Settings {
                 number.map(|it| format!("{flag}={}", if (key, it) == ("channel_max", 0) { 65_535 } else { it })),
             );
         }
-        let amqp: Option<SocketAddr> = listener(&mut sources, "listeners.tcp", Some(SocketAddr::new(ANY, 5672)))?;
+        flags.extend(mechanisms(&mut sources));
+        let amqp: Option<SocketAddr> = plaintext_listener(&mut sources)?;
         let management: SocketAddr = address(&mut sources, &["management.listener", "management.tcp"], 15_672)?;
         let ports = PublicPorts { amqp, management, metrics: address(&mut sources, &["prometheus.tcp"], 15_692)? };
-        let mut definitions =
-            Vec::from_iter(["load_definitions", "definitions.local.path"].iter().filter_map(|key| sources.take(key)));
+        let keys = ["load_definitions", "definitions.local.path", "management.load_definitions"];
+        let definitions: Vec<String> = keys.iter().filter_map(|key| sources.take(key)).collect();
         let user: Option<DefaultUser> = default_user(&mut sources, definitions.is_empty())?;
-        definitions.extend(sources.take("management.load_definitions"));
         let vhost: String = sources.take("default_vhost").unwrap_or_else(|| "/".to_owned());
         check_unsupported(&mut sources, dir)?;
 
@@ -93,6 +93,11 @@ impl Settings {
                 json!([{"user": name, "vhost": self.vhost, "configure": configure, "write": write, "read": read}]);
         }
         definitions
+    }
+
+    /// The default user's name and password.
+    pub(super) fn default_login(&self) -> Option<(&str, &str)> {
+        self.user.as_ref().map(|user| (user.name.as_str(), user.password.as_str()))
     }
 
     /// Changes with the default user or virtual host. It has no secret.
@@ -139,6 +144,21 @@ fn listener(sources: &mut Sources, key: &str, default: Option<SocketAddr>) -> an
     }
 }
 
+/// The variables replace only their own part of the address.
+fn plaintext_listener(sources: &mut Sources) -> anyhow::Result<Option<SocketAddr>> {
+    let ip: Option<IpAddr> = parse(sources, "RABBITMQ_NODE_IP_ADDRESS", "an IP address")?;
+    let port: Option<u16> = parse(sources, "RABBITMQ_NODE_PORT", "a port")?;
+    let known: Option<SocketAddr> = listener(sources, "listeners.tcp", Some(SocketAddr::new(ANY, 5672)))?;
+    Ok(known.map(|known| SocketAddr::new(ip.unwrap_or(known.ip()), port.unwrap_or(known.port()))))
+}
+
+/// The broker's flag for `auth_mechanisms`. No client is anonymous here.
+fn mechanisms(sources: &mut Sources) -> Option<String> {
+    let given: Vec<(String, String)> = sources.take_all("auth_mechanisms.");
+    let names: Vec<&str> = given.iter().map(|(_, name)| name.as_str()).filter(|name| *name != "ANONYMOUS").collect();
+    (!given.is_empty()).then(|| format!("--sasl-mechanisms={}", names.join(",")))
+}
+
 /// The TLS listener, and the broker's flags for it.
 fn tls(sources: &mut Sources) -> anyhow::Result<(Option<SocketAddr>, Vec<String>)> {
     let Some(address) = listener(sources, "listeners.ssl", None)? else { return Ok((None, Vec::new())) };
@@ -161,7 +181,7 @@ fn tls(sources: &mut Sources) -> anyhow::Result<(Option<SocketAddr>, Vec<String>
     Ok((Some(address), flags))
 }
 
-/// As in RabbitMQ, `load_definitions` replaces `guest`, and `management.load_definitions` does not.
+/// As in RabbitMQ, definitions replace `guest`.
 fn default_user(sources: &mut Sources, needs_one: bool) -> anyhow::Result<Option<DefaultUser>> {
     let (name, password): (Option<String>, Option<String>) =
         (sources.take("default_user"), sources.take("default_pass"));

@@ -16,12 +16,13 @@ pub(super) const MISSING_MOUNT: &str =
 const CONFIG_DIR: &str = "/etc/rabbitmq";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// The variables that override a key of `rabbitmq.conf`. Each also has a form that ends in `_FILE`.
-const OVERRIDES: [(&str, &str); 4] = [
+/// The variables that set a key of the table, and override `rabbitmq.conf`. Each also has a form that ends in `_FILE`.
+const OVERRIDES: [(&str, &str); 5] = [
     ("RABBITMQ_DEFAULT_USER", "default_user"),
     ("RABBITMQ_DEFAULT_PASS", "default_pass"),
     ("RABBITMQ_DEFAULT_VHOST", "default_vhost"),
-    ("RABBITMQ_NODE_PORT", "listeners.tcp.default"),
+    ("RABBITMQ_NODE_PORT", "RABBITMQ_NODE_PORT"),
+    ("RABBITMQ_NODE_IP_ADDRESS", "RABBITMQ_NODE_IP_ADDRESS"),
 ];
 
 /// Each setting is removed when it is used, so that the rest can be reported as ignored.
@@ -37,6 +38,7 @@ impl Sources {
     pub(super) fn read(mut variables: BTreeMap<String, String>) -> anyhow::Result<Self> {
         variables.retain(|_, value| !value.is_empty());
         let mut sources = Self { variables, ..Self::default() };
+        sources.add_shell_variables()?;
         for file in sources.config_files()? {
             let text: String = read_text(&file)?;
             match file.extension().is_some_and(|it| it == "config") {
@@ -87,11 +89,33 @@ impl Sources {
         let main: Option<PathBuf> = candidates.into_iter().find(|path| path.exists());
         ensure!(main.is_some() || given.is_none(), "RABBITMQ_CONFIG_FILE names {stem}, which does not exist");
         let more: PathBuf = self.path_in("RABBITMQ_CONFIG_FILES", "conf.d");
-        let more: Vec<PathBuf> = if more.is_file() { vec![more] } else { files_in(&more, "conf")? };
+        let more: &Path = more.parent().filter(|_| more.ends_with("*.conf") || more.ends_with("*")).unwrap_or(&more);
+        ensure!(
+            !more.to_string_lossy().contains(['*', '?', '[', '{']),
+            "RABBITMQ_CONFIG_FILES has a pattern that is not supported; give a file, a directory or DIRECTORY/*.conf"
+        );
+        let more: Vec<PathBuf> = if more.is_file() { vec![more.to_owned()] } else { files_in(more, "conf")? };
         let advanced: PathBuf = self.path_in("RABBITMQ_ADVANCED_CONFIG_FILE", "advanced.config");
-        let of_shell: PathBuf = self.path_in("RABBITMQ_CONF_ENV_FILE", "rabbitmq-env.conf");
-        self.unused.extend(of_shell.exists().then(|| of_shell.display().to_string()));
         Ok(main.into_iter().chain(more).chain(advanced.exists().then_some(advanced)).collect())
+    }
+
+    /// Reads the plain assignments of `rabbitmq-env.conf`. The environment overrides them.
+    fn add_shell_variables(&mut self) -> anyhow::Result<()> {
+        let file: PathBuf = self.path_in("RABBITMQ_CONF_ENV_FILE", "rabbitmq-env.conf");
+        let text: String = if file.exists() { read_text(&file)? } else { String::new() };
+        let assignment = Regex::new(
+            r#"^(?:export\s+)?(?:RABBITMQ_)?(\w+)=(?:'([^']*)'|"([^"$`\\]*)"|([^\s"'$`\\;]*))(?:\s+#.*)?$"#,
+        )?;
+        for (number, line) in statements(&text) {
+            let Some((_, [name, value])) = assignment.captures(line).map(|found| found.extract()) else {
+                self.unused.push(format!("line {number} of {}", file.display()));
+                continue;
+            };
+            if !value.is_empty() {
+                self.variables.entry(format!("RABBITMQ_{name}")).or_insert_with(|| value.to_owned());
+            }
+        }
+        Ok(())
     }
 
     fn path_in(&mut self, variable: &str, default: &str) -> PathBuf {
@@ -99,9 +123,7 @@ impl Sources {
     }
 
     fn add_conf(&mut self, text: &str) -> anyhow::Result<()> {
-        let lines =
-            (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        for (number, line) in lines {
+        for (number, line) in statements(text) {
             let is_key = |key: &str| !key.is_empty() && !key.contains(|it: char| it.is_whitespace() || it == '#');
             let pair =
                 line.split_once('=').map(|(key, value)| (key.trim(), value.trim())).filter(|(key, _)| is_key(key));
@@ -134,10 +156,20 @@ impl Sources {
     fn add_erlang(&mut self, text: &str, origin: &str) -> anyhow::Result<()> {
         let setting = Regex::new(
             r#"(?x) %[^\n]* | (?<application>rabbitmq_management|rabbit)\b
-            | (?<key>load_definitions|default_user|default_pass|default_vhost) [\s,<'\\]* "+ (?<value>[^"\\]+)"#,
+            | (?<key>load_definitions|default_user|default_pass|default_vhost) [\s,<'\\]* "+ (?<value>[^"\\]+) (?<escape>\\[^"])?
+            | (?<restriction>loopback_users [\s,'"]* \[ \s* < | auth_mechanisms | tcp_listeners [\s,'"]* \[ \s* [\]{]
+                | rabbit_auth_backend_(?:ldap|http|oauth2|cache))"#,
         )?;
         let mut application: &str = "rabbit";
         for found in setting.captures_iter(text) {
+            if let Some(restriction) = found.name("restriction") {
+                let name = restriction.as_str().split(|it: char| !it.is_alphanumeric() && it != '_').next();
+                bail!(
+                    "{origin} has {}, which is not read there; remove it, or move it to rabbitmq.conf",
+                    name.unwrap_or("")
+                );
+            }
+            ensure!(found.name("escape").is_none(), "{origin} has a value with a backslash; move it to rabbitmq.conf");
             application = found.name("application").map_or(application, |it| it.as_str());
             if let (Some(key), Some(value)) = (found.name("key"), found.name("value")) {
                 let prefix: &str = if application == "rabbit" { "" } else { "management." };
@@ -157,6 +189,11 @@ impl Sources {
         self.unused.extend(missing.map(|name| format!("the plugin {name}")));
         Ok(())
     }
+}
+
+/// The lines that are neither empty nor comments, with their numbers.
+fn statements(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
 /// Sorted by name. Empty if the directory does not exist.

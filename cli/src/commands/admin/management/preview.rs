@@ -12,6 +12,7 @@ use super::api::{Api, Refusal, Request, encode};
 use super::format::items;
 use super::grpc::Grpc;
 use crate::arguments::TargetOptions;
+use crate::commands::admin::client::Target;
 use crate::commands::admin::wording;
 
 /// The management API's limit on a body.
@@ -39,6 +40,27 @@ pub(crate) async fn policy(policy: PolicyDefinition, target: TargetOptions) -> a
     preview(file, "/", false, "changed", target).await
 }
 
+/// The queues that would lose messages to these definitions.
+pub(crate) async fn discards(definitions: Value, target: Target) -> anyhow::Result<Vec<String>> {
+    let preview: Value = request(definitions, "/", target).await?;
+    Ok(items(&preview["entries"]).iter().filter(|entry| entry["outcome"] == "discards").map(describe).collect())
+}
+
+async fn request(body: Value, vhost: &str, target: Target) -> anyhow::Result<Value> {
+    let path: String = format!("/api/understudy/definitions/preview?default_vhost={}", encode(vhost));
+    let request: Request = Request { method: Method::POST, path, body: Some(body) };
+    let explain = |error: anyhow::Error| match Refusal::is_not_found(&error) {
+        true => anyhow!("the primary cannot preview an import, and nothing was changed; upgrade the brokers"),
+        false => error,
+    };
+    Api(Grpc::new(target)).send_repeatable(&request, || {}).await.map_err(explain)
+}
+
+fn describe(entry: &Value) -> String {
+    let parts = ["outcome", "subject", "detail"].into_iter().filter_map(|field| entry[field].as_str());
+    parts.filter(|part| !part.is_empty()).collect::<Vec<&str>>().join(": ")
+}
+
 /// `participle` says what the real command would have done.
 async fn preview(
     body: Value,
@@ -47,13 +69,7 @@ async fn preview(
     participle: &str,
     target: TargetOptions,
 ) -> anyhow::Result<ExitCode> {
-    let path: String = format!("/api/understudy/definitions/preview?default_vhost={}", encode(vhost));
-    let request: Request = Request { method: Method::POST, path, body: Some(body) };
-    let explain = |error: anyhow::Error| match Refusal::is_not_found(&error) {
-        true => anyhow!("the primary cannot preview an import, and nothing was changed; upgrade the brokers"),
-        false => error,
-    };
-    let preview: Value = Api(Grpc::new(target.try_into()?)).send_repeatable(&request, || {}).await.map_err(explain)?;
+    let preview: Value = request(body, vhost, target.try_into()?).await?;
     super::print(json, &preview, || to_text(&preview, participle))?;
     Ok(if FAILURES.iter().all(|it| preview["counts"][it].is_null()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -72,8 +88,7 @@ fn to_text(preview: &Value, participle: &str) -> String {
         }
         let mut omitted: u64 = count;
         for entry in items(&preview["entries"]).iter().filter(|entry| entry["outcome"] == outcome) {
-            let parts = ["outcome", "subject", "detail"].into_iter().filter_map(|field| entry[field].as_str());
-            lines.push(parts.filter(|part| !part.is_empty()).collect::<Vec<&str>>().join(": "));
+            lines.push(describe(entry));
             omitted = omitted.saturating_sub(1);
         }
         lines.extend((omitted > 0).then(|| format!("{outcome}: {omitted} more, which are not listed")));

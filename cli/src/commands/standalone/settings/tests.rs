@@ -22,10 +22,6 @@ fn conf(text: &str) -> Result<Settings, String> {
     read(("rabbitmq.conf", text), &[])
 }
 
-fn login(settings: &Settings) -> Option<(&str, &str)> {
-    settings.user.as_ref().map(|user| (user.name.as_str(), user.password.as_str()))
-}
-
 #[test]
 fn variables_override_the_file_and_the_rest_is_named_without_its_value() {
     let text = "\u{feff}# users\r\ndefault_user = file\r\n\tdefault_pass='a#$(WORD)' # quoted\r\nheartbeat = 30 # s\r\nchannel_max=0";
@@ -36,7 +32,7 @@ fn variables_override_the_file_and_the_rest_is_named_without_its_value() {
         ("WORD", "b"),
     ];
     let settings = read(("rabbitmq.conf", text), &variables).unwrap();
-    assert_eq!((login(&settings), settings.vhost.as_str()), (Some(("app", "a#b")), "/"));
+    assert_eq!((settings.default_login(), settings.vhost.as_str()), (Some(("app", "a#b")), "/"));
     assert_eq!(settings.warnings, ["these settings are ignored: RABBITMQ_ERLANG_COOKIE, heartbeat"]);
     assert_eq!(settings.broker_arguments(Vec::new()), ["--channel-max=65535", "--dual-stack"]);
     assert_eq!(settings.broker_arguments(vec!["--channel-max=7".into()]), ["--dual-stack", "--channel-max=7"]);
@@ -46,13 +42,13 @@ fn variables_override_the_file_and_the_rest_is_named_without_its_value() {
 fn guest_exists_only_where_rabbitmq_would_create_it_or_it_is_asked_for() {
     for (text, expected) in [
         ("", Some(("guest", "guest"))),
-        ("management.load_definitions = /d.json", Some(("guest", "guest"))),
+        ("management.load_definitions = /d.json", None),
         ("load_definitions = /d.json", None),
         ("definitions.import_backend = local_filesystem\ndefinitions.local.path = /d.json", None),
         ("load_definitions = /d.json\ndefault_user = app\ndefault_pass = secret", Some(("app", "secret"))),
     ] {
         let settings = conf(text).unwrap();
-        assert_eq!(login(&settings), expected, "{text}");
+        assert_eq!(settings.default_login(), expected, "{text}");
         assert_eq!(settings.definitions.len(), usize::from(!text.is_empty()));
     }
 }
@@ -63,11 +59,11 @@ fn erlang_terms_and_arguments_give_the_user_and_the_definitions() {
         %% {default_user, <<"old">>}
         {rabbitmq_management, [{load_definitions, "/d.json"}]}]."#;
     let settings = read(("rabbitmq.config", terms), &[]).unwrap();
-    assert_eq!((login(&settings), &settings.definitions[..]), (Some(("app", "5%")), &["/d.json".into()][..]));
+    assert_eq!((settings.default_login(), &settings.definitions[..]), (Some(("app", "5%")), &["/d.json".into()][..]));
     for arguments in [r#"-rabbitmq_management load_definitions "/d.json""#, r#"-rabbit load_definitions \"/d.json\""#] {
         let settings = read(("rabbitmq.conf", ""), &[("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", arguments)]).unwrap();
         assert_eq!(settings.definitions, [Path::new("/d.json")]);
-        assert_eq!(settings.user.is_some(), arguments.contains("management"));
+        assert_eq!(settings.default_login(), None);
     }
 }
 
@@ -101,4 +97,45 @@ fn mistakes_and_unsafe_omissions_are_refused_with_their_place() {
     let with_base = |base| read(("rabbitmq.conf", "loopback_users = none"), &[("RABBITMQ_MNESIA_BASE", base)]);
     assert!(with_base("/data").is_ok());
     assert!(with_base("/other").unwrap_err().contains("set UNDERSTUDY_DIR=/other/understudy"));
+}
+
+#[test]
+fn restrictions_are_applied_or_refused() {
+    let text = "listeners.tcp.default = 127.0.0.1:1\nauth_mechanisms.1 = EXTERNAL\nauth_mechanisms.2 = ANONYMOUS";
+    let settings = read(("rabbitmq.conf", text), &[("RABBITMQ_NODE_PORT", "2")]).unwrap();
+    assert_eq!(
+        (settings.ports.amqp, settings.flags),
+        ("127.0.0.1:2".parse().ok(), vec!["--sasl-mechanisms=EXTERNAL".into()])
+    );
+    for term in [
+        r#"{loopback_users, [<<"guest">>]}"#,
+        r#"{tcp_listeners, [{"127.0.0.1", 5672}]}"#,
+        "{auth_backends, [rabbit_auth_backend_ldap]}",
+        r#"{default_pass, <<"a\\b">>}"#,
+    ] {
+        assert!(read(("rabbitmq.config", term), &[]).unwrap_err().contains("move it to rabbitmq.conf"), "{term}");
+    }
+    read(("rabbitmq.config", "{loopback_users, []}, {tcp_listeners, [5672]} % {auth_mechanisms, []}"), &[]).unwrap();
+}
+
+#[test]
+fn a_pattern_and_the_shell_file_give_settings() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    std::fs::write(path("users.conf"), "default_pass = secret").unwrap();
+    let shell = "export DEFAULT_USER=\"app\" # name\nNODENAME=rabbit@$HOSTNAME\nRABBITMQ_NODE_IP_ADDRESS=127.0.0.1";
+    std::fs::write(path("env"), shell).unwrap();
+    let with = |pattern| {
+        read(
+            ("rabbitmq.conf", ""),
+            &[("RABBITMQ_CONFIG_FILES", &path(pattern)), ("RABBITMQ_CONF_ENV_FILE", &path("env"))],
+        )
+    };
+    let settings = with("*.conf").unwrap();
+    assert_eq!(
+        (settings.default_login(), settings.ports.amqp),
+        (Some(("app", "secret")), "127.0.0.1:5672".parse().ok())
+    );
+    assert!(settings.warnings[0].contains("ignored: line 2 of"));
+    assert!(with("u*.conf").unwrap_err().contains("not supported"));
 }
