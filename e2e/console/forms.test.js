@@ -138,9 +138,9 @@ browserTest("the forms list the keys that the broker acts on, and no others", as
   );
   const constants = source.join("").match(/(?<=pub\(crate\) const \w+: &str = ")[^"]+/g);
   const listed = examples(Object.values(lists).flat());
-  // A consumer's argument, a value, two internal marks and two keys without effect.
+  // A consumer's argument, two values, two internal marks and two keys without effect.
   const omitted =
-    "x-priority at-least-once x-understudy-owner x-understudy-auto-delete x-cache-persistence queue-leader-locator";
+    "x-priority at-least-once x-understudy-owner x-understudy-auto-delete x-cache-persistence topic queue-leader-locator";
   assert.equal(constants?.filter((key) => !(key in listed)).join(" "), omitted);
 });
 

@@ -102,6 +102,7 @@ browserTest("a name cannot reverse the text around it", async (ui) => {
   });
   try {
     await ui.logIn("#/queues");
+    await ui.page.getByPlaceholder("Filter by name").fill("reversed");
     await ui.link(shown).click();
     await ui.heading(shown).waitFor();
     for (const page of ["", "Links", "Overview"]) {
