@@ -170,6 +170,17 @@ spec:
         usernameClaim: sub
         usernamePrefix: "oidc:"
         caSecretName: login-ca
+        # Access by group, and login to the console through the provider. See docs/single-sign-on.md.
+        groupsClaim: groups
+        adminGroups: [platform]
+        roles:
+          - group: payments-developers
+            user: developer
+        console:
+          clientId: payments-console
+          scopes: [offline_access]
+          parameters:
+            audience: payments
     # Connections from these networks must begin with a PROXY protocol header. List only load balancers.
     proxyProtocol:
       from: [192.0.2.0/24]
