@@ -132,6 +132,29 @@ fn messages_survive_a_restart_and_a_deleted_default_user_stays_deleted() {
 }
 
 #[test]
+fn only_an_interrupted_first_start_changes_the_users_of_an_existing_store() {
+    let mut container = Container::new("");
+    container.start(&[("RABBITMQ_DEFAULT_PASS", "stored")]);
+    container.await_startup();
+    container.stop();
+    // A backup contains the store, but not this file.
+    let initialized = container.home.path().join("data/initialized");
+    fs::remove_file(&initialized).unwrap();
+    container.start(&[]);
+    container.await_startup();
+    assert!(container.client("guest", "guest").is_none());
+    assert!(container.client("guest", "stored").is_some());
+    assert_eq!(outcome(&mut container.command(), "permission clear guest").0, 0);
+    assert!(container.client("guest", "stored").is_none());
+    container.stop();
+
+    fs::write(&initialized, "").unwrap();
+    container.start(&[("RABBITMQ_DEFAULT_PASS", "stored")]);
+    container.await_startup();
+    assert!(container.client("guest", "stored").is_some());
+}
+
+#[test]
 fn a_restart_discards_no_message_and_reports_a_password_that_it_does_not_change() {
     let mut container = Container::new("load_definitions = definitions.json");
     let policy = json!({"vhost": "/", "name": "cap", "pattern": "work", "definition": {"max-length": 1}});

@@ -13,8 +13,10 @@ use super::sources;
 use crate::commands::admin::local::{LocalAdmin, has_other_password};
 use crate::output;
 
-/// Created once the defaults are stored, so that a user who is deleted later does not return.
+/// Names the defaults that were stored at the first start.
 const INITIALIZED_FILE: &str = "initialized";
+/// The file's contents while they are being stored, so that the next start completes an interrupted one.
+const UNFINISHED: &str = "";
 
 pub(super) async fn run(dir: &Path, settings: &Settings) -> anyhow::Result<()> {
     let admin = LocalAdmin::new(dir);
@@ -45,25 +47,32 @@ pub(super) async fn run(dir: &Path, settings: &Settings) -> anyhow::Result<()> {
 async fn create_defaults(admin: &LocalAdmin, initialized: &Path, settings: &Settings) -> anyhow::Result<()> {
     let (summary, first): (String, Option<String>) =
         (settings.defaults_summary(), fs::read_to_string(initialized).ok());
-    // Only a store that never had a user has the built-in guest.
-    if first.is_none() || admin.stored().await?.open_guest {
-        admin.define(&settings.defaults()).await.context("cannot create the default user and virtual host")?;
-    } else {
-        if first != Some(summary) {
-            output::warn(
-                "the default user and virtual host have changed, but are created only at the first start; use \
-                 `understudy user`, or remove the volume",
-            );
+    // Only a store that never had a user has the built-in guest. A restored store has its users, but not the file.
+    if admin.stored().await?.open_guest || first.as_deref() == Some(UNFINISHED) {
+        if settings.default_login().is_some() {
+            write_if_changed(initialized, UNFINISHED)?;
         }
+        admin.define(&settings.defaults()).await.context("cannot create the default user and virtual host")?;
+        return write_if_changed(initialized, &summary);
+    }
+    if first != Some(summary) {
+        output::warn(
+            "the default user and virtual host are created only at the first start, and this volume started with other \
+             settings or from a backup; use `understudy user`, or remove the volume",
+        );
+    }
+    Ok(())
+}
+
+/// An unchanged file is left alone, because the volume may be full.
+fn write_if_changed(path: &Path, text: &str) -> anyhow::Result<()> {
+    if fs::read_to_string(path).is_ok_and(|known| known == text) {
         return Ok(());
     }
-    if first.as_ref() == Some(&summary) {
-        return Ok(());
-    }
-    let synced = [Some(initialized), initialized.parent()].into_iter().flatten();
-    fs::write(initialized, summary)
+    let synced = [Some(path), path.parent()].into_iter().flatten();
+    fs::write(path, text)
         .and_then(|()| synced.map(File::open).try_for_each(|file| file?.sync_all()))
-        .with_context(|| format!("cannot write {}", initialized.display()))
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn definition_files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
