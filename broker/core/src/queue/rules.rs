@@ -28,6 +28,8 @@ pub(crate) struct QueueRules {
     pub(crate) delivery_limit: Option<u32>,
     pub(crate) retry: Option<Box<RetryRules>>,
     pub(crate) ordering: Option<Box<OrderingRules>>,
+    /// An argument or a policy has a setting for retry or ordering, even one that disables it.
+    pub(crate) has_delivery_setting: bool,
     /// Only one consumer receives messages, until it is cancelled.
     pub(crate) single_active_consumer: bool,
     /// In milliseconds. A message can set a shorter TTL.
@@ -75,7 +77,7 @@ impl QueueRules {
     ///
     /// [`Queue::expires_messages`]: crate::queue::Queue::expires_messages
     pub(crate) fn of_queue(spec: &QueueSpec, settings: Settings<'_>) -> Self {
-        let rules = Self::of(&spec.arguments, settings).sparing_own_letters(&spec.name);
+        let rules = Self::of(&spec.arguments, settings);
         match is_reply_queue(&spec.name) {
             true => Self { message_ttl: rules.message_ttl, ..Self::of(&spec.arguments, Settings::default()) },
             false => rules,
@@ -88,15 +90,6 @@ impl QueueRules {
     }
 
     /// `arguments` must have been validated. `docs/compatibility.md` gives the precedence of arguments and policies.
-    /// A policy for retry or ordering may match its own dead-letter queue, where the delivery limit would drop the letters.
-    fn sparing_own_letters(self, name: &ShortStr) -> Self {
-        let is_own = |to: &DeadLetterTo| to.exchange.is_empty() && to.routing_key.as_ref() == Some(name);
-        match (self.retry.is_some() || self.ordering.is_some()) && self.dead_letter.as_deref().is_some_and(is_own) {
-            true => Self { delivery_limit: None, ..self },
-            false => self,
-        }
-    }
-
     pub(crate) fn of(arguments: &Bytes, settings: Settings<'_>) -> Self {
         if arguments.is_empty() && settings.is_empty() {
             return Self::default();
@@ -139,6 +132,7 @@ impl QueueRules {
             delivery_limit: delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX)),
             retry: RetryRules::of(setting).map(Box::new),
             ordering: OrderingRules::of(setting).map(Box::new),
+            has_delivery_setting: arguments::DELIVERY_SETTINGS.into_iter().any(|name| setting(name).is_some()),
             single_active_consumer: flag(SINGLE_ACTIVE_CONSUMER),
             is_quorum: by_policy,
             asks_full_replication: mode.or_else(|| settings.replicate()) == Some(Replicate::All),

@@ -1,6 +1,6 @@
 //! Warnings about a queue's settings that have no effect in combination.
 
-use understudy_protocol::FieldTable;
+use understudy_protocol::{FieldTable, FieldValue};
 
 use super::Queue;
 use super::rules::delivery_setting;
@@ -23,7 +23,9 @@ pub(crate) fn settings_without_effect(queue: &Queue, cluster_version: u32) -> Ve
              mode 'reject-publish'",
         ),
         (
-            queue.rules.retry.is_none() && is_unused(retry::TYPE, &[retry::MAX, retry::MULTIPLIER, retry::JITTER]),
+            queue.rules.retry.is_none()
+                && setting(retry::MIN).and_then(FieldValue::as_int) != Some(0)
+                && is_unused(retry::TYPE, &[retry::MAX, retry::MULTIPLIER, retry::JITTER]),
             "delayed retry has no effect without a valid type and a 'delayed-retry-min' above 0",
         ),
         (

@@ -215,6 +215,7 @@ fn settings_without_effect_are_reported_on_their_queue() {
         story.core.settings_without_effect(id(&story)).join("; ")
     };
     assert_eq!(report(&retry("all", 5)), "");
+    assert_eq!(report(&retry("all", 0)), "");
     assert_eq!(
         report(&[("x-consumer-disconnected-timeout", 5.into())]),
         "argument 'x-consumer-disconnected-timeout' is stored but has no effect"
@@ -266,11 +267,23 @@ fn requeues_before_the_policy_neither_lengthen_the_delay_nor_use_up_attempts() {
 
 #[test]
 fn a_policy_that_matches_its_own_dead_letter_queue_drops_nothing_there() {
-    let story = &mut holding(&[]);
-    let to_itself = [("dead-letter-exchange", text_value("")), ("dead-letter-routing-key", text_value("q"))];
-    let limited = [("delayed-retry-min", 1.into()), ("delivery-limit", 1.into())];
-    story.administer([policy("p", "", 0, &[to_itself, limited].concat())]).skip();
-    for tag in 1..=6 {
-        assert_eq!(delivered(story.say(2, 1, [reject(tag)]).wait(10)), format!("c:a+{tag}"));
+    for (dead_letter_exchange, key, min_ms, is_own) in [
+        ("", Some("q"), 1, true),
+        ("", Some("q"), 0, true),
+        ("x", Some("failed.q"), 1, true),
+        ("x", None, 1, true),
+        ("x", Some("elsewhere"), 1, false),
+        ("amq.fanout", None, 1, false),
+    ] {
+        let story = &mut holding(&[]);
+        story.say(1, 1, [exchange("x", "topic", "durable"), bind("q", "x", "failed.*")]);
+        let mut keys = vec![("delayed-retry-min", min_ms.into()), ("delivery-limit", 1.into())];
+        keys.push(("dead-letter-exchange", text_value(dead_letter_exchange)));
+        keys.extend(key.map(|key| ("dead-letter-routing-key", text_value(key))));
+        story.administer([policy("p", "", 0, &keys)]).skip();
+        assert_eq!(delivered(story.say(2, 1, [reject(1)]).wait(10)), "c:a+1");
+        let expected = if is_own { "c:a+2" } else { "" };
+        assert_eq!(delivered(story.say(2, 1, [reject(2)]).wait(10)), expected, "{keys:?}");
+        assert_eq!(story.core.dead_letter_fault(id(story)).is_none(), is_own, "{keys:?}");
     }
 }
