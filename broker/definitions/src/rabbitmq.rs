@@ -6,15 +6,23 @@ use understudy_proto::Definitions;
 use crate::{OWN_ALGORITHM, export};
 
 /// Policy keys that RabbitMQ does not know, or only with its federation plugin.
-const OWN_KEYS: [&str; 7] = [
+const OWN_KEYS: [&str; 11] = [
+    "delayed-retry-jitter",
+    "delayed-retry-multiplier",
     "federation-upstream",
     "federation-upstream-pattern",
     "federation-upstream-set",
     "max-delayed-messages",
+    "ordering",
+    "ordering-key",
     "proxy-upstream",
     "understudy-address",
     "understudy-replicate",
 ];
+
+/// Policy keys that RabbitMQ knows from version 4.3.
+const RECENT_KEYS: [&str; 4] =
+    ["consumer-disconnected-timeout", "delayed-retry-max", "delayed-retry-min", "delayed-retry-type"];
 
 /// Links collect messages in queues and exchanges with these names. Without the links, they would only fill.
 const LINK_PREFIXES: [&str; 3] = ["federation: ", "proxy: ", "shovel: "];
@@ -45,6 +53,9 @@ pub fn export_for_rabbitmq(mut definitions: Definitions) -> (Value, Vec<String>)
             let Some(keys) = policy["definition"].as_object_mut() else { return true };
             for key in OWN_KEYS.into_iter().filter(|key| keys.remove(*key).is_some()) {
                 notes.push(format!("left out the key {key} of {subject}"));
+            }
+            for key in RECENT_KEYS.into_iter().filter(|key| keys.contains_key(*key)) {
+                notes.push(format!("the key {key} of {subject} needs RabbitMQ 4.3; remove it for an earlier version"));
             }
             if keys.is_empty() {
                 notes.push(format!("left out {subject}; a policy of lower priority may now apply in its place"));

@@ -281,13 +281,16 @@ fn an_export_for_rabbitmq_has_no_links_and_operator_policies_as_objects() {
         r#"policy set proxied ^a {"proxy-upstream":"up"}"#,
         r#"policy set federated ^b {"federation-upstream":"up","max-length":3}"#,
         r#"policy set bounded ^c {"max-length":2} --operator"#,
+        r#"policy set keyed ^d {"ordering":"serial","ordering-key":"k"}"#,
+        r#"policy set retried ^e {"delayed-retry-min":9,"delayed-retry-multiplier":2,"delayed-retry-jitter":1}"#,
     ] {
         cluster.understudy(&Vec::from_iter(command.split(' '))).unwrap();
     }
     let text = cluster.understudy(&["definitions", "export", "--for-rabbitmq"]).unwrap();
     let exported: Value = serde_json::from_str(&text).unwrap();
     assert!(!text.contains("upstream") && !text.contains("proxied"), "{text}");
-    assert_eq!(exported["policies"][0]["definition"], serde_json::json!({"max-length": 3}));
+    let kept = Value::from_iter(exported["policies"].as_array().unwrap().iter().map(|it| it["definition"].clone()));
+    assert_eq!(kept, serde_json::json!([{"max-length": 3}, {"delayed-retry-min": 9}]));
     assert_eq!(exported["parameters"][0]["value"]["definition"], serde_json::json!({"max-length": 2}));
 }
 
