@@ -4,6 +4,7 @@
 //! these settings. The operator changes none of them, because that could lock out the cluster's existing clients.
 
 use kube::ResourceExt;
+use understudy_crds::extended::{Additions, Extended};
 use understudy_crds::group::ValidatedGroup;
 use understudy_crds::{BrokerCluster, ClientCertificates, ClusterName, SaslMechanism, ValidatedCluster};
 
@@ -19,10 +20,10 @@ pub(super) fn missing(name: &ClusterName) -> Problem {
 }
 
 /// Checks everything but the initial user.
-pub(super) fn check(group: &ValidatedGroup, cluster: &BrokerCluster) -> Result<(), Problem> {
+pub(super) fn check(group: &Extended<ValidatedGroup>, cluster: &Extended<BrokerCluster>) -> Result<(), Problem> {
     let name = cluster.name_any();
     let conflict = match ValidatedCluster::parse(cluster) {
-        Ok(cluster) => conflict(&group.shared, &cluster),
+        Ok(parsed) => conflict(&group.shared, &parsed).or_else(|| role_conflict(&group.additions, &cluster.additions)),
         Err(error) => Some(format!("its spec is invalid: {error}")),
     };
     let why = match (conflict, cluster.status.as_ref().and_then(|status| status.cluster_version)) {
@@ -65,6 +66,14 @@ pub(super) fn check_user(
         None => ("SetsPending", format!("waiting for the user Secrets of {name} and {catalog}")),
     };
     Err(Problem { reason, message })
+}
+
+fn role_conflict(shared: &Additions, cluster: &Additions) -> Option<String> {
+    (cluster.clients.tokens != shared.clients.tokens).then(|| {
+        "it gives tokens other roles than the group's sets; give spec.template.clients.tokens.oidc and the cluster the \
+         same groupsClaim, adminGroups, roles and console"
+            .to_owned()
+    })
 }
 
 fn conflict(shared: &ValidatedCluster, cluster: &ValidatedCluster) -> Option<String> {

@@ -78,13 +78,14 @@ pub(super) async fn run(cx: &Context, group: &StoredGroup, now: jiff::Timestamp)
         is_named || is_in_group(cluster, &name) || ValidatedGroup::creates(&name, &own)
     });
     let Some(catalog) = before.catalog.as_deref().and_then(|catalog| ClusterName::parse(catalog).ok()) else {
-        let problem = match spec.and_then(|spec| choose_first_set(&spec, &clusters)) {
-            Ok(catalog) => {
-                next.catalog = Some(catalog.to_string());
-                Problem { reason: "SetsPending", message: format!("waiting for the first set {catalog}") }
-            }
-            Err(problem) => problem,
-        };
+        let problem =
+            match spec.and_then(|spec| choose_first_set(&Extended::new(spec, group.additions.clone()), &clusters)) {
+                Ok(catalog) => {
+                    next.catalog = Some(catalog.to_string());
+                    Problem { reason: "SetsPending", message: format!("waiting for the first set {catalog}") }
+                }
+                Err(problem) => problem,
+            };
         status::set_conditions(&mut next, &[problem], &Spreading::Unknown, &[], now);
         return status::write(&cx.client, group, next, now).await;
     };
@@ -144,7 +145,7 @@ pub(super) async fn run(cx: &Context, group: &StoredGroup, now: jiff::Timestamp)
 }
 
 /// The choice is final, so a cluster in `spec.join` is chosen only once it exists and fits.
-fn choose_first_set(spec: &ValidatedGroup, clusters: &[StoredCluster]) -> Result<ClusterName, Problem> {
+fn choose_first_set(spec: &Extended<ValidatedGroup>, clusters: &[StoredCluster]) -> Result<ClusterName, Problem> {
     // A restore from a Kubernetes backup drops the status, but the sets still name their first set.
     let memberships = clusters.iter().filter_map(|cluster| cluster.spec.group.as_ref());
     let mut recorded = memberships.filter(|group| group.name == spec.shared.name.as_str());

@@ -93,7 +93,12 @@ async fn a_cluster_with_another_user_waits_until_it_has_the_first_sets() {
 async fn a_cluster_that_the_gateways_could_not_use_is_refused() {
     let tls = json!({"clients": {"tls": {}}});
     let mutual = json!({"secretName": "s", "clientCertificates": "Required", "clientAuthority": {"secretName": "ca"}});
+    let admins = |groups: &[&str]| {
+        let oidc = json!({"issuer": "https://id.example", "audience": "shop", "adminGroups": groups});
+        json!({"clients": {"tokens": {"oidc": oidc}}})
+    };
     let table = [
+        (admins(&["ops"]), admins(&["ops", "former"]), "other roles"),
         (json!({"clients": {"tls": {"secretName": "s"}}}), json!({"clients": {"tls": mutual}}), "gateways have none"),
         (json!({}), json!({"networkPolicies": {"clientsFrom": []}}), "it restricts its clients"),
         (json!({}), json!({"group": {"name": "other", "catalog": "orders"}}), "a set of the group other"),
@@ -111,11 +116,13 @@ async fn a_cluster_that_the_gateways_could_not_use_is_refused() {
         assert!(stalled.starts_with("JoinRefused") && stalled.contains(expected), "{stalled}");
         assert_eq!(world.cluster("orders").unwrap()["spec"], spec);
     }
-    let template = json!({"clients": {"tls": {"secretName": "orders-client-tls"}}});
-    let mut world = World::new(json!({"join": ["orders"], "template": template}));
-    world.add_cluster("orders", &tls, "secret");
-    world.settle().await;
-    assert_eq!(world.sent(), "orders");
+    let shared_tls = json!({"clients": {"tls": {"secretName": "orders-client-tls"}}});
+    for (template, spec) in [(shared_tls, tls), (admins(&["ops"]), admins(&["ops"]))] {
+        let mut world = World::new(json!({"join": ["orders"], "template": template}));
+        world.add_cluster("orders", &spec, "secret");
+        world.settle().await;
+        assert_eq!(world.sent(), "orders");
+    }
 }
 
 #[tokio::test]
