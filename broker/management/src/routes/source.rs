@@ -177,7 +177,10 @@ impl Listed {
         let mut item: Value = self.to_json(&payload, false, prefix);
         if call.flag("decode") {
             let is_whole: bool = payload.len() as u64 == self.message.body_bytes();
-            item["decoded"] = call.compute(move || readable::decode(&payload, is_whole, truncate)).await?.into();
+            // With a turn for each message, a page would wait for hundreds of other users' jobs. The work is short, and a
+            // user's pages already run one at a time.
+            let decode = move || readable::decode(&payload, is_whole, truncate);
+            item["decoded"] = tokio::task::spawn_blocking(decode).await?.into();
         }
         Ok(item)
     }
