@@ -1646,8 +1646,9 @@ spec:
                     type: boolean
                   queueMetrics:
                     description: |-
-                      Maximum number of queues with their own Prometheus metrics. Those with the most messages are chosen; `0`
-                      disables these metrics. Independent of `enabled`. A change starts a rolling update. Default: `1000`.
+                      Maximum number of queues with their own Prometheus metrics. Those with a message older than 10 minutes come
+                      first, then the deepest; `0` disables these metrics. Independent of `enabled`. A change starts a rolling update.
+                      Default: `1000`.
                     format: int32
                     maximum: 100000
                     minimum: 0

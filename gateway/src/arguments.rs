@@ -13,7 +13,7 @@ use crate::config::{
     DRAIN_TIMEOUT_MS, MAX_BUFFER_BYTES, MAX_CONNECTIONS, RESUME_TIMEOUT_MS, SEND_TIMEOUT_MS, SESSION_TIMEOUT_MS,
 };
 
-/// Accepts ordinary AMQP 0-9-1 connections and keeps them open through a failover of an Understudy cluster.
+/// Accepts ordinary AMQP 0-9-1 and 1.0 connections and keeps them open through a failover of an Understudy cluster.
 #[derive(Debug, Parser)]
 #[command(name = "understudy-gateway", version)]
 pub struct Arguments {

@@ -120,7 +120,7 @@ tests:
           - exp_labels: { broker_namespace: a, broker_cluster: b, severity: warning }
             exp_annotations:
               summary: a/b changed its primary 12 times in the last hour
-              description: Each change disconnects all clients. The BrokerCluster lists the last ten with their reasons in status.failovers.
+              description: Each change disconnects the clients that use no gateway. The BrokerCluster lists the last ten with their reasons in status.failovers.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#many-failovers
   - name: brokers
     interval: 1m

@@ -76,7 +76,7 @@ spec:
           labels: { severity: warning }
           annotations:
             summary: "{{ $labels.broker_namespace }}/{{ $labels.broker_cluster }} changed its primary {{ $value | humanize }} times in the last hour"
-            description: Each change disconnects all clients. The BrokerCluster lists the last ten with their reasons in status.failovers.
+            description: Each change disconnects the clients that use no gateway. The BrokerCluster lists the last ten with their reasons in status.failovers.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#many-failovers
         - alert: UnderstudyStalled
           expr: max by (broker_namespace, broker_cluster, namespace, cluster) (understudy_operator_cluster_condition{condition="Stalled"}) == 1

@@ -9,7 +9,7 @@
 //! | 3 | Time, expiry, priorities in checkpoints, virtual hosts, users, permissions, limits, policies, deduplication |
 //! | 4 | The features in the next paragraph |
 //! | 5 | Streams, distributed transactions, paused queues, location tables in checkpoints |
-//! | 6 | Quotas of virtual hosts, explicit deadlines and keys in moves, the key horizon, displaced messages, the claim on a seal, deferrals, modulus-hash exchanges |
+//! | 6 | Quotas of virtual hosts, explicit deadlines and keys in moves, the key horizon, displaced messages, the claim on a seal, deferrals, modulus-hash exchanges, annotations, refusers, the generations of stored offsets |
 //!
 //! Version 4 adds delivery marks, the consumer history of auto-delete queues, the log ID on the replication stream,
 //! batched backlog requests, rejections in transactions, retained dead letters, property sizes in checkpoints, default

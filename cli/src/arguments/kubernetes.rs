@@ -104,7 +104,7 @@ pub(crate) struct SwitchoverOptions {
 #[derive(Debug, Args)]
 pub(crate) struct ForceOptions {
     /// Name of the BrokerCluster and of the pod to promote. With --dir, give only the replica
-    #[arg(value_name = "NAME] [TO", num_args = 1..=2, required = true)]
+    #[arg(value_name = "NAME> <TO", num_args = 1..=2, required = true)]
     pub(crate) words: Vec<String>,
     #[command(flatten)]
     pub(crate) kube_options: KubeOptions,

@@ -119,7 +119,7 @@ pub(crate) enum Command {
     User(UserOptions),
     /// Manage user permissions in virtual hosts
     Permission(PermissionOptions),
-    /// Manage connection, queue and channel limits of virtual hosts and users
+    /// Manage the quotas and the connection, queue and channel limits of virtual hosts and users
     Limit(LimitOptions),
     /// Manage policies, which apply settings such as length limits and TTLs to queues and exchanges by name
     Policy(PolicyOptions),

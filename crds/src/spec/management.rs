@@ -17,8 +17,9 @@ pub struct Management {
     /// `service.labels`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub add_to_service: Option<bool>,
-    /// Maximum number of queues with their own Prometheus metrics. Those with the most messages are chosen; `0`
-    /// disables these metrics. Independent of `enabled`. A change starts a rolling update. Default: `1000`.
+    /// Maximum number of queues with their own Prometheus metrics. Those with a message older than 10 minutes come
+    /// first, then the deepest; `0` disables these metrics. Independent of `enabled`. A change starts a rolling update.
+    /// Default: `1000`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100_000))]
     pub queue_metrics: Option<i32>,
