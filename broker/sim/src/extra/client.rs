@@ -89,6 +89,8 @@ struct Link {
     set: usize,
     pipe: Pipe,
     is_open: bool,
+    /// Taken when the session attaches.
+    opened_at: Option<Duration>,
 }
 
 impl<A: Application> Client<A> {
@@ -125,7 +127,8 @@ impl<A: Application> Client<A> {
             }
         }
         if self.endpoint.is_attached() {
-            self.attached = self.link.as_ref().map(|link| (link.set, cx.now));
+            // Until the session is restored, the primary counts from the attach, which preceded its answer.
+            self.attached = self.link.as_mut().map(|link| (link.set, link.opened_at.take().unwrap_or(cx.now)));
         }
         if let Some(application) = self.application.as_mut().filter(|_| self.endpoint.takes_requests()) {
             application.act(cx);
@@ -181,7 +184,8 @@ impl<A: Application> Client<A> {
             };
         }
         let number = ConnectionId::FIRST_MOVABLE.0 + FIRST_CONNECTION + cx.new_number();
-        self.link = Pipe::open(&sets[set], number).map(|pipe| Link { set, pipe, is_open: false });
+        self.link =
+            Pipe::open(&sets[set], number).map(|pipe| Link { set, pipe, is_open: false, opened_at: Some(cx.now) });
         self.endpoint.connect(cx.now, ClientConfig { virtual_host: cx.vhost.to_owned(), ..config() });
     }
 
@@ -199,7 +203,9 @@ impl<A: Application> Client<A> {
             // The set has redirected the client.
             (SessionEvent::Failed(_), _) if set.is_none() => self.drop_link(sets, cx),
             (SessionEvent::Failed(fault), _) => {
-                let is_late = self.attached.is_none_or(|(_, at)| cx.now >= at + RESUME_GRACE);
+                let fastest_clock =
+                    sets.iter().flat_map(|set| &set.machines).map(|it| it.clock_rate).fold(0.0, f64::max);
+                let is_late = self.attached.is_none_or(|(_, at)| (cx.now - at).mul_f64(fastest_clock) >= RESUME_GRACE);
                 if fault.code != ReplyCode::ConnectionForced || !(is_late || self.has_seen_loss) {
                     return Err(format!("it failed without a cause: {fault:?}"));
                 }
