@@ -13,6 +13,9 @@ use crate::context::Context;
 const WATERMARK_PER_RESERVED_BYTE: u64 = 8;
 const MAX_RESERVED_BYTES: u64 = 256 << 20;
 
+/// For a new segment, and the file that names it.
+const NEW_LOG_BYTES: u64 = 8 << 10;
+
 /// The pause before the next connection. A full resync that does not fit starts from nothing, so it waits longer.
 const PAUSE: Duration = Duration::from_secs(1);
 const RESYNC_PAUSE: Duration = Duration::from_secs(30);
@@ -60,8 +63,14 @@ impl Intake {
                 "a full resync needs at least {needed} bytes, and this volume has room for {available}, so the replica waits; \
                  expand the volume"
             );
+            return false;
         }
-        needed <= available
+        // The old log is released only once the new one has begun.
+        let can_begin: bool = fits_in_new_log(&base.frames, cx);
+        if !can_begin {
+            self.pause(Some(needed), cx);
+        }
+        can_begin
     }
 
     /// The caller disconnects. `to_copy`: the bytes that a full resync has yet to receive.
@@ -82,8 +91,17 @@ impl Intake {
     }
 }
 
+fn bytes_of(frames: &[Frame]) -> u64 {
+    frames.iter().map(|frame| frame.len() as u64).sum()
+}
+
+/// In a full resync, records without messages must fit too, because they free no space until it ends.
+pub(crate) fn fits_in_new_log(frames: &[Frame], cx: &Context) -> bool {
+    cx.io.free_bytes() >= bytes_of(frames).saturating_add(NEW_LOG_BYTES)
+}
+
 pub(crate) fn fits(frames: &[Frame], cx: &Context) -> bool {
-    let left: u64 = cx.io.free_bytes().saturating_sub(frames.iter().map(|frame| frame.len() as u64).sum());
+    let left: u64 = cx.io.free_bytes().saturating_sub(bytes_of(frames));
     left >= MAX_RESERVED_BYTES
         || left >= cx.shared.usage.borrow().disk_free_watermark / WATERMARK_PER_RESERVED_BYTE
         || frames.iter().all(|frame| frame.message_index().is_none())

@@ -319,6 +319,13 @@ mod tests {
         }
     }
 
+    /// In this run, a backup with 1,416 free bytes is sent a snapshot.
+    #[test]
+    fn a_full_resync_on_a_full_volume_does_not_fail_the_journal() {
+        let outcome = run_with(Scenario::Standard, Some(Extra::SmallVolumes), 730_839, false);
+        assert!(outcome.failure.is_none(), "{:?}", outcome.failure);
+    }
+
     #[test]
     fn a_seed_replays_in_every_scenario() {
         let trace = |scenario, seed| {

@@ -13,7 +13,7 @@ use super::Node;
 use crate::context::Failure;
 use crate::donor::check_plans;
 use crate::frames::unknown_kind;
-use crate::intake::fits;
+use crate::intake::{fits, fits_in_new_log};
 use crate::role::Role;
 use crate::standby::Standby;
 use crate::upstream::Upstream;
@@ -168,14 +168,17 @@ impl Node {
 
     /// Returns whether the volume has room for what has arrived.
     fn make_room(&mut self, event: &UpstreamEvent) -> bool {
-        let has_room: bool = match event {
-            UpstreamEvent::Message(PrimaryMessage::Records(records)) => fits(&records.frames, &self.cx),
-            UpstreamEvent::Backlog(backlog, _) => fits(&backlog.frames, &self.cx),
+        let frames: &[Frame] = match event {
+            UpstreamEvent::Message(PrimaryMessage::Records(records)) => &records.frames,
+            UpstreamEvent::Backlog(backlog, _) => &backlog.frames,
             UpstreamEvent::Message(PrimaryMessage::Base(base)) => return self.intake.admits(base, &self.cx),
             _ => return true,
         };
-        if let (Role::Backup(backup, _), true) = (&self.role, !has_room || self.cx.alarms.disk.is_some()) {
+        let mut has_room: bool = fits(frames, &self.cx);
+        let is_short: bool = !has_room || self.cx.alarms.disk.is_some() || !fits_in_new_log(frames, &self.cx);
+        if let (Role::Backup(backup, _), true) = (&self.role, is_short) {
             let resync = backup.catch_up(self.cx.now).filter(|progress| progress.place == 0);
+            has_room &= resync.is_none() || fits_in_new_log(frames, &self.cx);
             if resync.is_some() && self.standby.is_none() {
                 self.intake.release_if_allowed(self.recorded_sets.latest(), &mut self.cx);
             }
