@@ -35,12 +35,14 @@ from soak import FAULTS as SOAK_FAULTS
 from soak import Soak
 from system import BROKERS, ROUTES, System
 from tenant import Tenant
-from xa.processes import Failure, await_that
+from xa.processes import WAIT_SECONDS, Failure, await_that
 
 FAULTS = ("kill-primary", "kill-backup", "kill-gateway", "kill-all", "restart-primary", "wipe-backup")
 FAILURES = (Failure, failure.Failure, BrokerError, subprocess.TimeoutExpired)
 POLL_SECONDS = 0.05
 MIN_LIMIT_MIB = 64
+# Filling is set-up. Its speed depends on the CPU time that the other tenants leave.
+FILL_SECONDS = 240
 # Most of a round precedes its fault, so that the load has built up.
 SHARE_BEFORE_FAULT = 0.7
 
@@ -106,7 +108,7 @@ class Run:
             self._tenants.clear()
 
     def _fill_volumes(self, seconds: float, fault: str | None) -> None:
-        self._await("a disk alarm", self._system.has_disk_alarm)
+        self._await("a disk alarm", self._system.has_disk_alarm, FILL_SECONDS)
         self._watch(seconds / 2)
         if fault:
             self._system.inject(fault)
@@ -139,12 +141,12 @@ class Run:
         now = time.monotonic()
         self._await("a message of every quiet client", lambda: self._quiet.is_served_since(now))
 
-    def _await(self, what: str, condition: Callable[[], bool]) -> None:
+    def _await(self, what: str, condition: Callable[[], bool], seconds: float = WAIT_SECONDS) -> None:
         def checked() -> bool:
             self._check()
             return condition()
 
-        await_that(what, checked, POLL_SECONDS)
+        await_that(what, checked, POLL_SECONDS, seconds)
 
     def _watch(self, seconds: float) -> None:
         end = time.monotonic() + seconds

@@ -22,11 +22,13 @@ class Failure(Exception):
     pass
 
 
-def await_that(what: str, condition: Callable[[], object], interval: float = 0.01) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
+def await_that(
+    what: str, condition: Callable[[], object], interval: float = 0.01, seconds: float = WAIT_SECONDS
+) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
-            raise Failure(f"waited {WAIT_SECONDS} s for {what}")
+            raise Failure(f"waited {seconds} s for {what}")
         time.sleep(interval)
 
 
