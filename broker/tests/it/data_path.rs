@@ -56,10 +56,15 @@ fn busiest_threads(broker: &Broker, client: &mut raw::Raw, last: &[u8], answer: 
         let threads = thread_files(broker, name, "schedstat");
         threads.iter().map(|it| it.split(' ').next().unwrap().parse::<i64>().unwrap()).sum()
     };
-    let before = ["main", "listener", "link", "io", "core"].map(|name| (name, nanoseconds(name)));
+    let names = ["main", "listener", "link", "io", "core"];
+    let (before, began) = (names.map(nanoseconds), std::time::Instant::now());
     client.send_to_listener(&[&raw::frame(8, 0, &[]).repeat(500_000), last].concat());
     client.await_octets(answer);
-    before.into_iter().max_by_key(|(name, before)| nanoseconds(name) - before).unwrap().0
+    let after = names.map(nanoseconds);
+    // Background work grows with the elapsed time, which is long on a busy machine. An idle period of that length measures it.
+    std::thread::sleep(began.elapsed());
+    let idle = names.map(nanoseconds);
+    names[(0..names.len()).max_by_key(|&at| (after[at] - before[at]) - (idle[at] - after[at])).unwrap()]
 }
 
 /// The main threads renew the Lease, so thousands of such clients there would cause a failover.
