@@ -209,7 +209,11 @@ impl Client {
     }
 
     pub(crate) fn select_confirms(&mut self) {
-        self.call(confirm::Select::default()).expect("confirm mode");
+        self.try_select_confirms().expect("confirm mode");
+    }
+
+    pub(crate) fn try_select_confirms(&mut self) -> Result<(), Refused> {
+        self.call(confirm::Select::default()).map(drop)
     }
 
     /// Declares a durable queue and selects confirm mode.

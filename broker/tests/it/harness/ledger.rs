@@ -94,11 +94,12 @@ fn publish(
     let mut last_publish = Instant::now();
     let mut doors = brokers.iter().cycle();
     while !stop.load(Ordering::Relaxed) {
-        let Some(mut client) = connect(*doors.next().expect("a broker at least"), queue) else {
+        // The broker may fail between any two of these requests.
+        let client = connect(*doors.next().expect("a broker at least"), queue);
+        let Some(mut client) = client.and_then(|mut client| client.try_select_confirms().ok().map(|()| client)) else {
             std::thread::sleep(LOOK_AGAIN);
             continue;
         };
-        client.select_confirms();
         let first = next;
         while client.ended().is_none() {
             let done = stop.load(Ordering::Relaxed);
