@@ -6,7 +6,6 @@ use crate::balance::{Balance, Departures};
 use crate::core::{Core, Role};
 use crate::inspection::{Contents, KeyFigures, RemovalEntry};
 use crate::primary::Primary;
-use crate::primary::features::settlements::ignores_delivery_limit;
 use crate::queue::Queue;
 use crate::queue::rules::DeadLetterTo;
 use crate::queue::warnings::settings_without_effect;
@@ -79,7 +78,7 @@ impl Core {
         let (DeadLetterTo { exchange: name, routing_key }, vhost) =
             (queue.rules.dead_letter.as_deref()?, self.state().vhost(queue.vhost));
         if name.is_empty() {
-            let is_limited: bool = queue.rules.delivery_limit.is_some() && !ignores_delivery_limit(queue, self.state());
+            let is_limited: bool = queue.rules.delivery_limit.is_some() && !queue.rules.has_delivery_setting;
             let dies_unrejected: bool = queue.rules.message_ttl.is_some() || is_limited || queue.drops_oldest();
             // A letter without a key keeps its own, which is the queue's name unless the message came through a binding.
             let is_unbound = || vhost.bindings_to(&Destination::Queue(id)).next().is_none();

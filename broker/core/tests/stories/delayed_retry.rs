@@ -265,25 +265,43 @@ fn requeues_before_the_policy_neither_lengthen_the_delay_nor_use_up_attempts() {
     assert_returns_after(story, 100, "c:a+1");
 }
 
+/// Queue `q` has the policy, and "a" in it fails twice. Returns the next deliveries, and the length of queue `other`.
+fn at_the_limit(setup: Vec<Command>, dead_letter_exchange: &str, key: Option<&str>, min_ms: i32) -> (String, u64) {
+    // A letter that returns must find room in its full queue.
+    let story = &mut holding(&[("x-max-length", 1.into()), ("x-overflow", text_value("reject-publish"))]);
+    story.say(1, 1, [declare("other", "durable"), exchange("x", "topic", "durable")]).say(1, 1, setup);
+    let mut keys = vec![("delayed-retry-min", min_ms.into()), ("delivery-limit", 1.into())];
+    keys.push(("dead-letter-exchange", text_value(dead_letter_exchange)));
+    keys.extend(key.map(|key| ("dead-letter-routing-key", text_value(key))));
+    story.administer([policy("p", "^q$", 0, &keys)]).skip();
+    assert_eq!(delivered(story.say(2, 1, [reject(1)]).wait(10)), "c:a+1");
+    let next = delivered(story.say(2, 1, [reject(2)]).wait(10));
+    assert_eq!(story.core.dead_letter_fault(id(story)), None);
+    let other = story.core.find_queue(&short("/"), &short("other")).unwrap();
+    (next, story.core.contents(other).unwrap().ready)
+}
+
 #[test]
 fn a_policy_that_matches_its_own_dead_letter_queue_drops_nothing_there() {
-    for (dead_letter_exchange, key, min_ms, is_own) in [
-        ("", Some("q"), 1, true),
-        ("", Some("q"), 0, true),
-        ("x", Some("failed.q"), 1, true),
-        ("x", None, 1, true),
-        ("x", Some("elsewhere"), 1, false),
-        ("amq.fanout", None, 1, false),
+    let by_reason = arguments(&[("x-match", text_value("all-with-x")), ("x-last-death-queue", text_value("q"))]);
+    for (setup, dead_letter_exchange, key, min_ms) in [
+        (vec![], "", Some("q"), 1),
+        (vec![], "", Some("q"), 0),
+        (vec![], "", None, 1),
+        (vec![bind("q", "x", "failed.*")], "x", Some("failed.q"), 1),
+        (vec![bind("q", "x", "#")], "x", None, 1),
+        (vec![bind_with("q", "amq.headers", "", by_reason)], "amq.headers", Some("failed"), 1),
+        (vec![bind_exchange("x", "amq.fanout", ""), bind("q", "x", "#")], "amq.fanout", None, 1),
     ] {
-        let story = &mut holding(&[]);
-        story.say(1, 1, [exchange("x", "topic", "durable"), bind("q", "x", "failed.*")]);
-        let mut keys = vec![("delayed-retry-min", min_ms.into()), ("delivery-limit", 1.into())];
-        keys.push(("dead-letter-exchange", text_value(dead_letter_exchange)));
-        keys.extend(key.map(|key| ("dead-letter-routing-key", text_value(key))));
-        story.administer([policy("p", "", 0, &keys)]).skip();
-        assert_eq!(delivered(story.say(2, 1, [reject(1)]).wait(10)), "c:a+1");
-        let expected = if is_own { "c:a+2" } else { "" };
-        assert_eq!(delivered(story.say(2, 1, [reject(2)]).wait(10)), expected, "{keys:?}");
-        assert_eq!(story.core.dead_letter_fault(id(story)).is_none(), is_own, "{keys:?}");
+        let outcome = at_the_limit(setup, dead_letter_exchange, key, min_ms);
+        assert_eq!(outcome, ("c:a".to_owned(), 0), "{dead_letter_exchange} {key:?}");
+    }
+}
+
+#[test]
+fn a_letter_that_reaches_its_own_queue_and_another_goes_only_to_the_other() {
+    for key in [Some("failed"), None] {
+        let setup = vec![bind("q", "x", "#"), bind("other", "x", "#")];
+        assert_eq!(at_the_limit(setup, "x", key, 1), (String::new(), 1), "{key:?}");
     }
 }

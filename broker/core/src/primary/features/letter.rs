@@ -91,6 +91,10 @@ impl Letter {
         Self { message, more_keys, deaths, reason: None }
     }
 
+    pub(crate) fn is_at_delivery_limit(&self) -> bool {
+        self.reason == Some(Reason::DeliveryLimit)
+    }
+
     /// The queue that dead-lettered the message last, unless a client has published it since.
     pub(crate) fn last_source(&self) -> Option<ShortStr> {
         ShortStr::new(entry(self.own_deaths().next()?, "queue")?.clone())

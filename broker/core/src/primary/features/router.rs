@@ -11,6 +11,9 @@
 //! it is forwarded or purged, even if its queue's rules change. The exception is a large refused publish, which is retained
 //! only while its parts are copied.
 //!
+//! A policy for retry or ordering may match its own dead-letter queue. In a queue with such a setting, a letter at the delivery
+//! limit whose only routes form a cycle returns to that queue. It cannot loop by itself, because only a consumer makes it fail.
+//!
 //! A delayed message that is due counts as an at-least-once letter of its internal queue. Without a route it is dropped, unless
 //! it came as an at-least-once letter.
 
@@ -182,8 +185,9 @@ impl<'a> Router<'a> {
         let targets: Vec<QueueId> = targets.unwrap_or_default();
         // Until every replica can retain letters, exceeding a target's limit is better than losing one.
         if retains {
-            // A retained letter that returns to its own queue takes the room that it frees.
-            let moves_within = |id: QueueId| id == source.id && source.retained.reason(index).is_some();
+            // A letter that returns to its own queue takes the room that it frees.
+            let may_stay: bool = source.retained.reason(index).is_some() || may_return(source, &letter);
+            let moves_within = |id: QueueId| id == source.id && may_stay;
             let is_full = |id: &QueueId| !moves_within(*id) && self.is_full_for(*id, &letter.message, batch);
             let obstacle = match targets.is_empty() {
                 true => {
@@ -301,7 +305,8 @@ impl<'a> Router<'a> {
                 routed.extend(self.address(letter, Vec::new(), batch));
                 break;
             };
-            let full = targets.extract_if(.., |id| self.is_full_for(*id, &letter.message, batch));
+            let moves_within = |id: QueueId| id == source.id && may_return(source, &letter);
+            let full = targets.extract_if(.., |id| !moves_within(*id) && self.is_full_for(*id, &letter.message, batch));
             for queue in full.filter_map(|id| self.state.queue(id)) {
                 if !dead_letters_refused(queue) || self.state.work().units() > end {
                     batch.note_dropped_by(queue.id);
@@ -333,7 +338,11 @@ impl<'a> Router<'a> {
             batch.passed();
             (targets, routed) = route(true);
         }
+        let has_route: bool = !targets.is_empty();
         targets.retain(|id| self.state.queue(*id).is_some_and(|queue| !letter.forms_cycle(&queue.spec.name)));
+        if has_route && targets.is_empty() && may_return(source, letter) {
+            targets.push(source.id);
+        }
         (!routed.is_too_costly()).then_some(targets)
     }
 
@@ -374,6 +383,11 @@ impl<'a> Router<'a> {
         self.reserve(&routed, batch);
         Some(routed)
     }
+}
+
+/// Whether the letter returns to `source` instead of being dropped as a cycle.
+fn may_return(source: &Queue, letter: &Letter) -> bool {
+    source.rules.has_delivery_setting && letter.is_at_delivery_limit()
 }
 
 fn dead_letters_refused(queue: &Queue) -> bool {

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use understudy_record::{DeathReason as Reason, Deferral, Destination, Index, QueueId};
+use understudy_record::{DeathReason as Reason, Deferral, Index, QueueId};
 
 use crate::arguments::retry::MAX_DELAY_MS;
 use crate::balance::Departure;
@@ -15,12 +14,7 @@ use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::features::dead_letters::DeadLetters;
 use crate::primary::records::Settling;
 use crate::queue::Queue;
-use crate::routing::batch::RoutingBatch;
-use crate::routing::exchange::Routed;
 use crate::state::State;
-
-/// Bounds the work for each message at its delivery limit.
-const SEARCHED_BINDINGS: usize = 100;
 
 #[derive(Debug, Default)]
 pub(crate) struct Settlements(BTreeMap<QueueId, Settling>);
@@ -37,12 +31,12 @@ pub(crate) enum Fate {
 
 impl Fate {
     #[inline]
-    pub(crate) fn of(queue: &Queue, index: Index, settlement: Settlement, state: &State, cx: &Context) -> Self {
+    pub(crate) fn of(queue: &Queue, index: Index, settlement: Settlement, cx: &Context) -> Self {
         match settlement {
             Settlement::Dequeue => Self::Dequeued(Departure::Acknowledged),
             Settlement::Reject => Self::death(queue, Reason::Rejected),
             Settlement::Requeue(reason) if reason.counts() || reason == RequeueReason::Declined => {
-                Self::of_requeue(queue, index, reason, state, cx)
+                Self::of_requeue(queue, index, reason, cx)
             }
             Settlement::Requeue(_) => Self::Requeued,
         }
@@ -60,7 +54,7 @@ impl Fate {
         }
     }
 
-    fn of_requeue(queue: &Queue, index: Index, reason: RequeueReason, state: &State, cx: &Context) -> Self {
+    fn of_requeue(queue: &Queue, index: Index, reason: RequeueReason, cx: &Context) -> Self {
         let Some(entry) = queue.entry(index) else { return Self::Requeued };
         let retry = queue.rules.retry.as_deref().filter(|_| cx.cluster_version >= EXTENDED_RECORDS_SINCE);
         // Every failure then leaves a deferral. Requeues without one precede the settings, and may be thousands from a loop.
@@ -70,10 +64,7 @@ impl Fate {
             RequeueReason::Returned => !retry.is_some_and(|it| it.has_returns()),
             reason => reason.counts(),
         };
-        if is_failure
-            && queue.rules.delivery_limit.is_some_and(|limit| earlier >= limit)
-            && !ignores_delivery_limit(queue, state)
-        {
+        if is_failure && queue.rules.delivery_limit.is_some_and(|limit| earlier >= limit) {
             return Self::death(queue, Reason::DeliveryLimit);
         }
         let (failures, now_ms): (u32, u64) = (earlier.saturating_add(is_failure.into()), cx.time.wall_ms);
@@ -92,24 +83,6 @@ impl Fate {
     }
 }
 
-/// A policy for retry or ordering may match its own dead-letter queue, where the limit would drop the letters as a cycle.
-pub(crate) fn ignores_delivery_limit(queue: &Queue, state: &State) -> bool {
-    let Some(to) = queue.rules.dead_letter.as_deref().filter(|_| queue.rules.has_delivery_setting) else {
-        return false;
-    };
-    match &to.routing_key {
-        Some(key) => {
-            let (properties, batch) = (Bytes::new(), RoutingBatch::at(0));
-            state.route(queue.vhost, &to.exchange, &Routed::new(key, &[], &properties, &batch)).contains(&queue.id)
-        }
-        // A letter keeps the key with which it came.
-        None => {
-            let destination = Destination::Queue(queue.id);
-            state.bindings_to(queue.vhost, &destination).take(SEARCHED_BINDINGS).any(|it| it.source == to.exchange)
-        }
-    }
-}
-
 impl Settlements {
     /// Ignores a message whose queue has been deleted.
     pub(crate) fn note(
@@ -121,7 +94,7 @@ impl Settlements {
         dead_letters: &mut DeadLetters,
         cx: &Context,
     ) {
-        match state.queue(id).map(|queue| Fate::of(queue, index, settlement, state, cx)) {
+        match state.queue(id).map(|queue| Fate::of(queue, index, settlement, cx)) {
             Some(Fate::DeadLettered(reason)) => dead_letters.add(id, index, reason),
             Some(Fate::Dequeued(departure)) => self.remove(id, index, departure),
             Some(Fate::Requeued) => self.requeue(id, index),

@@ -107,7 +107,7 @@ impl Primary {
                     && self
                         .state
                         .queue(id)
-                        .is_none_or(|it| Fate::of(it, index, settlement, &self.state, &self.cx) == Fate::Requeued) =>
+                        .is_none_or(|it| Fate::of(it, index, settlement, &self.cx) == Fate::Requeued) =>
             {
                 self.take_back(id, index, reason)
             }

@@ -287,7 +287,7 @@ impl Primary {
         for (id, index, settlement) in deliveries {
             self.count_acknowledgement(id, settlement);
             let Some(queue) = self.state.queue(id).filter(|queue| !queue.is_stream()) else { continue };
-            let fate = Fate::of(queue, index, settlement, &self.state, &self.cx);
+            let fate = Fate::of(queue, index, settlement, &self.cx);
             if !fate.is_requeue() && self.state.counts().deduplicating > 0 {
                 batch.leave(id, index);
             }
