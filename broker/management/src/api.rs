@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, Request};
+use http::{HeaderMap, Method, Request};
 use tokio::time::{Instant, timeout_at};
 use understudy_core::Account;
 
@@ -180,7 +180,8 @@ impl Api {
                 (user.name().to_owned(), request.method().clone(), request.uri().path().to_owned());
             let warnings = Warnings::default();
             let outcome = timeout_at(deadline, api.run(user, caller, request, asked, warnings.clone())).await;
-            let mut response = outcome.unwrap_or_else(|_| Err(api.timed_out())).unwrap_or_else(ApiError::into_response);
+            let mut response =
+                outcome.unwrap_or_else(|_| Err(api.timed_out(&method))).unwrap_or_else(ApiError::into_response);
             if !method.is_safe() {
                 let status = response.status().as_u16();
                 tracing::info!(user = ?name, %client, %method, ?path, status, "management request");
@@ -257,10 +258,11 @@ impl Api {
         if access.is_empty() { Err(refused()) } else { Ok(User::new(name, account, access)) }
     }
 
-    fn timed_out(&self) -> ApiError {
+    fn timed_out(&self, method: &Method) -> ApiError {
         let cause = self.context.primary().confirms_held().map(|held| format!(" ({held})")).unwrap_or_default();
         let seconds = TIMEOUT.as_secs();
-        ApiError::unavailable(format!("no answer within {seconds} s{cause}; a change may still be applied"))
+        let remedy: &str = if method.is_safe() { "try again later" } else { "a change may still be applied" };
+        ApiError::unavailable(format!("no answer within {seconds} s{cause}; {remedy}"))
     }
 }
 
