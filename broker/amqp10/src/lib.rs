@@ -31,8 +31,11 @@ mod session;
 mod stream_filters;
 mod subscription;
 mod translator;
+mod vertx;
 
 pub use client::{Adapter, AdapterFailure, Terminus};
 pub use server::{Protocol, Server};
 pub use session::StoredBody;
 pub use translator::Translator;
+#[doc(hidden)]
+pub use vertx::keeps_credit_when_blocked;

@@ -137,6 +137,10 @@ impl FlowControl {
         self.transit = Some(transit);
     }
 
+    pub(super) fn note_kept_credit(&mut self) {
+        self.transit.iter_mut().for_each(Transit::note_kept_credit);
+    }
+
     pub(super) fn has_transit_room(&self, has_margin: bool) -> bool {
         self.transit.as_ref().is_some_and(|transit| transit.has_room(has_margin))
     }
@@ -242,6 +246,7 @@ impl FlowControl {
         } else if let Command::Session(SessionCommand::Restore(Restore::Claims { claims, .. })) = &command {
             // A worker that resumes with a full prefetch gets no delivery before it has published.
             self.credit = MAX_CREDIT.min(self.credit + CREDIT_PER_DELIVERY * claims.len());
+            self.transit.iter_mut().filter(|_| !claims.is_empty()).for_each(Transit::note_delivery);
         }
         self.gets.note_read(&command);
         if self.commands.is_empty() {
@@ -280,6 +285,7 @@ impl FlowControl {
     pub(super) fn note_sent(&mut self, channel: ChannelId, effect: &EffectKind) {
         self.gets.note_answered(channel, effect);
         if matches!(effect, EffectKind::BasicDeliver { .. } | EffectKind::BasicGetOk { .. }) {
+            self.transit.iter_mut().for_each(Transit::note_delivery);
             let repaid: usize = self.debt.min(CREDIT_PER_DELIVERY);
             (self.debt, self.credit) = (self.debt - repaid, MAX_CREDIT.min(self.credit + CREDIT_PER_DELIVERY - repaid));
         }

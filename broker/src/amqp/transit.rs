@@ -27,17 +27,29 @@ pub(super) struct Transit {
     total: Arc<TransitTotal>,
     /// `None` until the connection has been allowed to publish. Otherwise new connections could pass an alarm endlessly.
     bytes: Option<usize>,
+    /// The client's senders keep their credit, and would use up the room. It gets none until it has something to acknowledge.
+    keeps_credit: bool,
+    has_deliveries: bool,
 }
 
 impl Transit {
     pub(super) fn new(total: Arc<TransitTotal>) -> Self {
-        Self { total, bytes: None }
+        Self { total, bytes: None, keeps_credit: false, has_deliveries: false }
+    }
+
+    pub(super) fn note_kept_credit(&mut self) {
+        self.keeps_credit = true;
+    }
+
+    pub(super) fn note_delivery(&mut self) {
+        self.has_deliveries = true;
     }
 
     pub(super) fn has_room(&self, has_margin: bool) -> bool {
         let (own, total): (usize, usize) = if has_margin { WITHIN_MARGIN } else { BEYOND_MARGIN };
         let used: usize = self.total.open.load(Ordering::Relaxed) + self.total.closed.load(Ordering::Relaxed);
-        self.bytes.is_some_and(|bytes| bytes < own) && used < total
+        let is_eligible: bool = !self.keeps_credit || self.has_deliveries;
+        is_eligible && self.bytes.is_some_and(|bytes| bytes < own) && used < total
     }
 
     pub(super) fn charge(&mut self, message_bytes: usize) {
@@ -79,6 +91,15 @@ mod tests {
     #[test]
     fn a_connection_opened_during_a_block_has_no_room() {
         assert!(!Transit::new(Arc::default()).has_room(true));
+    }
+
+    #[test]
+    fn a_client_that_keeps_its_credit_has_room_only_after_a_delivery() {
+        let mut transit = admitted(&Arc::default());
+        transit.note_kept_credit();
+        assert!(!transit.has_room(true));
+        transit.note_delivery();
+        assert!(transit.has_room(true));
     }
 
     #[test]

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use understudy_protocol::ClientConfig;
 
+use crate::gateway::Gateway;
+use crate::harness::raw10::{Raw10, text_section};
 use crate::harness::{Client, Cluster, PATIENCE, Single, SmallDisk, await_some, drain_numbers};
 
 /// How long a test waits to show that something does not happen. It covers several of the broker's resource checks,
@@ -290,4 +292,29 @@ fn a_blocked_publisher_is_not_closed_for_missed_heartbeats() {
     let beats = Duration::from_secs(HEARTBEAT_SECONDS.into()) * 4;
     assert!(!publisher.await_confirm(Instant::now() + beats));
     assert_eq!(publisher.ended(), None);
+}
+
+#[test]
+fn a_vertx_sender_keeps_its_credit_and_waits_for_its_outcome_while_publishers_are_blocked() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client();
+    client.declare("work").unwrap();
+    let gateway = Gateway::start(&cluster.addresses(), &[]);
+    let routes = [cluster.brokers[cluster.primary()].amqp(), gateway.address];
+    let mut senders = routes.map(|route| Raw10::sender_of("vertx-amqp-client", route, "work"));
+    assert!(senders.iter_mut().all(|sender| sender.publish(&text_section("before"))));
+    let mut other = Raw10::sender(gateway.address, "work");
+
+    cluster.understudy(&["limit", "set", "--vhost", "/", "max-stored-bytes", "0"]).unwrap();
+    other.await_flow();
+    for sender in &mut senders {
+        sender.send_start(&text_section("during"));
+        sender.send_end();
+        assert!(sender.hears_nothing(A_WHILE), "its credit was withdrawn, or its message has passed the block");
+    }
+    assert_eq!(client.declare("work").unwrap().message_count, 2);
+
+    cluster.understudy(&["limit", "clear", "--vhost", "/", "max-stored-bytes"]).unwrap();
+    assert!(senders.iter_mut().all(Raw10::is_accepted));
+    assert_eq!(client.declare("work").unwrap().message_count, 4);
 }

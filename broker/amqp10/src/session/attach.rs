@@ -237,6 +237,7 @@ impl Session {
                 return Ok(Link::Out(Outlet::new(attach, None)));
             }
             Node::Consumer { tag, reading } => {
+                cx.keeps_credit = false;
                 let outlet = Outlet::new(attach, Some(tag)).reading(&reading);
                 if let Reading::Subscription(Joining { subscription, .. }) = reading
                     && subscription.is_durable

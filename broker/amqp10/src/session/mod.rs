@@ -64,8 +64,10 @@ pub(crate) struct Context {
     pub(crate) transactions: Transactions,
     /// The outcomes that one session has for the discharges of others.
     pub(crate) outcomes: Vec<(Discharge, DeliveryState)>,
-    /// Senders have no credit.
+    /// Senders have no credit, unless `keeps_credit`.
     pub(crate) is_blocked: bool,
+    /// See [`crate::keeps_credit_when_blocked`]. The first receiver clears it.
+    pub(crate) keeps_credit: bool,
     /// A session may have unsettled deliveries of a detached link, or deliveries whose credit has been withdrawn.
     pub(crate) has_stranded: bool,
     /// The descriptions of links that the broker has not been told of. That of a detached link is empty.
@@ -176,6 +178,7 @@ impl Context {
             transactions: Transactions::default(),
             outcomes: Vec::new(),
             is_blocked: false,
+            keeps_credit: false,
             has_stranded: false,
             listings: BTreeMap::new(),
             links: 0,
@@ -348,10 +351,11 @@ impl Session {
             self.holding.insert(handle);
             match self.links.get_mut(&handle) {
                 Some(Link::In(inlet, sink)) => {
-                    if cx.is_blocked && matches!(sink, Sink::Publisher(_)) {
+                    let is_stopped: bool = cx.is_blocked && !cx.keeps_credit;
+                    if is_stopped && matches!(sink, Sink::Publisher(_)) {
                         inlet.withdraw_credit();
                     }
-                    let has_room = if let Sink::Publisher(it) = sink { it.has_room() && !cx.is_blocked } else { true };
+                    let has_room = if let Sink::Publisher(it) = sink { it.has_room() && !is_stopped } else { true };
                     inlet
                         .poll_flow(has_room)
                         .into_iter()

@@ -181,6 +181,7 @@ impl Translator {
         (self.cx.container_id, self.cx.origin) = (open.container_id.clone(), origin_of(&open.container_id));
         self.client_properties = client_properties(open);
         self.cx.is_qpid_jms = self.client_properties.get("product").and_then(|it| it.as_str()) == Some("QpidJMS");
+        self.cx.keeps_credit = crate::keeps_credit_when_blocked(&self.client_properties);
         self.cx.broker.push(Event::Open { virtual_host });
         self.phase = Phase::Opening;
         Ok(())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use understudy_amqp10::keeps_credit_when_blocked;
 use understudy_core::{ConnectionId, ConnectionInfo};
 use understudy_link::LINK_CAPABILITY;
 use understudy_node::ClientEvent;
@@ -160,7 +161,12 @@ impl Connection {
             && let Some(Extension::Identify { link, properties }) = Extension::decode(&carrier.arguments)
         {
             match link {
-                None => listing.identify(&properties),
+                None => {
+                    listing.identify(&properties);
+                    if keeps_credit_when_blocked(&properties) {
+                        self.flow_control.note_kept_credit();
+                    }
+                }
                 Some(key) => counted.set_links(listing.describe_link(key, &properties)),
             }
         }

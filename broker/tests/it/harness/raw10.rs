@@ -1,7 +1,8 @@
 //! Just enough of an AMQP 1.0 client to move large messages frame by frame, on one link.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 use super::PATIENCE;
 
@@ -32,7 +33,12 @@ pub(crate) struct Raw10 {
 
 impl Raw10 {
     pub(crate) fn sender(to: SocketAddr, queue: &str) -> Self {
-        let mut client = Self::attach(to, queue, false);
+        Self::sender_of("raw", to, queue)
+    }
+
+    /// A sender that names its client library.
+    pub(crate) fn sender_of(product: &str, to: SocketAddr, queue: &str) -> Self {
+        let mut client = Self::attach(product, to, queue, false);
         client.await_frame(FLOW);
         client
     }
@@ -47,7 +53,7 @@ impl Raw10 {
     }
 
     pub(crate) fn receiver_with_window(to: SocketAddr, queue: &str, frames: usize) -> Self {
-        let mut client = Self::attach(to, queue, true);
+        let mut client = Self::attach("raw", to, queue, true);
         client.allow_frames(frames);
         client
     }
@@ -71,9 +77,30 @@ impl Raw10 {
 
     /// Returns whether the message is accepted.
     pub(crate) fn finish(&mut self) -> bool {
+        self.send_end();
+        self.is_accepted()
+    }
+
+    pub(crate) fn send_end(&mut self) {
         self.send(TRANSFER, &[ZERO], &[]);
         self.deliveries += 1;
+    }
+
+    /// Waits for the next outcome.
+    pub(crate) fn is_accepted(&mut self) -> bool {
         self.await_frame(DISPOSITION).windows(3).any(|it| it == [0, 0x53, ACCEPTED])
+    }
+
+    pub(crate) fn await_flow(&mut self) {
+        self.await_frame(FLOW);
+    }
+
+    /// Whether the broker sends nothing for this long.
+    pub(crate) fn hears_nothing(&mut self, time: Duration) -> bool {
+        self.stream.set_read_timeout(Some(time)).unwrap();
+        let is_silent = self.stream.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        is_silent
     }
 
     pub(crate) fn abort(&mut self) {
@@ -106,7 +133,7 @@ impl Raw10 {
         self.await_frame(DETACH);
     }
 
-    fn attach(to: SocketAddr, queue: &str, receives: bool) -> Self {
+    fn attach(product: &str, to: SocketAddr, queue: &str, receives: bool) -> Self {
         let mut client = Self { stream: TcpStream::connect(to).unwrap(), deliveries: 0 };
         client.stream.set_read_timeout(Some(PATIENCE)).and(client.stream.set_write_timeout(Some(PATIENCE))).unwrap();
         client.stream.set_nodelay(true).unwrap();
@@ -114,7 +141,10 @@ impl Raw10 {
         client.send(SASL_INIT, &[b"\xa3\x05PLAIN", b"\xa0\x0c\0guest\0guest"], &[]);
         client.await_frame(SASL_OUTCOME);
         client.exchange_headers(0);
-        client.send(OPEN, &[&string(&client.stream.local_addr().unwrap().to_string()), NULL, MANY], &[]);
+        let id = string(&client.stream.local_addr().unwrap().to_string());
+        let entry = [&b"\xa3\x07product"[..], &string(product)].concat();
+        let properties = [&[0xd1][..], &length(4 + entry.len()), &length(2), &entry].concat();
+        client.send(OPEN, &[&id, NULL, MANY, NULL, NULL, NULL, NULL, NULL, NULL, &properties], &[]);
         client.send(BEGIN, &[NULL, ZERO, MANY, MANY], &[]);
         let address = if queue.is_empty() { NULL.to_vec() } else { string(&format!("/queues/{queue}")) };
         let [source, target] =
