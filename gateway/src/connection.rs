@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 use understudy_amqp10::Server;
 use understudy_client::upstream::Upstream;
 use understudy_net::memory::{Direction, Objects, Share};
@@ -41,7 +42,7 @@ use crate::relay::{self, Relay};
 use crate::shared::Shared;
 use timeouts::Deadlines;
 
-/// How long the acknowledgements and publishes of a client that has gone may take to reach the primary.
+/// How long the acknowledgements and publishes of a client that has gone may take to reach a primary that serves.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// The same while the broker blocks this connection's publishes, which it would not have accepted from a direct client either.
@@ -334,6 +335,7 @@ impl Connection {
         self.admission.abandon();
         let Some(mut upstream) = self.upstream.take() else { return };
         let (is_blocked, charges) = (self.is_blocked, (self.to_broker.detach(), self.objects.take()));
+        let longest: Duration = LINGER + self.shared.limits.resume_timeout;
         self.shared.tasks.spawn(async move {
             upstream.size_buffer(true);
             upstream.shrink_to_fit();
@@ -341,7 +343,7 @@ impl Connection {
             if is_blocked && !ends_within(&mut upstream, BLOCKED_LINGER).await {
                 upstream.abort();
             }
-            if ends_within(&mut upstream, LINGER).await {
+            if timeout(longest, lingers_to_end(&mut upstream)).await == Ok(true) {
                 upstream.finish().await;
             }
             drop(charges);
@@ -349,17 +351,29 @@ impl Connection {
     }
 }
 
-/// Drives a closing session, and discards its events.
 async fn ends_within(upstream: &mut Upstream, time: Duration) -> bool {
-    let ended = async {
-        loop {
-            while upstream.poll_event().is_some() {}
-            upstream.discard_incomplete_bodies();
-            if upstream.has_ended() {
-                return;
-            }
-            upstream.progress(true).await;
+    timeout(time, drive_until(upstream, |_| false)).await.is_ok()
+}
+
+/// Returns `false` if the session stays attached for [`LINGER`] without ending. The time of a failover does not count.
+async fn lingers_to_end(upstream: &mut Upstream) -> bool {
+    while !upstream.has_ended() {
+        drive_until(upstream, Upstream::is_attached).await;
+        if timeout(LINGER, drive_until(upstream, |it| !it.is_attached())).await.is_err() {
+            return false;
         }
-    };
-    tokio::time::timeout(time, ended).await.is_ok()
+    }
+    true
+}
+
+/// Drives a closing session until it ends or `is_done`, and discards its events.
+async fn drive_until(upstream: &mut Upstream, is_done: fn(&Upstream) -> bool) {
+    loop {
+        while upstream.poll_event().is_some() {}
+        upstream.discard_incomplete_bodies();
+        if upstream.has_ended() || is_done(upstream) {
+            return;
+        }
+        upstream.progress(true).await;
+    }
 }

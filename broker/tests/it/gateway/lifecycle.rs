@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use understudy_protocol::queue;
+use understudy_protocol::{DeliveryTag, queue};
 
 use super::{Gateway, assert_closed, next_delivery};
 use crate::harness::{Client, Single, await_some, await_true, short};
@@ -38,6 +38,23 @@ fn a_client_that_hangs_up_ends_its_session() {
     let gateway = Gateway::start(&[broker.amqp()], &[NEVER_EXPIRES]);
     drop(holder(&gateway));
     await_released(&broker);
+}
+
+#[test]
+fn a_client_that_hangs_up_during_a_long_outage_still_ends_its_session() {
+    let mut broker = Single::start();
+    let gateway = Gateway::start(&[broker.amqp()], &[NEVER_EXPIRES]);
+    let mut client = holder(&gateway);
+    client.declare("work").unwrap();
+    broker.kill();
+    client.ack(DeliveryTag(2), false);
+    drop(client);
+    // The outage is longer than the gateway waits for a primary that serves.
+    std::thread::sleep(Duration::from_secs(6));
+    broker.restart();
+    broker.await_ready();
+    await_true("the exclusive queue is deleted", || broker.client().declare("private").is_ok());
+    assert!(broker.client().get("work", true).is_none(), "the last acknowledgement was dropped");
 }
 
 #[test]
