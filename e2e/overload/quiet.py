@@ -165,10 +165,13 @@ class QuietTenant:
         recent = (probe.latencies[start:] for probe, start in zip(self._probes, starts, strict=True))
         return percentile([seconds for some in recent for seconds in some], 0.99) * 1000
 
-    def report(self) -> None:
-        print("\nquiet client   confirmed  undelivered  repeated  median ms  p99 ms  max ms")
+    def report(self, has_latencies: bool) -> None:
+        """A disk alarm blocks every tenant, so a run that fills the volumes measures no latency."""
+        heading = "\nquiet client   confirmed  undelivered  repeated"
+        print(heading + ("  median ms  p99 ms  max ms" if has_latencies else ""))
         for it in self._probes:
             counts = f"{len(it.confirmed):9} {len(it.confirmed - it.received):12} {it.repeats:9}"
             median, p99, longest = (percentile(it.latencies, share) * 1000 for share in (0.5, 0.99, 1))
-            print(f"{it.name:14} {counts} {median:10.1f} {p99:7.1f} {longest:7.1f}")
-        print(f"p99 of the quiet tenant: {self.p99_ms():.1f} ms")
+            print(f"{it.name:14} {counts}" + (f" {median:10.1f} {p99:7.1f} {longest:7.1f}" if has_latencies else ""))
+        if has_latencies:
+            print(f"p99 of the quiet tenant: {self.p99_ms():.1f} ms")

@@ -78,7 +78,8 @@ class Run:
                 self._soak.end_round(self._await)
             self._await_service()
             self._quiet.fault_ended_at = min(self._quiet.fault_ended_at, time.monotonic())
-            print(f"        quiet p99 {self._quiet.recent_p99_ms():.0f} ms; up to {self._system.recent_peaks()}")
+            latency = "" if arguments.volume else f"quiet p99 {self._quiet.recent_p99_ms():.0f} ms; "
+            print(f"        {latency}up to {self._system.recent_peaks()}")
             if time.monotonic() - began >= arguments.seconds:
                 return self._finish()
 
@@ -227,7 +228,7 @@ def find_failures(home: Path, arguments: argparse.Namespace) -> list[str]:
         system = System(stack, home, arguments.limit << 20, arguments.volume and arguments.volume << 20)
         stack.callback(system.report)
         quiet = QuietTenant(system)
-        stack.callback(quiet.report)
+        stack.callback(quiet.report, has_latencies=not arguments.volume)
         stack.callback(quiet.stop)
         run = Run(system, quiet, Soak(stack, system, arguments.seed) if arguments.soak else None, arguments)
         try:
