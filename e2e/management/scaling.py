@@ -64,7 +64,10 @@ class Filled:
         cluster.must(USER, "POST", "exchanges/%2F/amq.default/publish", message)
         search = f"queues/%2F/{queue}/search?text=text"
         found = cluster.must(USER, "GET", search)["items"][0]
+        delayed = {"type": "x-delayed-message", "arguments": {"x-delayed-type": "direct"}}
+        cluster.must(USER, "PUT", "exchanges/%2F/later", delayed)
         self._paths = {
+            "exchanges/{vhost}/{name}/delayed": "exchanges/%2F/later/delayed",
             "vhosts/{name}": "vhosts/%2F",
             "queues/{vhost}/{name}/search": search,
             "queues/{vhost}/{name}/message": f"queues/%2F/{queue}/message?id={found['id']}",
