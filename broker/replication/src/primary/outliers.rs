@@ -28,6 +28,9 @@ const MIN_MEMBERS: usize = 2;
 /// An outlier is needed in place of a member that has stalled for this long.
 const LONG_STALL: Duration = Duration::from_millis(500);
 
+/// A removed backup stays out this many times longer than it lags, so it does not return while it lags for a fifth of the time.
+const LAG_PENALTY: u32 = 5;
+
 /// At an equal rate, a recalled backup would never catch up. So commits wait for it this much longer than they usually take, and
 /// then advance by half as many records as it has.
 const TURN: Duration = Duration::from_millis(200);
@@ -149,11 +152,15 @@ impl Outliers {
             let replica: &mut Replica = &mut self.replicas[at];
             replica.gauge.handle_tick(self.clock, elapsed, latency, waits);
             replica.gauge.tolerate(self.trial.tolerance(now));
-            // Beside members that wait for a throttle themselves, its own waits do not stand out.
-            let still_lags: bool = replica.exclusion.lasts(now) && replica.gauge.lags_behind(&self.commits);
-            let is_sick: bool = replica.gauge.is_slow() || still_lags || self.trial.keeps_out(&replica.identity);
-            if replica.is_removed && !replica.is_recalled && is_sick {
+            if !replica.is_removed || replica.is_recalled {
+                continue;
+            }
+            if replica.gauge.is_slow() || self.trial.keeps_out(&replica.identity) {
                 replica.exclusion.renew(now);
+            } else if replica.gauge.lags_behind(&self.commits) {
+                // Beside members that wait for a throttle themselves, its own waits do not stand out. But a single wait also
+                // looks like this, so it must not restart the period.
+                replica.exclusion.prolong(now, elapsed * LAG_PENALTY);
             }
         }
         self.commits.handle_tick(self.clock, elapsed, Duration::ZERO, Duration::ZERO);

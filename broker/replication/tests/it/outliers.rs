@@ -429,3 +429,21 @@ fn only_a_removed_outlier_gets_a_snapshot_for_its_lag() {
     assert_eq!(resumes, [Some(Resume::Base), Some(Resume::After(Index(run.last)))]);
     assert!(run.primary.slow_backups().eq([&id(3, 3)]));
 }
+
+#[test]
+fn a_recovered_backup_returns_despite_pauses_that_would_not_remove_it() {
+    const RARE_PAUSES: Disk = |now| stalling(now, 75, 10_000);
+    let mut run = Run::new(2);
+    run.until(60_000, [HEALTHY, HEALTHY, RARE_PAUSES]);
+    assert_eq!(run.sets, []);
+    // Each relapse doubles its time outside the set, up to a minute.
+    for _ in 0..7 {
+        run.until(run.now + 3_000, [HEALTHY, HEALTHY, SLOW]);
+        assert!(run.has_members(&[1, 2]));
+        let deadline = run.now + 80_000;
+        while !run.has_members(&[1, 2, 3]) {
+            assert!(run.now < deadline, "it has not returned");
+            run.until(run.now + 100, [HEALTHY, HEALTHY, RARE_PAUSES]);
+        }
+    }
+}

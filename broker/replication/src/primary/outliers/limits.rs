@@ -40,6 +40,13 @@ impl<const SHORTEST: u64, const LONGEST: u64> Backoff<SHORTEST, LONGEST> {
         now < self.until
     }
 
+    /// Prolongs the current period, at most as far as restarting it would.
+    pub(super) fn prolong(&mut self, now: Duration, by: Duration) {
+        if self.lasts(now) {
+            self.until = (self.until + by).min(now + self.length);
+        }
+    }
+
     /// Begins a period, or restarts the current one.
     pub(super) fn renew(&mut self, now: Duration) {
         if !self.lasts(now) {
