@@ -157,9 +157,9 @@ impl Outliers {
             }
             if replica.gauge.is_slow() || self.trial.keeps_out(&replica.identity) {
                 replica.exclusion.renew(now);
-            } else if replica.gauge.lags_behind(&self.commits) {
+            } else if replica.gauge.is_busy() && replica.gauge.lags_behind(&self.commits) {
                 // Beside members that wait for a throttle themselves, its own waits do not stand out. But a single wait also
-                // looks like this, so it must not restart the period.
+                // looks like this, long afterwards if records are rare. So it must not restart the period, and idle time must not count.
                 replica.exclusion.prolong(now, elapsed * LAG_PENALTY);
             }
         }

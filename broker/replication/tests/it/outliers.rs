@@ -50,6 +50,8 @@ impl Quota {
 struct Run {
     primary: Primary,
     window: u64,
+    /// The least time between two messages.
+    interval: u64,
     record_bytes: usize,
     /// The most records in a batch.
     batch: u64,
@@ -77,6 +79,7 @@ impl Run {
         let mut run = Self {
             primary,
             window: 1,
+            interval: 0,
             record_bytes: 10,
             batch: u64::MAX,
             now: 2,
@@ -120,7 +123,7 @@ impl Run {
         if self.lease_answer_at.take_if(|due| *due <= now).is_some() {
             primary.handle_outcome(at(now), SwapOutcome::Applied, &mut out);
         }
-        if self.last < primary.committed().0 + self.window {
+        if self.last < primary.committed().0 + self.window && now >= self.last_publish + self.interval {
             self.longest_wait = self.longest_wait.max(now - std::mem::replace(&mut self.last_publish, now));
             self.last += 1;
             primary.handle_appended(at(now), &[frame(self.last, self.record_bytes, 0)], &mut out);
@@ -445,5 +448,21 @@ fn a_recovered_backup_returns_despite_pauses_that_would_not_remove_it() {
             assert!(run.now < deadline, "it has not returned");
             run.until(run.now + 100, [HEALTHY, HEALTHY, RARE_PAUSES]);
         }
+    }
+}
+
+#[test]
+fn light_traffic_does_not_keep_out_a_backup_that_it_would_not_remove() {
+    const SLOWER: Disk = |now| now + 12;
+    for interval in [200, 1_000] {
+        let mut run = Run::new(2);
+        run.until(4_000, [HEALTHY, HEALTHY, SLOWER]);
+        assert!(run.has_members(&[1, 2]));
+        run.interval = interval;
+        run.until(15_000, [HEALTHY, HEALTHY, SLOWER]);
+        assert!(run.has_members(&[1, 2, 3]), "{interval}");
+        let changes = run.sets.len();
+        run.until(60_000, [HEALTHY, HEALTHY, SLOWER]);
+        assert_eq!(run.sets.len(), changes);
     }
 }

@@ -94,6 +94,11 @@ impl Gauge {
         self.is_slow && !self.is_slow()
     }
 
+    /// Whether the replica lacks a record.
+    pub(super) fn is_busy(&self) -> bool {
+        self.probe.is_some()
+    }
+
     pub(super) fn lags_behind(&self, other: &Self) -> bool {
         self.recent_latency() > TOLERATED + other.recent_latency() * LATENCY_FACTOR
     }
