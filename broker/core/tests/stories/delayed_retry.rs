@@ -305,3 +305,25 @@ fn a_letter_that_reaches_its_own_queue_and_another_goes_only_to_the_other() {
         assert_eq!(at_the_limit(setup, "x", key, 1), (String::new(), 1), "{key:?}");
     }
 }
+
+#[test]
+fn a_dead_letter_queue_at_its_limit_keeps_its_letter_and_sends_no_second_copy() {
+    let full = [("x-max-length", 1.into()), ("x-overflow", text_value("reject-publish"))];
+    for settings in [&[][..], &full] {
+        let story = &mut queue_with(&[]);
+        story.say(1, 1, [declare("work", "durable"), declare_with("other", "durable", arguments(settings))]);
+        story.say(1, 1, [bind("q", "amq.fanout", ""), bind("other", "amq.fanout", "")]);
+        let keys = [
+            ("delayed-retry-min", 0.into()),
+            ("delivery-limit", 0.into()),
+            ("dead-letter-exchange", text_value("amq.fanout")),
+        ];
+        story.administer([policy("p", "^(q|work)$", 0, &keys)]);
+        story.say(1, 1, [persistent("work", "a")]).say(2, 1, [consume("work", "w", ""), consume("q", "c", "")]).skip();
+        for tag in 1..4 {
+            assert_eq!(delivered(story.say(2, 1, [reject(tag)]).wait(10)), "c:a");
+            let other = story.core.find_queue(&short("/"), &short("other")).unwrap();
+            assert_eq!(story.core.contents(other).unwrap().ready, 1);
+        }
+    }
+}

@@ -375,6 +375,16 @@ fn a_redriven_message_gets_its_address_and_a_new_ttl_and_is_not_redriven_twice()
     assert_eq!(story.bodies("dead"), ["m"]);
 }
 
+#[test]
+fn a_redrive_ignores_deaths_in_its_source_queue() {
+    let mut story = story();
+    story.say(1, 1, [expiring("work", "dead"), expiring("dead", "parked"), declare("parked", "")]);
+    story.say(1, 1, [publish("work", "m")]).wait(100).wait(100);
+    assert_eq!(story.run_move(&request("parked", "dead")), (1, vec![]));
+    assert_eq!(story.run_move(&redrive("dead")), (1, vec![]));
+    assert_eq!(story.bodies("work"), ["m"]);
+}
+
 /// That `work` dead-letters to `dead` proves nothing: any user who shares a dead-letter queue can publish to it.
 #[test]
 fn a_redrive_follows_only_deaths_that_the_broker_wrote_also_after_a_move() {

@@ -157,7 +157,9 @@ impl Primary {
             if !batch.authorized.insert(*index) {
                 continue;
             }
-            let Some(death) = last_death(&Properties::from_raw(message.properties.clone())) else { continue };
+            let Some(death) = last_death(&Properties::from_raw(message.properties.clone()), &source.spec.name) else {
+                continue;
+            };
             let check = |route| admission::check_publish(&info, source.vhost, route, &self.state);
             check((ShortStr::EMPTY, death.queue)).map_err(|failure| MoveRefusal::Forbidden(failure.text()))?;
             death.address.map_or(Ok(()), check).map_err(|failure| {
@@ -330,7 +332,7 @@ impl Primary {
         let destination = match target {
             MoveTarget::Queue(name) => self.move_destination(source, name)?,
             MoveTarget::Redrive => {
-                let death = last_death(&properties).ok_or(SkipReason::NoDeath)?;
+                let death = last_death(&properties, &source.spec.name).ok_or(SkipReason::NoDeath)?;
                 if let Some(address) = death.address {
                     (message.exchange, message.routing_key) = address;
                 }

@@ -39,6 +39,8 @@ pub(crate) struct Letter {
     deaths: Vec<FieldValue>,
     /// `None` for a delayed message that is released.
     reason: Option<Reason>,
+    /// It has the exchange and the routing key with which its message came.
+    keeps_address: bool,
 }
 
 impl Letter {
@@ -72,13 +74,15 @@ impl Letter {
         }
         headers.insert(ShortStr::from_static(DEATHS), FieldValue::Array(deaths.clone()));
         properties.headers = Some(headers);
+        let keeps_address: bool =
+            to.exchange == message.exchange && to.routing_key.as_ref().is_none_or(|key| *key == message.routing_key);
         let message = Message {
             exchange: to.exchange.clone(),
             routing_key: to.routing_key.as_ref().unwrap_or(&message.routing_key).clone(),
             properties: bcc_storage::attach(properties.encode().as_bytes(), &blind),
             ..message.clone()
         };
-        Self { message, more_keys, deaths, reason: Some(death.reason) }
+        Self { message, more_keys, deaths, reason: Some(death.reason), keeps_address }
     }
 
     /// A delayed message that is due. It keeps its exchange, routing keys and expiration, and has no death to record.
@@ -88,11 +92,16 @@ impl Letter {
         more_keys.extend(bcc_storage::read(&message.properties));
         let message = Message { properties: negate_delay(&message.properties), ..message.clone() };
         let deaths = headers.get(DEATHS).and_then(FieldValue::as_array).unwrap_or_default().to_vec();
-        Self { message, more_keys, deaths, reason: None }
+        Self { message, more_keys, deaths, reason: None, keeps_address: true }
     }
 
     pub(crate) fn is_at_delivery_limit(&self) -> bool {
         self.reason == Some(Reason::DeliveryLimit)
+    }
+
+    /// Whether the message came to `source` as another queue's letter, and now has the same address as then.
+    pub(crate) fn repeats_route(&self, source: &ShortStr) -> bool {
+        self.keeps_address && self.own_deaths().any(|death| !says(death, "queue", source.as_bytes()))
     }
 
     /// The queue that dead-lettered the message last, unless a client has published it since.
@@ -175,10 +184,12 @@ pub(crate) struct LastDeath {
     pub(crate) is_authentic: bool,
 }
 
-/// Reads the newest `x-death` entry. A client may have written it, so it can have any shape.
-pub(crate) fn last_death(properties: &Properties) -> Option<LastDeath> {
+/// Reads the newest `x-death` entry of a queue other than `holder`, or else the newest. A client may have written it, so it can
+/// have any shape.
+pub(crate) fn last_death(properties: &Properties, holder: &ShortStr) -> Option<LastDeath> {
     let headers = properties.headers()?;
-    let death = headers.get(DEATHS)?.as_array()?.first()?.as_table()?;
+    let deaths: &[FieldValue] = headers.get(DEATHS)?.as_array()?;
+    let death = deaths.iter().find(|it| !says(it, "queue", holder.as_bytes())).or(deaths.first())?.as_table()?;
     let name = |value: &FieldValue| ShortStr::new(value.as_bytes()?.clone());
     let routing_key = death.get("routing-keys").and_then(FieldValue::as_array).and_then(|keys| name(keys.first()?));
     let address = death.get("exchange").and_then(name).zip(routing_key);

@@ -12,7 +12,8 @@
 //! only while its parts are copied.
 //!
 //! A policy for retry or ordering may match its own dead-letter queue. In a queue with such a setting, a letter at the delivery
-//! limit whose only routes form a cycle returns to that queue. It cannot loop by itself, because only a consumer makes it fail.
+//! limit returns to that queue if all its routes form a cycle, or if it came there as a letter with the same address. It cannot
+//! loop by itself, because only a consumer makes it fail.
 //!
 //! A delayed message that is due counts as an at-least-once letter of its internal queue. Without a route it is dropped, unless
 //! it came as an at-least-once letter.
@@ -339,6 +340,10 @@ impl<'a> Router<'a> {
             (targets, routed) = route(true);
         }
         let has_route: bool = !targets.is_empty();
+        if may_return(source, letter) && targets.contains(&source.id) && letter.repeats_route(&source.spec.name) {
+            // The other queues got their copies when this one did.
+            targets.clear();
+        }
         targets.retain(|id| self.state.queue(*id).is_some_and(|queue| !letter.forms_cycle(&queue.spec.name)));
         if has_route && targets.is_empty() && may_return(source, letter) {
             targets.push(source.id);
