@@ -2,9 +2,11 @@
 //!
 //! Each round handles all pending events of both sides and then writes and reads each socket once, so one read's worth of
 //! messages leaves in one write. `requests` handles the client's events, `replies` the session's, `flow` decides what may be
-//! read, `objects` what may be opened, `shutdown` closes it in a drain, and `timeouts` holds the deadlines.
+//! read, `objects` what may be opened, `shutdown` closes it in a drain, `linger` ends the session afterwards, and `timeouts` holds
+//! the deadlines.
 
 mod flow;
+mod linger;
 mod objects;
 mod replies;
 mod requests;
@@ -20,7 +22,6 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
 use understudy_amqp10::Server;
 use understudy_client::upstream::Upstream;
 use understudy_net::memory::{Direction, Objects, Share};
@@ -41,13 +42,6 @@ use crate::metrics::Counted;
 use crate::relay::{self, Relay};
 use crate::shared::Shared;
 use timeouts::Deadlines;
-
-/// How long the acknowledgements and publishes of a client that has gone may take to reach a primary that serves.
-const LINGER: Duration = Duration::from_secs(5);
-
-/// The same while the broker blocks this connection's publishes, which it would not have accepted from a direct client either.
-/// They are then dropped, and the session is ended on a new link.
-const BLOCKED_LINGER: Duration = Duration::from_millis(500);
 
 /// Server properties that describe one broker at one moment, would lead a client around the gateway, or are meant for it.
 const HIDDEN_PROPERTIES: [&str; 6] = ["role", "epoch", "primary", "known_hosts", "open_guest", "group"];
@@ -335,45 +329,10 @@ impl Connection {
         self.admission.abandon();
         let Some(mut upstream) = self.upstream.take() else { return };
         let (is_blocked, charges) = (self.is_blocked, (self.to_broker.detach(), self.objects.take()));
-        let longest: Duration = LINGER + self.shared.limits.resume_timeout;
+        let resume_timeout: Duration = self.shared.limits.resume_timeout;
         self.shared.tasks.spawn(async move {
-            upstream.size_buffer(true);
-            upstream.shrink_to_fit();
-            upstream.close();
-            if is_blocked && !ends_within(&mut upstream, BLOCKED_LINGER).await {
-                upstream.abort();
-            }
-            if timeout(longest, lingers_to_end(&mut upstream)).await == Ok(true) {
-                upstream.finish().await;
-            }
+            linger::end_session(&mut upstream, is_blocked, resume_timeout).await;
             drop(charges);
         });
-    }
-}
-
-async fn ends_within(upstream: &mut Upstream, time: Duration) -> bool {
-    timeout(time, drive_until(upstream, |_| false)).await.is_ok()
-}
-
-/// Returns `false` if the session stays attached for [`LINGER`] without ending. The time of a failover does not count.
-async fn lingers_to_end(upstream: &mut Upstream) -> bool {
-    while !upstream.has_ended() {
-        drive_until(upstream, Upstream::is_attached).await;
-        if timeout(LINGER, drive_until(upstream, |it| !it.is_attached())).await.is_err() {
-            return false;
-        }
-    }
-    true
-}
-
-/// Drives a closing session until it ends or `is_done`, and discards its events.
-async fn drive_until(upstream: &mut Upstream, is_done: fn(&Upstream) -> bool) {
-    loop {
-        while upstream.poll_event().is_some() {}
-        upstream.discard_incomplete_bodies();
-        if upstream.has_ended() || is_done(upstream) {
-            return;
-        }
-        upstream.progress(true).await;
     }
 }

@@ -31,7 +31,7 @@ pub struct Session {
     closing: Closing,
     /// The reply code of the `connection.close` that ends the session.
     close_code: ReplyCode,
-    /// The next link only reports the deliveries, and closes the session.
+    /// If a publish is pending, the next link only reports the deliveries, and closes the session.
     is_aborted: bool,
     /// Known after the first `attach-ok`.
     id: Option<u64>,
@@ -246,8 +246,8 @@ impl Session {
         self.close();
     }
 
-    /// Like [`Self::close`], but drops the requests that have not taken effect. This needs a new link, because the broker does
-    /// not read past a blocked publish, so the caller replaces the current one.
+    /// Like [`Self::close`], but drops the requests that have not taken effect if a publish is among them. This needs a new link,
+    /// because the broker does not read past a blocked publish, so the caller replaces the current one.
     pub fn abort(&mut self) {
         self.close();
         self.is_aborted = true;

@@ -32,7 +32,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 impl Upstream {
-    /// Like [`Self::close`], but drops the requests that have not taken effect, so it also ends a session that is blocked.
+    /// Like [`Self::close`], but also ends a session that is blocked: if a publish has not taken effect, it drops all requests
+    /// that have not.
     pub fn abort(&mut self) {
         self.close();
         self.session.abort();

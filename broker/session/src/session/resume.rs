@@ -12,7 +12,7 @@ use understudy_record::{OutcomeKind, ShortStr};
 use super::extensions::{ends_transaction, xa_request};
 use super::{Phase, Session, Unconfirmed};
 use crate::channel::{Call, CallKind};
-use crate::event::{Fault, SessionEvent};
+use crate::event::{Fault, Request, SessionEvent};
 use crate::in_flight::{Command, Held};
 
 /// Stands for every cancelled consumer in claims. Its own tag may belong to a new consumer by now.
@@ -101,7 +101,7 @@ impl Session {
         self.phase = Phase::Attached;
         self.send_uncounted(ChannelId::CONNECTION, session::Start { sequence: self.sequence });
         self.events.push_back(SessionEvent::Attached { id: self.id.unwrap_or_default(), resumed });
-        if self.is_aborted {
+        if self.is_aborted && self.has_publish_after(stamped) {
             return self.send_close();
         }
         self.unblock();
@@ -125,6 +125,15 @@ impl Session {
         while let Some((id, request)) = self.unsent.pop_front() {
             self.offer_waiting(id, request);
         }
+    }
+
+    /// Whether continuing would send a publish, which the broker may block.
+    fn has_publish_after(&self, stamped: u64) -> bool {
+        let in_flight = self.in_flight.iter().filter(|entry| entry.sequence > stamped).map(|entry| &entry.command);
+        let uncommitted = self.channels.values().flat_map(|channel| channel.transaction.iter().flatten());
+        let waiting = self.channels.values().flat_map(|channel| &channel.waiting);
+        in_flight.chain(uncommitted).any(|command| matches!(command, Command::Publish { .. }))
+            || waiting.chain(self.unsent.iter().map(|(_, it)| it)).any(|it| matches!(it, Request::Publish(_)))
     }
 
     /// Repeats the channel's open transaction and its call, or answers the call from its outcome.

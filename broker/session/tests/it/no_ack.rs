@@ -58,6 +58,22 @@ fn a_blocked_session_is_aborted_without_waiting_for_its_timeout() {
 }
 
 #[test]
+fn an_abort_drops_an_acknowledgement_only_together_with_a_publish() {
+    for (requests, left) in [(vec![ack(1, false)], "q 0/0"), (vec![publish("q", "blocked"), ack(1, false)], "q 1/0")] {
+        let mut pair = Pair::new(1);
+        assert!(pair.say(0, 1, [OpenChannel, declare("q"), publish("q", "a"), get("q", false)]).contains("got a"));
+        pair.blocks_publishers = true;
+        pair.clients[0].is_away = true;
+        pair.cut_link(0);
+        pair.say(0, 1, requests);
+        pair.clients[0].session.abort();
+        pair.clients[0].is_away = false;
+        assert!(pair.say(0, 1, []).ends_with("Closed"));
+        assert_eq!((pair.queues().as_str(), pair.core.sessions()), (left, (0, 0)));
+    }
+}
+
+#[test]
 fn a_resume_settles_what_a_blocked_session_has_received() {
     let mut pair = blocked();
     pair.fail_over(Index(0));

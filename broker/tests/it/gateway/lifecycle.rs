@@ -40,21 +40,31 @@ fn a_client_that_hangs_up_ends_its_session() {
     await_released(&broker);
 }
 
-#[test]
-fn a_client_that_hangs_up_during_a_long_outage_still_ends_its_session() {
+fn hang_up_during_a_long_outage(begin_outage: fn(&mut Single)) {
     let mut broker = Single::start();
     let gateway = Gateway::start(&[broker.amqp()], &[NEVER_EXPIRES]);
     let mut client = holder(&gateway);
     client.declare("work").unwrap();
-    broker.kill();
+    begin_outage(&mut broker);
     client.ack(DeliveryTag(2), false);
     drop(client);
-    // The outage is longer than the gateway waits for a primary that serves.
+    // The outage is longer than the gateway waits for a blocked session.
     std::thread::sleep(Duration::from_secs(6));
+    broker.kill();
     broker.restart();
     broker.await_ready();
     await_true("the exclusive queue is deleted", || broker.client().declare("private").is_ok());
     assert!(broker.client().get("work", true).is_none(), "the last acknowledgement was dropped");
+}
+
+#[test]
+fn a_client_that_hangs_up_during_a_long_outage_still_ends_its_session() {
+    hang_up_during_a_long_outage(|broker| broker.kill());
+}
+
+#[test]
+fn a_client_that_hangs_up_while_the_primary_is_frozen_still_ends_its_session() {
+    hang_up_during_a_long_outage(|broker| broker.freeze());
 }
 
 #[test]

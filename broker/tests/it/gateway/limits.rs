@@ -118,3 +118,19 @@ fn the_session_of_a_blocked_client_that_hangs_up_ends_without_waiting_for_its_ti
     drop(client);
     broker.await_metric("sessions", 0);
 }
+
+#[test]
+fn a_session_that_is_blocked_only_after_its_client_has_hung_up_ends_too() {
+    let alarm = format!("--disk-free-watermark={}", 1u64 << 60);
+    let broker = Single::start_with(|settings| settings.extra.push(alarm));
+    broker.await_metric("disk_alarm", 1);
+    let gateway = Gateway::start(&[broker.amqp()], &["--session-timeout-ms=300000"]);
+    let mut client = gateway.client();
+    broker.await_metric("sessions", 1);
+    broker.freeze();
+    client.publish("work", "blocked");
+    drop(client);
+    gateway.await_metric("connections", 0);
+    broker.thaw();
+    broker.await_metric("sessions", 0);
+}
