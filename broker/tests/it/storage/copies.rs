@@ -51,7 +51,12 @@ fn a_full_resync_receives_each_body_once() {
 fn references_add_little_to_a_backup_of_a_wide_fanout() {
     const QUEUES: u64 = 200;
     const MESSAGES: u64 = 50;
-    let (cluster, root) = (Cluster::start_with(patient), tempfile::tempdir().unwrap());
+    let cluster = Cluster::start_with(|settings| {
+        patient(settings);
+        // Each scrub during the backup would add a digest of every queue to the file.
+        settings.scrub_interval_ms = 3_600_000;
+    });
+    let root = tempfile::tempdir().unwrap();
     let mut client = cluster.client().publishing_to("q0");
     for name in (0..QUEUES).map(|number| format!("q{number}")) {
         client.declare(&name).unwrap();
