@@ -3,6 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
+#[cfg(target_os = "linux")]
+use std::{collections::BTreeMap, path::PathBuf};
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -18,18 +20,18 @@ fn start_with_io_threads(count: usize) -> Cluster {
     })
 }
 
-/// The contents of a file in `/proc` for each thread of this name.
+/// The contents of a file in `/proc` for each thread of this name, by the thread's directory.
 #[cfg(target_os = "linux")]
-fn thread_files(broker: &Broker, name: &str, file: &str) -> Vec<String> {
+fn thread_files(broker: &Broker, name: &str, file: &str) -> BTreeMap<PathBuf, String> {
     let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap().map(|it| it.unwrap().path());
     let named = threads.filter(|it| std::fs::read_to_string(it.join("comm")).is_ok_and(|comm| comm.trim() == name));
-    named.filter_map(|thread| std::fs::read_to_string(thread.join(file)).ok()).collect()
+    named.filter_map(|thread| std::fs::read_to_string(thread.join(file)).ok().map(|text| (thread, text))).collect()
 }
 
 /// The bytes that the threads of this name have passed to `write` and `writev`.
 #[cfg(target_os = "linux")]
 fn written_by(broker: &Broker, name: &str) -> u64 {
-    let counters = thread_files(broker, name, "io").into_iter();
+    let counters = thread_files(broker, name, "io").into_values();
     counters.map(|it| it.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse::<u64>().unwrap()).sum()
 }
 
@@ -52,9 +54,13 @@ fn the_core_thread_writes_to_clients_and_backups_unless_there_are_io_threads() {
 /// The name of the threads that spend the most CPU time on a flood of frames, which `last` follows and `answer` ends.
 #[cfg(target_os = "linux")]
 fn busiest_threads(broker: &Broker, client: &mut raw::Raw, last: &[u8], answer: &[u8]) -> &'static str {
-    let nanoseconds = |name| -> i64 {
-        let threads = thread_files(broker, name, "schedstat");
-        threads.iter().map(|it| it.split(' ').next().unwrap().parse::<i64>().unwrap()).sum()
+    let nanoseconds = |name| -> BTreeMap<PathBuf, i64> {
+        let threads = thread_files(broker, name, "schedstat").into_iter();
+        threads.map(|(thread, it)| (thread, it.split(' ').next().unwrap().parse().unwrap())).collect()
+    };
+    // Threads for blocking work, such as checking a password, exit when they are idle. That must not count as negative time.
+    let spent = |from: &BTreeMap<PathBuf, i64>, to: &BTreeMap<PathBuf, i64>| -> i64 {
+        to.iter().map(|(thread, total)| total - from.get(thread).unwrap_or(&0)).sum()
     };
     let names = ["main", "listener", "link", "io", "core"];
     let (before, began) = (names.map(nanoseconds), std::time::Instant::now());
@@ -64,7 +70,11 @@ fn busiest_threads(broker: &Broker, client: &mut raw::Raw, last: &[u8], answer: 
     // Background work grows with the elapsed time, which is long on a busy machine. An idle period of that length measures it.
     std::thread::sleep(began.elapsed());
     let idle = names.map(nanoseconds);
-    names[(0..names.len()).max_by_key(|&at| (after[at] - before[at]) - (idle[at] - after[at])).unwrap()]
+    let flood = |at: usize| spent(&before[at], &after[at]) - spent(&after[at], &idle[at]);
+    eprintln!("CPU nanoseconds of {names:?}: {:?}", Vec::from_iter((0..names.len()).map(flood)));
+    // gRPC carries a relayed client's bytes on the main threads, which costs about as much as decoding these frames.
+    let weighted = |at: usize| if names[at] == "main" { flood(at) / 3 } else { flood(at) };
+    names[(0..names.len()).max_by_key(|&at| weighted(at)).unwrap()]
 }
 
 /// The main threads renew the Lease, so thousands of such clients there would cause a failover.
