@@ -99,6 +99,8 @@ dist: PGO ?= 1
 dist: release ## Write a versioned archive and its checksum to target/dist
 	@tools/dist
 
+# The default for dist makes GNU make stop exporting a PGO from the environment.
+push: export PGO := $(PGO)
 push: ## Build and push the images, and write the manifests for them to target/install: REGISTRY=registry.example/understudy
 	@tools/push-images
 
