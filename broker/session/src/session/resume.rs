@@ -10,7 +10,7 @@ use understudy_protocol::{
 use understudy_record::{OutcomeKind, ShortStr};
 
 use super::extensions::{ends_transaction, xa_request};
-use super::{Phase, Session, Unconfirmed};
+use super::{Closing, Phase, Session, Unconfirmed};
 use crate::channel::{Call, CallKind};
 use crate::event::{Fault, Request, SessionEvent};
 use crate::in_flight::{Command, Held};
@@ -101,7 +101,8 @@ impl Session {
         self.phase = Phase::Attached;
         self.send_uncounted(ChannelId::CONNECTION, session::Start { sequence: self.sequence });
         self.events.push_back(SessionEvent::Attached { id: self.id.unwrap_or_default(), resumed });
-        if self.is_aborted && self.has_publish_after(stamped) {
+        // Once a publish has been dropped, no later link may send the acknowledgements behind it.
+        if self.is_aborted && (self.closing == Closing::Sent || self.has_publish_after(stamped)) {
             return self.send_close();
         }
         self.unblock();
