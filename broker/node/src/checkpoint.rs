@@ -103,6 +103,10 @@ impl Checkpoints {
         self.repairs.observe(damage);
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        !matches!(self.stage, Stage::Idle)
+    }
+
     /// There is more to read, and the checkpoint writer has room for it.
     pub(crate) fn wants_slice(&self, cx: &Context) -> bool {
         let is_reading = matches!(self.stage, Stage::Topology { .. } | Stage::Reading { .. });

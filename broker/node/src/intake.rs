@@ -1,11 +1,12 @@
 //! Keeps a backup from filling its volume. The primary holds back publishers only for the in-sync set, so a replica that is
 //! catching up, or a standby, has to stop by itself.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use understudy_record::variant::ExtraVariant;
-use understudy_record::{Frame, Member};
-use understudy_replication::Base;
+use understudy_record::{Frame, Index, Member};
+use understudy_replication::{Base, Hello};
 
 use crate::context::Context;
 
@@ -20,12 +21,24 @@ const NEW_LOG_BYTES: u64 = 8 << 10;
 const PAUSE: Duration = Duration::from_secs(1);
 const RESYNC_PAUSE: Duration = Duration::from_secs(30);
 
+/// How long a backup waits at one record before it asks for a full resync. Its checkpoints have two attempts in this time.
+const STALL_LIMIT: Duration = Duration::from_secs(10);
+
+/// A backup that has no room for the record after `last`.
+#[derive(Debug)]
+struct Stall {
+    last: Index,
+    since: Duration,
+    wants_resync: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Intake {
     paused_until: Duration,
     quiet_until: Duration,
     /// When the current full resync released the old log.
     released_at: Option<Duration>,
+    stall: Option<Stall>,
 }
 
 impl Intake {
@@ -34,14 +47,41 @@ impl Intake {
     }
 
     pub(crate) fn begin_resync(&mut self) {
-        self.released_at = None;
+        (self.released_at, self.stall) = (None, None);
+    }
+
+    /// The log has no room after `last`. The records that would free space may lie beyond that point, and compaction needs room
+    /// too, so waiting may never help. A full resync does, if rule 17 would let it delete this log.
+    pub(crate) fn note_stalled(
+        &mut self,
+        last: Index,
+        in_sync: &BTreeSet<Member>,
+        is_checkpointing: bool,
+        cx: &Context,
+    ) {
+        let since: Duration = self.stall.as_ref().filter(|it| it.last == last).map_or(cx.now, |it| it.since);
+        let wants_resync: bool = cx.now >= since + STALL_LIMIT
+            && !is_checkpointing
+            && is_covered(in_sync.iter(), cx)
+            && !ExtraVariant::StallWithoutResync.is_enabled();
+        self.stall = Some(Stall { last, since, wants_resync });
+    }
+
+    /// Asks for a full resync if one is wanted, by offering no record to resume from. The next hello offers the log again, in
+    /// case the snapshot does not fit either and the volume has been expanded.
+    pub(crate) fn adjust(&mut self, hello: &mut Hello) {
+        if let Some(stall) = &mut self.stall
+            && std::mem::take(&mut stall.wants_resync)
+        {
+            tracing::warn!(last = %stall.last, "the volume has no room to continue this log, so the replica asks for a full resync");
+            hello.floor = hello.history.last().index.next();
+        }
     }
 
     /// Rule 17, for a replica that is short of space in a full resync. `in_sync` is the last set in its new log.
     pub(crate) fn release_if_allowed(&mut self, in_sync: &[Member], cx: &mut Context) {
-        let is_covered: bool = in_sync.len() >= cx.config.settings.min_in_sync.clamp(1, 2)
-            && in_sync.iter().all(|member| member.store != cx.me.store);
-        if self.released_at.is_none() && (is_covered || ExtraVariant::ReleaseNeededLog.is_enabled()) {
+        if self.released_at.is_none() && (is_covered(in_sync.iter(), cx) || ExtraVariant::ReleaseNeededLog.is_enabled())
+        {
             tracing::warn!(
                 "deleting the old log to make room for the full resync; {} replicas are in sync",
                 in_sync.len()
@@ -89,6 +129,11 @@ impl Intake {
             );
         }
     }
+}
+
+/// Whether enough other replicas have every confirmed record (rule 17).
+fn is_covered<'a>(mut in_sync: impl ExactSizeIterator<Item = &'a Member>, cx: &Context) -> bool {
+    in_sync.len() >= cx.config.settings.min_in_sync.clamp(1, 2) && in_sync.all(|member| member.store != cx.me.store)
 }
 
 fn bytes_of(frames: &[Frame]) -> u64 {

@@ -353,6 +353,8 @@ pub enum ExtraVariant {
     StopAtBlockedKey,
     /// A waiting reader takes over a stored offset while its owner's session can still resume.
     TakeOverFromAbsent,
+    /// A backup that has no room to continue its log never asks for a full resync.
+    StallWithoutResync,
 }
 
 impl ExtraVariant {
@@ -415,6 +417,7 @@ impl ExtraVariant {
         Self::OwnersWithoutTickets,
         Self::StopAtBlockedKey,
         Self::TakeOverFromAbsent,
+        Self::StallWithoutResync,
     ];
 
     /// Enables this variant on this thread.

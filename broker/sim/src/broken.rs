@@ -85,9 +85,9 @@ impl Bug {
                 | ExtraVariant::KeepLogForOutlier
                 | ExtraVariant::KeepUselessRemoval,
             ) => Some((Scenario::Standard, Extra::SlowReplicas)),
-            Self::Extra(ExtraVariant::PublishWithoutDisk | ExtraVariant::ReleaseNeededLog) => {
-                Some((Scenario::Standard, Extra::SmallVolumes))
-            }
+            Self::Extra(
+                ExtraVariant::PublishWithoutDisk | ExtraVariant::ReleaseNeededLog | ExtraVariant::StallWithoutResync,
+            ) => Some((Scenario::Standard, Extra::SmallVolumes)),
             Self::Extra(
                 ExtraVariant::ForgetDeferrals
                 | ExtraVariant::RestartDelays

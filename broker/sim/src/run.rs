@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use understudy_journal::sim::Faults;
 use understudy_node::{ClientRoute, NodeStatus, RoleStatus};
 use understudy_record::Member;
 
@@ -22,6 +23,8 @@ const SESSIONS_END_WITHIN: Duration = Duration::from_secs(30);
 const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 /// Longer than the network's longest delay: the primary has seen the end of a connection by then.
 const CLOSES_WITHIN: Duration = Duration::from_millis(100);
+/// How many messages a stranded backup lacks.
+const MISSED_MESSAGES: u64 = 50;
 
 #[derive(Clone, Debug)]
 pub struct Failure {
@@ -116,6 +119,7 @@ pub(crate) fn finish(world: &mut World) -> Result<(), String> {
     world.note_if_mixed(Situation::PartialUpgrade);
     end_sessions(world)?;
     await_answers(world)?;
+    strand_a_backup(world)?;
     world.stop_clients();
     end_moves(world)?;
     end_links(world)?;
@@ -145,6 +149,23 @@ fn await_answers(world: &mut World) -> Result<(), String> {
         return Ok(());
     }
     run_until(world, SETTLES_WITHIN, "a request is not answered", |world| world.are_requests_answered(now))
+}
+
+/// A backup misses some messages and their removal, and returns to a volume without room for them. It must rejoin.
+fn strand_a_backup(world: &mut World) -> Result<(), String> {
+    let Some(backup) = world.backup_to_strand() else { return Ok(()) };
+    world.end_process(backup, true);
+    let enough: u64 = world.ledger.confirmed + MISSED_MESSAGES;
+    run_until(world, RETURNS_WITHIN, "publishers wait for an absent backup", |it| it.ledger.confirmed >= enough)?;
+    await_answers(world)?;
+    world.stop_clients();
+    world.start_drainers();
+    run_until(world, DRAINS_WITHIN, "the queues cannot be drained", is_drained)?;
+    world.fill_volume(backup);
+    world.plan_start(backup, 10..300);
+    run_until(world, RETURNS_WITHIN, "a backup on a full volume does not rejoin", is_whole)?;
+    world.machines[backup].disk.set_faults(Faults::default());
+    Ok(())
 }
 
 /// Every client of the `sessions` scenario gets its remaining answers and closes, and the abandoned sessions expire.

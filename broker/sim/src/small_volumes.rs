@@ -69,6 +69,19 @@ impl World {
         self.plan.extra == Some(Extra::SmallVolumes)
     }
 
+    /// In a third of the runs, a backup that the others can do without.
+    pub(crate) fn backup_to_strand(&mut self) -> Option<usize> {
+        let replicas: usize = self.machines.len();
+        let is_chosen: bool =
+            self.has_small_volumes() && replicas > self.plan.min_in_sync && self.rng.random_ratio(1, 3);
+        self.primary().filter(|_| is_chosen).map(|primary| (primary + 1) % replicas)
+    }
+
+    /// Leaves room for neither messages nor compaction.
+    pub(crate) fn fill_volume(&self, machine: usize) {
+        self.machines[machine].disk.set_faults(Faults { space: Some(WATERMARK / 8 - 1), ..Faults::default() });
+    }
+
     /// A volume may have no room for the large messages that are under way.
     pub(crate) fn is_refusal_for_space(&self, effect: &EffectKind) -> bool {
         self.has_small_volumes()

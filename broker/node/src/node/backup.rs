@@ -6,7 +6,7 @@ use understudy_core::Core;
 use understudy_journal::Flaw;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::UnknownVersion;
-use understudy_record::{Epoch, Frame, Identity, ReplicaName};
+use understudy_record::{Epoch, Frame, Identity, Index, ReplicaName};
 use understudy_replication::{Backup, BackupConfig, BackupOutput, FollowError, LeaseRequest, PrimaryMessage};
 
 use super::Node;
@@ -134,7 +134,8 @@ impl Node {
         match event {
             UpstreamEvent::Connected(sender) => {
                 upstream.handle_connected(sender);
-                let hello = backup.handle_connected(self.cx.now);
+                let mut hello = backup.handle_connected(self.cx.now);
+                self.intake.adjust(&mut hello);
                 upstream.send(ToPrimary::Hello(Box::new(hello), self.divergences.own().map(|own| own.at)));
             }
             UpstreamEvent::Message(message) => {
@@ -184,6 +185,11 @@ impl Node {
             }
             if !has_room {
                 self.intake.pause(resync.map(|it| it.bytes.saturating_sub(it.bytes_done)), &self.cx);
+            }
+            if let Some(lease) = self.lease.lease().filter(|_| !has_room && resync.is_none() && self.standby.is_none())
+            {
+                let last: Index = backup.history().last().index;
+                self.intake.note_stalled(last, lease.in_sync(), self.checkpoints.is_running(), &self.cx);
             }
         }
         has_room

@@ -310,3 +310,30 @@ fn a_backup_rejoins_on_a_volume_that_is_four_fifths_full_and_waits_on_one_that_i
         );
     }
 }
+
+/// The purge comes after more messages than the backup's volume holds.
+#[test]
+fn a_backup_that_has_no_room_to_reach_the_purge_of_a_backlog_rejoins_by_a_full_resync() {
+    let mut cluster = Cluster::start_with(|settings| {
+        super::patient(settings);
+        settings.extra.push("--disk-free-watermark=3000000".into());
+    });
+    let [small, _] = cluster.backups();
+    let Some(disk) = SmallDisk::mount(&cluster.brokers[small].settings.data, 32) else { return };
+    cluster.brokers[small].settings.through = disk.enter();
+    cluster.brokers[small].restart();
+    cluster.brokers[small].await_ready();
+    cluster.await_all_in_sync();
+
+    cluster.brokers[small].kill();
+    let mut client = cluster.client().publishing_to("work");
+    (0..MESSAGES).for_each(|_| client.publish_confirmed("work", vec![7; BODY_BYTES]).unwrap());
+    assert_eq!(client.purge("work").unwrap() as usize, MESSAGES);
+    client.publish_confirmed("work", "kept").unwrap();
+    cluster.brokers[small].restart();
+    cluster.brokers[small].await_log("this volume has no room for the primary's messages");
+    cluster.await_all_in_sync();
+    assert_eq!(resumptions(&cluster.brokers[small]).last().map(String::as_str), Some("Base"));
+    make_primary(&mut cluster, small);
+    assert_eq!(cluster.client().get("work", true).unwrap().body.to_contiguous(), b"kept"[..]);
+}
