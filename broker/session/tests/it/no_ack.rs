@@ -4,7 +4,7 @@ use understudy_core::AdminCommand;
 use understudy_record::Index;
 use understudy_session::Request::{self, OpenChannel};
 
-use crate::pair::{Pair, TIMEOUT};
+use crate::pair::{Fault, Pair, TIMEOUT};
 use crate::requests::*;
 
 /// Client 0 has received message `a`, and its report waits behind a blocked publish.
@@ -70,6 +70,24 @@ fn an_abort_drops_an_acknowledgement_only_together_with_a_publish() {
         pair.clients[0].is_away = false;
         assert!(pair.say(0, 1, []).ends_with("Closed"));
         assert_eq!((pair.queues().as_str(), pair.core.sessions()), (left, (0, 0)));
+    }
+}
+
+#[test]
+fn an_acknowledgement_that_an_abort_has_dropped_stays_dropped_on_the_next_link() {
+    for frames in 0.. {
+        let mut pair = Pair::new(1);
+        assert!(pair.say(0, 1, [OpenChannel, declare("q"), publish("q", "a"), get("q", false)]).contains("got a"));
+        pair.blocks_publishers = true;
+        pair.say(0, 1, [publish("q", "blocked"), ack(1, false)]);
+        pair.clients[0].session.abort();
+        pair.cut_link(0);
+        pair.faults.push_back((frames, Fault::Reconnect));
+        assert!(pair.say(0, 1, []).ends_with("Closed"), "{frames}");
+        assert_eq!((pair.queues().as_str(), pair.core.sessions()), ("q 1/0", (0, 0)), "{frames}");
+        if !pair.faults.is_empty() {
+            return assert!(frames > 3, "the link was never cut");
+        }
     }
 }
 
