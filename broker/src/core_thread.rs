@@ -34,7 +34,7 @@ const CLIENTS_BETWEEN_TURNS: u32 = 127;
 /// default, only four of those run between two turns while direct clients are busy.
 const OTHER_THREADS_INTERVAL: u32 = 2;
 
-/// After this time, the remaining client events wait for the next turn, so that heartbeats are not delayed. The node
+/// When client events have taken this long, the others wait for the next turn, so that heartbeats are not delayed. The node
 /// bounds the time that one event takes.
 const CLIENTS_TURN: Duration = Duration::from_millis(10);
 
@@ -191,12 +191,7 @@ impl Turns {
         node.begin_turn(Time { wall_ms: wall_ms(), steady: now });
         events.drain(..).for_each(|event| node.handle(event));
         left.extend(clients.drain(..));
-        while let Some(event) = left.pop_front() {
-            node.handle_client(event);
-            if !left.is_empty() && started.elapsed() > now + CLIENTS_TURN {
-                break;
-            }
-        }
+        serve_clients(left, || started.elapsed(), |event| node.handle_client(event));
         if ticked {
             node.tick();
         }
@@ -227,6 +222,18 @@ impl Turns {
     }
 }
 
+/// Handles waiting events for [`CLIENTS_TURN`]. The turn's earlier work does not count: reading backlogs from the log can
+/// exceed that time in every turn, which would leave all clients together one event per turn.
+fn serve_clients<T>(waiting: &mut VecDeque<T>, clock: impl Fn() -> Duration, mut handle: impl FnMut(T)) {
+    let deadline: Option<Duration> = (waiting.len() > 1).then(|| clock() + CLIENTS_TURN);
+    while let Some(event) = waiting.pop_front() {
+        handle(event);
+        if !waiting.is_empty() && deadline.is_some_and(|deadline| clock() > deadline) {
+            break;
+        }
+    }
+}
+
 /// Takes up to `limit` events, even if the streams have used up the task's budget. Otherwise waits for the next one.
 fn receive<T>(inbox: &mut mpsc::Receiver<T>, into: &mut Vec<T>, limit: usize, context: &mut Context<'_>) {
     if inbox.poll_recv_many(context, into, limit).is_pending() && !inbox.is_empty() {
@@ -238,4 +245,26 @@ fn receive<T>(inbox: &mut mpsc::Receiver<T>, into: &mut Vec<T>, limit: usize, co
 fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    fn served(earlier_work: Duration, cost: Duration) -> usize {
+        let (clock, mut waiting) = (Cell::new(earlier_work), VecDeque::from([(); CLIENT_BATCH]));
+        serve_clients(&mut waiting, || clock.get(), |()| clock.set(clock.get() + cost));
+        CLIENT_BATCH - waiting.len()
+    }
+
+    #[test]
+    fn clients_get_their_whole_time_after_slow_work_in_the_same_turn() {
+        for earlier_work in [Duration::ZERO, 3 * CLIENTS_TURN] {
+            assert_eq!(served(earlier_work, Duration::from_micros(20)), CLIENT_BATCH);
+            assert_eq!(served(earlier_work, CLIENTS_TURN / 4), 5);
+            assert_eq!(served(earlier_work, 2 * CLIENTS_TURN), 1);
+        }
+    }
 }
