@@ -42,6 +42,8 @@ pub(crate) struct Machine {
     pub(crate) store: Option<StoreId>,
     pub(crate) process: Option<Process>,
     pub(crate) has_power: bool,
+    /// Its volume was filled while it was away.
+    pub(crate) is_filled: bool,
     pub(crate) frozen_until: Duration,
     /// What has come meanwhile, in order.
     pub(crate) deferred: Vec<(Place, ForProcess)>,
@@ -118,6 +120,7 @@ impl Machine {
             store: None,
             process: None,
             has_power: true,
+            is_filled: false,
             frozen_until: Duration::ZERO,
             deferred: Vec::new(),
             stalled_until: Duration::ZERO,

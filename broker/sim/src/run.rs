@@ -3,7 +3,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use understudy_journal::sim::Faults;
 use understudy_node::{ClientRoute, NodeStatus, RoleStatus};
 use understudy_record::Member;
 
@@ -159,12 +158,15 @@ fn strand_a_backup(world: &mut World) -> Result<(), String> {
     run_until(world, RETURNS_WITHIN, "publishers wait for an absent backup", |it| it.ledger.confirmed >= enough)?;
     await_answers(world)?;
     world.stop_clients();
+    // A drainer stops at an empty queue, so the clients' deliveries must be back first.
+    let closed_at: Duration = world.schedule.now + CLOSES_WITHIN;
+    run_until(world, SETTLES_WITHIN, "time stands still", |world| world.schedule.now > closed_at)?;
     world.start_drainers();
     run_until(world, DRAINS_WITHIN, "the queues cannot be drained", is_drained)?;
     world.fill_volume(backup);
     world.plan_start(backup, 10..300);
     run_until(world, RETURNS_WITHIN, "a backup on a full volume does not rejoin", is_whole)?;
-    world.machines[backup].disk.set_faults(Faults::default());
+    world.free_volume(backup);
     Ok(())
 }
 

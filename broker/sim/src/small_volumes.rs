@@ -20,6 +20,9 @@ use crate::world::World;
 
 const WATERMARK: u64 = 128 << 10;
 
+/// An eighth of it holds a checkpoint and the start of a new log, as it does in a real broker.
+const FULL_VOLUME_WATERMARK: u64 = 4 * WATERMARK;
+
 /// The free space of a new or expanded volume.
 const FREE_BYTES: Range<u64> = 160 << 10..300 << 10;
 const EXPAND_AFTER: Duration = Duration::from_secs(3);
@@ -78,8 +81,19 @@ impl World {
     }
 
     /// Leaves room for neither messages nor compaction.
-    pub(crate) fn fill_volume(&self, machine: usize) {
-        self.machines[machine].disk.set_faults(Faults { space: Some(WATERMARK / 8 - 1), ..Faults::default() });
+    pub(crate) fn fill_volume(&mut self, machine: usize) {
+        let (machine, space) = (&mut self.machines[machine], Some(FULL_VOLUME_WATERMARK / 8 - 1));
+        machine.disk.set_faults(Faults { space, ..Faults::default() });
+        machine.is_filled = true;
+    }
+
+    pub(crate) fn free_volume(&mut self, machine: usize) {
+        self.machines[machine].disk.set_faults(Faults::default());
+        self.machines[machine].is_filled = false;
+    }
+
+    fn watermark(&self, place: Place) -> u64 {
+        if self.machines[place.machine].is_filled { FULL_VOLUME_WATERMARK } else { WATERMARK }
     }
 
     /// A volume may have no room for the large messages that are under way.
@@ -90,13 +104,14 @@ impl World {
 
     pub(crate) fn show_free_bytes(&mut self, place: Place) {
         let free: u64 = self.machines[place.machine].disk.free_space().unwrap_or(0);
+        let watermark: u64 = self.watermark(place);
         let Some(process) = self.process_at(place) else { return };
         let bytes =
             |order: &_| if let JournalCommand::Append(_, it) = order { it.iter().map(Frame::len).sum() } else { 0 };
         process.io.shelf().free_bytes =
             Some(free.saturating_sub(process.orders.iter().map(bytes).sum::<usize>() as u64));
-        process.shared.usage.send_modify(|usage| usage.disk_free_watermark = WATERMARK);
-        process.checkpoints.set_free_watermark(WATERMARK);
+        process.shared.usage.send_modify(|usage| usage.disk_free_watermark = watermark);
+        process.checkpoints.set_free_watermark(watermark);
     }
 
     /// Checks rule 17 by its purpose: the confirmed messages in this log keep their second copy.
@@ -114,8 +129,9 @@ impl World {
     /// What a broker does at intervals, and before it reports a batch of its journal.
     pub(crate) fn measure_volume(&mut self, place: Place) -> Result<(), String> {
         let free: u64 = self.machines[place.machine].disk.free_space().map_err(|error| error.to_string())?;
+        let watermark: u64 = self.watermark(place);
         let Some(process) = self.process_at(place) else { return Ok(()) };
-        let disk: Option<Shortage> = disk_alarm(process.disk_alarm, free, WATERMARK);
+        let disk: Option<Shortage> = disk_alarm(process.disk_alarm, free, watermark);
         match std::mem::replace(&mut process.disk_alarm, disk) {
             before if before == disk => return Ok(()),
             None => self.counts.situations.note(Situation::DiskAlarm),
