@@ -104,8 +104,7 @@ impl MemoryAccount {
 
     /// The use of each virtual host that has a connection, sorted by name. It omits [`Self::unassigned`].
     pub fn by_virtual_host(&self) -> Vec<(String, usize)> {
-        // Dropping a tenant takes the lock, so these references must outlive the guard.
-        let tenants: Vec<_> = self.tenants().values().filter_map(Weak::upgrade).collect();
+        let tenants: Vec<Arc<Tenant>> = self.live_tenants();
         tenants.iter().filter(|it| !it.name.is_empty()).map(|it| (it.name.clone(), it.usage.used.get())).collect()
     }
 
@@ -129,6 +128,11 @@ impl MemoryAccount {
     /// The tenant of all connections whose virtual host is unknown.
     pub fn unassigned(self: &Arc<Self>) -> Arc<Tenant> {
         self.tenant("")
+    }
+
+    /// Dropping a tenant takes the lock, so these references must outlive the guard.
+    fn live_tenants(&self) -> Vec<Arc<Tenant>> {
+        self.tenants().values().filter_map(Weak::upgrade).collect()
     }
 
     fn tenants(&self) -> MutexGuard<'_, BTreeMap<String, Weak<Tenant>>> {

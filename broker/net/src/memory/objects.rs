@@ -17,7 +17,12 @@ const CONNECTION_FACTOR: usize = 6;
 const FIRST_OBJECTS_FACTOR: usize = 8;
 const FIRST_OBJECTS: usize = 8;
 
-/// Resumed sessions can overfill the account. A virtual host that has less than this is admitted even then.
+/// Resumed sessions can overfill the account. Virtual hosts whose objects take less than the first of these fractions of the
+/// limit therefore share the second, whatever the larger ones hold.
+const SMALL_FRACTION: usize = 16;
+const RESERVE_FRACTION: usize = 8;
+
+/// A virtual host that has less than this is always admitted.
 const GUARANTEED_BYTES: usize = 64 << 10;
 
 /// The weight of a connection includes this much for its client properties.
@@ -144,9 +149,21 @@ impl Objects {
     }
 
     fn check(&self, object: &'static str, bytes: usize, factor: usize) -> Result<(), NoRoom> {
-        let is_small = self.tenant.usage.objects.get() + bytes < GUARANTEED_BYTES;
-        let fits = self.is_exempt || is_small || self.tenant.has_room(bytes, factor, |usage| &usage.objects);
+        let fits: bool = self.is_exempt
+            || self.tenant.usage.objects.get() + bytes < GUARANTEED_BYTES
+            || self.tenant.has_room(bytes, factor, |usage| &usage.objects)
+            || self.fits_reserve(bytes, factor);
         if fits { Ok(()) } else { Err(NoRoom { object, usage: self.tenant.describe() }) }
+    }
+
+    /// Visits every virtual host, so it comes last.
+    fn fits_reserve(&self, bytes: usize, factor: usize) -> bool {
+        let (account, own) = (&self.tenant.account, self.tenant.usage.objects.get() + bytes);
+        let is_small = |objects: &usize| *objects < account.limit() / SMALL_FRACTION;
+        is_small(&own) && {
+            let taken: usize = account.live_tenants().iter().map(|it| it.usage.objects.get()).filter(is_small).sum();
+            own < (account.limit() / RESERVE_FRACTION).saturating_sub(taken + bytes).saturating_mul(factor)
+        }
     }
 
     fn charge(&mut self, bytes: usize) {
@@ -219,6 +236,33 @@ mod tests {
         objects.add_consumer(channel, b"", &FieldTable::new()).unwrap();
         objects.close_channel(channel);
         assert_eq!(account.used(), 1000);
+    }
+
+    /// Opens connections of 40 KB until one is refused, or there are `most`.
+    fn connect(account: &Arc<MemoryAccount>, virtual_host: &str, is_resume: bool, most: usize) -> Vec<Objects> {
+        let open = || {
+            let mut objects = Objects::new(account.tenant(virtual_host), Weights::new(40_000, 0, 0));
+            objects.set_exempt(is_resume);
+            objects.admit_connection().ok().map(|()| objects)
+        };
+        std::iter::from_fn(open).take(most).collect()
+    }
+
+    #[test]
+    fn sessions_that_overfill_the_account_do_not_lock_out_a_small_virtual_host() {
+        let account = MemoryAccount::new(40_000_000);
+        let _crowds = [connect(&account, "direct", false, 600), connect(&account, "sessions", true, 600)];
+        assert_eq!(["direct", "sessions"].map(|name| connect(&account, name, false, 1).len()), [0, 0]);
+        assert_eq!(connect(&account, "small", false, 1000).len(), 62, "a sixteenth of the limit");
+    }
+
+    #[test]
+    fn small_virtual_hosts_together_overdraw_the_account_by_an_eighth_at_most() {
+        let account = MemoryAccount::new(40_000_000);
+        let _crowd = connect(&account, "sessions", true, 1000);
+        let small: Vec<_> = (0..20).map(|number| connect(&account, &number.to_string(), false, 1000)).collect();
+        let beyond_guarantee: usize = small.iter().map(|connections| connections.len() - 1).sum();
+        assert!((100..=125).contains(&beyond_guarantee), "{beyond_guarantee}");
     }
 
     #[test]
