@@ -28,6 +28,8 @@ pub(super) struct Clients {
     paused: [BTreeMap<String, BTreeSet<ConnectionId>>; 2],
     /// The virtual hosts whose links get one delivery at a time, each with the meter of one link.
     throttled: BTreeMap<String, Arc<dyn OutputMeter>>,
+    /// Connections that the core has closed, and whose deferred commands are yet to be dropped.
+    closed: Vec<ConnectionId>,
 }
 
 impl Clients {
@@ -52,6 +54,7 @@ impl Clients {
             recent_bytes: 0,
             has_worked: false,
             is_ending: false,
+            is_closed: false,
         };
         self.connections.insert(id, client);
     }
@@ -62,7 +65,29 @@ impl Clients {
         client.outbox.upload.remove_queued(commands.len());
         let is_work = |(_, command): &(_, Command)| !matches!(command, Command::ChannelOpen | Command::ChannelClose);
         client.has_worked = client.has_worked || commands.iter().any(is_work);
-        true
+        let is_open: bool = !client.is_closed;
+        if !is_open {
+            self.discard(id, commands);
+        }
+        is_open
+    }
+
+    /// Releases the parts among commands that will not run.
+    pub(super) fn discard<'a>(&self, id: ConnectionId, commands: impl IntoIterator<Item = &'a (ChannelId, Command)>) {
+        let Some(client) = self.connections.get(&id) else { return };
+        for (_, command) in commands {
+            if let Command::PublishPart { body } = command {
+                client.outbox.upload.remove(body.len());
+            }
+        }
+    }
+
+    pub(super) fn has_closed(&self) -> bool {
+        !self.closed.is_empty()
+    }
+
+    pub(super) fn pop_closed(&mut self) -> Option<ConnectionId> {
+        self.closed.pop()
     }
 
     /// Runs the next command, or one slice of it. Returns whether none is left.
@@ -217,6 +242,10 @@ impl Clients {
             if client.waiting.is_empty() {
                 touched.push(effect.connection);
             }
+            if matches!(effect.kind, EffectKind::CloseConnection { .. }) {
+                client.is_closed = true;
+                self.closed.push(effect.connection);
+            }
             client.waiting.push(effect);
         }
         for id in touched {
@@ -302,6 +331,8 @@ struct Client {
     has_worked: bool,
     /// Its close has arrived, so it gets no more deliveries while its earlier requests are carried out.
     is_ending: bool,
+    /// The core has closed it, and ignores its commands.
+    is_closed: bool,
 }
 
 impl Client {

@@ -203,6 +203,27 @@ impl Jobs {
         }
     }
 
+    /// The core ignores the commands of a connection that it has closed, so they need not wait for their turn. Otherwise a
+    /// session that is resumed again and again would leave a connection behind each time.
+    pub(super) fn drop_ignored(&mut self, executor: &mut Executor) {
+        while let Some(id) = executor.clients.pop_closed() {
+            let sender = Sender::Client(id);
+            let Some(jobs) = self.deferred.remove(&sender) else { continue };
+            self.count -= jobs.len();
+            match self.parked.remove(&sender) {
+                true => self.parked_count -= jobs.len(),
+                false => self.rotation.remove(&sender.vhost(executor.clients), &sender),
+            }
+            executor.clients.pause_reading(id, false);
+            for job in jobs {
+                match job {
+                    Job::Commands(_, commands) => executor.clients.discard(id, &commands),
+                    other => self.submit(other, executor),
+                }
+            }
+        }
+    }
+
     pub(super) fn is_runnable(&self, slice_work: usize) -> bool {
         !self.rotation.is_empty() && !self.is_far_ahead(slice_work)
     }

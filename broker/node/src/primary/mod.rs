@@ -235,6 +235,7 @@ impl PrimaryRole {
             || self.more_to_evict
             || self.has_runnable_jobs(cx)
             || self.jobs.may_wake_parked(&cx.core)
+            || self.clients.has_closed()
             || self.moves.has_work()
             || self.catch_ups.is_encoding()
     }
@@ -460,6 +461,9 @@ impl PrimaryRole {
         cx.core.set_serving(self.has_committed && !self.is_isolated && !cx.core.is_sealed());
         self.jobs.wake_parked(&cx.core, &self.clients);
         let needs_step: bool = !is_only_progress || self.has_work(cx) || self.is_giving_up_role(cx);
+        if self.clients.has_closed() {
+            self.run_jobs(cx, Jobs::drop_ignored);
+        }
         if self.has_runnable_jobs(cx) {
             self.run_jobs(cx, Jobs::resume);
             self.write_batch(&mut cx.core);

@@ -27,6 +27,18 @@ impl<Group: Clone + Ord, Member> Rotation<Group, Member> {
         members.push_back(member);
     }
 
+    pub(super) fn remove(&mut self, group: &Group, member: &Member)
+    where
+        Member: PartialEq,
+    {
+        let Some(members) = self.members.get_mut(group) else { return };
+        members.retain(|other| other != member);
+        if members.is_empty() {
+            self.members.remove(group);
+            self.order.retain(|other| other != group);
+        }
+    }
+
     pub(super) fn pop(&mut self) -> Option<Member> {
         let group = self.order.pop_front()?;
         let members = self.members.get_mut(&group)?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
-use understudy_core::{ChannelId, Command, ConnectionId, ConnectionInfo, DeliveryTag, Publish};
+use understudy_core::{Attach, ChannelId, Command, ConnectionId, ConnectionInfo, DeliveryTag, Publish, SessionCommand};
 use understudy_node::{ClientEvent, Outbox, Outgoing, Upload};
 use understudy_record::{Body, ShortStr};
 
@@ -22,16 +22,31 @@ impl Client {
     }
 
     pub(crate) fn connect_to(scene: &mut Scene, id: u64, vhost: &'static str) -> Self {
+        let mut client = Self::open(scene, id, vhost);
+        client.send(scene, [Command::ChannelOpen]);
+        assert!(matches!(client.inbox.try_recv(), Ok(Outgoing::ChannelOpenOk(_))));
+        client
+    }
+
+    /// Opens a session with generation 1, and resumes it with a higher one.
+    pub(crate) fn attach(scene: &mut Scene, id: u64, generation: u64) -> Self {
+        let (client, secret) = (Self::open(scene, id, "/"), Bytes::from_static(&[7; 32]));
+        let attach = Attach { secret, generation, timeout_ms: 10_000, received: 0, resume: generation > 1 };
+        let commands = [SessionCommand::Attach(attach), SessionCommand::Start { sequence: 0 }];
+        let commands = commands.map(|command| (ChannelId::CONNECTION, Command::Session(command))).into();
+        scene.node.handle_client(ClientEvent::Commands { id: client.id, commands });
+        client.send(scene, [Command::ChannelOpen]);
+        client
+    }
+
+    fn open(scene: &mut Scene, id: u64, vhost: &'static str) -> Self {
         let (id, (sender, inbox)) = (ConnectionId(id), mpsc::unbounded_channel());
         let upload = Arc::new(Upload::beside(&Arc::default()));
         let outbox = Outbox { sender, pending_bytes: Arc::default(), congested: Arc::default(), upload };
         let info = ConnectionInfo { vhost: ShortStr::from_static(vhost), ..Default::default() };
         let (answer, _) = oneshot::channel();
         scene.node.handle_client(ClientEvent::Opened { id, info, outbox: outbox.clone(), answer });
-        let mut client = Self { id, outbox, inbox };
-        client.send(scene, [Command::ChannelOpen]);
-        assert!(matches!(client.inbox.try_recv(), Ok(Outgoing::ChannelOpenOk(_))));
-        client
+        Self { id, outbox, inbox }
     }
 
     /// One step with these commands.
@@ -54,6 +69,16 @@ impl Client {
         } else {
             self.send(scene, [Command::ChannelClose]);
         }
+    }
+
+    pub(crate) fn lose_socket(&self, scene: &mut Scene) {
+        scene.node.handle_client(ClientEvent::Closed { id: self.id });
+        scene.node.settle();
+    }
+
+    /// Whether the node keeps the connection, which its virtual host is charged for.
+    pub(crate) fn is_kept(&self) -> bool {
+        Arc::strong_count(&self.outbox.upload) > 1
     }
 
     /// Whether the connection's task would stop reading from the socket.

@@ -124,6 +124,34 @@ fn a_virtual_host_gets_no_more_turns_for_having_more_connections() {
 }
 
 #[test]
+fn the_earlier_connection_of_a_resumed_session_is_released_without_waiting_for_its_turn() {
+    for ends_first in [true, false] {
+        let mut scene = Scene::of_primary_at(ClusterVersion::NEWEST, &[1]);
+        Client::connect(&mut scene, 1).send(&mut scene, (0..QUEUES).flat_map(|number| declare(number, false)));
+        let earlier = Client::attach(&mut scene, 2, 1);
+        finish(&mut scene);
+        scene.node.set_slice_work(100);
+        let crowd: Vec<_> = (10..110).map(|id| Client::connect(&mut scene, id)).collect();
+        crowd.iter().chain([&earlier]).for_each(|client| client.send(&mut scene, vec![publish(fanout()); 2]));
+        if ends_first {
+            earlier.lose_socket(&mut scene);
+        }
+        assert!(earlier.is_paused() && earlier.is_kept());
+
+        Client::attach(&mut scene, 3, 2);
+        scene.wait(0);
+        assert!(!earlier.is_paused());
+        if !ends_first {
+            earlier.send(&mut scene, vec![publish(fanout()); 2]);
+            earlier.lose_socket(&mut scene);
+        }
+        assert!(!earlier.is_kept());
+        finish(&mut scene);
+        assert_eq!(ready(&scene), 2 * crowd.len() * QUEUES, "the session sends its publishes again");
+    }
+}
+
+#[test]
 fn expensive_publishes_wait_while_nothing_is_committed_and_cheap_ones_do_not() {
     for batch in [1, PUBLISHES] {
         let (mut scene, client) = with_queues(QUEUES, false);
