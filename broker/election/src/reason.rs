@@ -373,7 +373,9 @@ impl fmt::Display for MayBeLost {
         if self.is_nothing() {
             return f.write_str("none known");
         }
-        let damaged = format!("unreadable messages in the damaged or incomplete store of {candidate}");
+        let damaged = format!(
+            "unreadable messages in the damaged or incomplete store of {candidate}, and all of an unfinished resync"
+        );
         let damaged = is_damaged.then_some(damaged);
         let texts = damaged.into_iter().chain(ahead.iter().map(Ahead::to_string));
         let texts: Vec<String> = texts.chain(lost.iter().map(LostMember::to_string)).collect();

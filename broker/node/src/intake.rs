@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use understudy_record::variant::ExtraVariant;
-use understudy_record::{Frame, Index, Member};
-use understudy_replication::{Base, Hello};
+use understudy_record::{FRAME_HEADER_BYTES, Frame, Index, Member};
+use understudy_replication::{BacklogQueue, Base, Hello};
 
 use crate::context::Context;
 
@@ -17,12 +17,18 @@ const MAX_RESERVED_BYTES: u64 = 256 << 20;
 /// For a new segment, and the file that names it.
 const NEW_LOG_BYTES: u64 = 8 << 10;
 
-/// The pause before the next connection. A full resync that does not fit starts from nothing, so it waits longer.
+/// The least that a stored message takes beside its properties and body.
+const MIN_OVERHEAD_BYTES: u64 = FRAME_HEADER_BYTES as u64 + 16;
+
+/// The pause before the next connection. A full resync that does not fit may start from nothing, so it waits longer.
 const PAUSE: Duration = Duration::from_secs(1);
 const RESYNC_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long a backup waits at one record before it asks for a full resync. Its checkpoints have two attempts in this time.
 const STALL_LIMIT: Duration = Duration::from_secs(10);
+
+/// A full resync that has run out of room this often is replaced by a new one, because its messages may be gone by now.
+const RESYNC_ATTEMPTS: u8 = 2;
 
 /// A backup that has no room for the record after `last`.
 #[derive(Debug)]
@@ -39,6 +45,7 @@ pub(crate) struct Intake {
     /// When the current full resync released the old log.
     released_at: Option<Duration>,
     stall: Option<Stall>,
+    failed_attempts: u8,
 }
 
 impl Intake {
@@ -47,7 +54,7 @@ impl Intake {
     }
 
     pub(crate) fn begin_resync(&mut self) {
-        (self.released_at, self.stall) = (None, None);
+        (self.released_at, self.stall, self.failed_attempts) = (None, None, 0);
     }
 
     /// The log has no room after `last`. The records that would free space may lie beyond that point, and compaction needs room
@@ -70,6 +77,9 @@ impl Intake {
     /// Asks for a full resync if one is wanted, by offering no record to resume from. The next hello offers the log again, in
     /// case the snapshot does not fit either and the volume has been expanded.
     pub(crate) fn adjust(&mut self, hello: &mut Hello) {
+        if self.failed_attempts >= RESYNC_ATTEMPTS && hello.half_base.take().is_some() {
+            tracing::warn!("the volume has no room to finish this full resync, so the replica asks for a new one");
+        }
         if let Some(stall) = &mut self.stall
             && std::mem::take(&mut stall.wants_resync)
         {
@@ -93,9 +103,7 @@ impl Intake {
 
     /// Whether a snapshot may fit once the old log is gone. Otherwise the caller disconnects.
     pub(crate) fn admits(&mut self, base: &Base, cx: &Context) -> bool {
-        let sizes = || base.queues.iter().map(|queue| queue.bytes);
-        let distinct: u64 = sizes().fold(0, u64::saturating_add).saturating_sub(cx.io.repeated_bytes());
-        let needed: u64 = sizes().fold(distinct, u64::max);
+        let needed: u64 = least_bytes(&base.queues, cx.io.repeated_bytes());
         let available: u64 = cx.io.free_bytes().saturating_add(cx.io.stored_bytes());
         if needed > available {
             self.paused_until = cx.now + RESYNC_PAUSE;
@@ -119,6 +127,8 @@ impl Intake {
             self.paused_until = cx.now + PAUSE;
             return;
         }
+        let ends_attempt: bool = to_copy.is_some() && !self.is_paused(cx.now);
+        self.failed_attempts = self.failed_attempts.saturating_add(ends_attempt.into());
         self.paused_until = cx.now + to_copy.map_or(PAUSE, |_| RESYNC_PAUSE);
         if cx.now >= self.quiet_until {
             self.quiet_until = cx.now + RESYNC_PAUSE;
@@ -136,6 +146,14 @@ fn is_covered<'a>(mut in_sync: impl ExactSizeIterator<Item = &'a Member>, cx: &C
     in_sync.len() >= cx.config.settings.min_in_sync.clamp(1, 2) && in_sync.all(|member| member.store != cx.me.store)
 }
 
+/// A lower bound of the disk space for the messages. One that is in several queues is stored once.
+fn least_bytes(queues: &[BacklogQueue], repeated_bytes: u64) -> u64 {
+    let (sizes, counts) = (|| queues.iter().map(|it| it.bytes), queues.iter().map(|it| it.messages));
+    let distinct: u64 = sizes().fold(0, u64::saturating_add).saturating_sub(repeated_bytes);
+    let messages: u64 = counts.fold(0, if repeated_bytes == 0 { u64::saturating_add } else { u64::max });
+    sizes().fold(distinct, u64::max).saturating_add(messages.saturating_mul(MIN_OVERHEAD_BYTES))
+}
+
 fn bytes_of(frames: &[Frame]) -> u64 {
     frames.iter().map(|frame| frame.len() as u64).sum()
 }
@@ -150,4 +168,18 @@ pub(crate) fn fits(frames: &[Frame], cx: &Context) -> bool {
     left >= MAX_RESERVED_BYTES
         || left >= cx.shared.usage.borrow().disk_free_watermark / WATERMARK_PER_RESERVED_BYTE
         || frames.iter().all(|frame| frame.message_index().is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_record::QueueId;
+
+    use super::*;
+
+    #[test]
+    fn the_size_of_a_snapshot_includes_one_frame_for_each_distinct_message() {
+        let queue = BacklogQueue { queue: QueueId(Index(1)), messages: 1000, bytes: 200_000 };
+        assert_eq!(least_bytes(&[queue; 3], 0), 3 * 256_000);
+        assert_eq!(least_bytes(&[queue; 3], 400_000), 256_000, "a fanout");
+    }
 }

@@ -276,7 +276,10 @@ impl Link {
     /// The primary has to visit every message, so it is asked only if the snapshot may not fit. The stream is silent meanwhile.
     async fn repeated_bytes(&self, base: &Base) -> Option<u64> {
         let UpstreamShared { config, route, runtime, .. } = &*self.upstream;
-        let total: u64 = base.queues.iter().map(|queue| queue.bytes).fold(0, u64::saturating_add);
+        /// More than the node's estimate adds for each message.
+        const OVERHEAD_BYTES: u64 = 128;
+        let sizes = base.queues.iter().map(|it| it.bytes.saturating_add(it.messages.saturating_mul(OVERHEAD_BYTES)));
+        let total: u64 = sizes.fold(0, u64::saturating_add);
         if matches!(route, Route::Observer(..)) || total == 0 {
             return None;
         }

@@ -59,7 +59,7 @@ fn a_damaged_store_may_be_named_and_is_alone_in_its_set() {
     "#]]);
     all_damaged().forcing("b").check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b
-        Forced: forced by an administrator; b continues from 3:50; possible data loss: unreadable messages in the damaged or incomplete store of b; a has a damaged or incomplete store; c has a damaged or incomplete store
+        Forced: forced by an administrator; b continues from 3:50; possible data loss: unreadable messages in the damaged or incomplete store of b, and all of an unfinished resync; a has a damaged or incomplete store; c has a damaged or incomplete store
     "#]]);
 }
 
@@ -96,7 +96,7 @@ fn a_named_replica_can_be_forced_without_a_lease() {
     let deleted = || healthy(&["a", "b", "c"]).lease_deleted().dirty("a").dirty("b").log_ends("b", 3, 60).dirty("c");
     deleted().forcing("c").check(expect![[r#"
         elect at version 9: epoch 10003 held by c/c/1; in sync: c/c
-        Forced: forced by an administrator; missing replicas: none; c continues from 3:50; possible data loss: unreadable messages in the damaged or incomplete store of c; b has 10 more records, up to 3:60; b has a damaged or incomplete store
+        Forced: forced by an administrator; missing replicas: none; c continues from 3:50; possible data loss: unreadable messages in the damaged or incomplete store of c, and all of an unfinished resync; b has 10 more records, up to 3:60; b has a damaged or incomplete store
     "#]]);
     let silent = Contact::Lost { since: ms(RENEWED - 40_000), how: Loss::Silent };
     let stale = healthy(&["a", "b", "c"]).lease_deleted().contact("a", silent).log_ends("c", 3, 20);

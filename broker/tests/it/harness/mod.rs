@@ -45,13 +45,18 @@ pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// Polls `look` until it returns `Some`.
 #[track_caller]
-pub(crate) fn await_some<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+pub(crate) fn await_some<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
+    await_within(PATIENCE, what, look)
+}
+
+#[track_caller]
+pub(crate) fn await_within<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + limit;
     loop {
         if let Some(seen) = look() {
             return seen;
         }
-        assert!(Instant::now() < deadline, "still not after {} s: {what}", PATIENCE.as_secs());
+        assert!(Instant::now() < deadline, "still not after {} s: {what}", limit.as_secs());
         std::thread::sleep(LOOK_AGAIN);
     }
 }

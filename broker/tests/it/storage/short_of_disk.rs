@@ -6,7 +6,7 @@ use understudy_protocol::{FieldTable, queue};
 
 use super::{SEGMENT_BYTES, make_primary, resumptions, small};
 use crate::harness::{
-    Broker, Client, Cluster, PATIENCE, Places, Settings, SmallDisk, await_true, short, write_certificates,
+    Broker, Client, Cluster, PATIENCE, Places, Settings, SmallDisk, await_true, await_within, short, write_certificates,
 };
 
 const DISK_MEGABYTES: u32 = 64;
@@ -336,4 +336,32 @@ fn a_backup_that_has_no_room_to_reach_the_purge_of_a_backlog_rejoins_by_a_full_r
     assert_eq!(resumptions(&cluster.brokers[small]).last().map(String::as_str), Some("Base"));
     make_primary(&mut cluster, small);
     assert_eq!(cluster.client().get("work", true).unwrap().body.to_contiguous(), b"kept"[..]);
+}
+
+/// The snapshot passes the estimate of its size, which omits the routing keys.
+#[test]
+fn a_full_resync_that_has_run_out_of_room_is_replaced_and_succeeds_after_a_purge() {
+    let mut cluster = Cluster::start_with(|settings| {
+        super::patient(settings);
+        settings.extra.push("--disk-free-watermark=3000000".into());
+    });
+    let ([small, _], name) = (cluster.backups(), "q".repeat(250));
+    let Some(disk) = SmallDisk::mount(&cluster.brokers[small].settings.data, 32) else { return };
+    cluster.brokers[small].kill();
+    let mut client = cluster.client().publishing_to(&name);
+    (0..120_000).for_each(|_| client.publish(&name, "small"));
+    client.await_confirms().unwrap();
+    cluster.brokers[small].settings.through = disk.enter();
+    cluster.brokers[small].restart();
+    let is_full_again =
+        || cluster.brokers[small].log().split("deleting the old log").nth(1)?.contains("is low on disk").then_some(());
+    await_within(2 * PATIENCE, "the resync fills the volume", is_full_again);
+    (0..20).for_each(|_| client.publish_confirmed(&name, vec![7; BODY_BYTES]).unwrap());
+    assert_eq!(client.purge(&name).unwrap(), 120_020);
+    client.publish_confirmed(&name, "kept").unwrap();
+    let is_replaced = || cluster.brokers[small].log().contains("asks for a new one").then_some(());
+    await_within(3 * PATIENCE, "the resync is replaced", is_replaced);
+    cluster.await_all_in_sync();
+    make_primary(&mut cluster, small);
+    assert_eq!(cluster.client().get(&name, true).unwrap().body.to_contiguous(), b"kept"[..]);
 }
