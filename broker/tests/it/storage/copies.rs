@@ -102,8 +102,8 @@ fn a_full_resync_that_cannot_fit_does_not_begin() {
     let Some(disk) = SmallDisk::mount(&broker.settings.data, 11) else { return };
     broker.settings.through = disk.enter();
     broker.restart();
-    // Each message also has three bytes of properties.
-    let needed = bytes + 100 * 50_000 + 200 * 3;
+    // Each message also has three bytes of properties. With shared messages, only the frames of the longest queue count.
+    let needed = bytes + 100 * 50_000 + 200 * 3 + 100 * 56;
     broker.await_log(&format!("a full resync needs at least {needed} bytes, and this volume has room for 11"));
     assert_eq!(broker.metric("replication_received_bytes_total{kind=\"backlog\"}").unwrap_or(0), 0);
 }
