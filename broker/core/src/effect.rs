@@ -121,6 +121,15 @@ pub struct AmqpError {
     pub method: u16,
 }
 
+pub(crate) const REPLACED: &str = "the session continues on another connection";
+
+impl AmqpError {
+    /// Whether the connection is closed because its session has been resumed on another one.
+    pub fn is_replacement(&self) -> bool {
+        self.code == ReplyCode::ConnectionForced && self.text.ends_with(REPLACED)
+    }
+}
+
 /// The outputs of one step. The caller drains them.
 #[derive(Debug, Default)]
 pub struct Outputs {

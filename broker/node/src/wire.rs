@@ -251,6 +251,10 @@ pub fn send(
                 // The core has ignored the client's own close and its last commands, so `close-ok` would be untrue.
                 to.refuse_close(error.code, text);
             }
+            if error.is_replacement() {
+                // The peer has given up this connection, so no `close-ok` will come.
+                to.handle_eof();
+            }
             return Ok(None);
         }
         EffectKind::Session(effect) => session_method(effect),
@@ -345,6 +349,22 @@ mod tests {
         }
         let bytes = server.output().remaining();
         client.handle_bytes(NOW, &mut server.output().copy_to_bytes(bytes).into());
+    }
+
+    #[test]
+    fn a_replaced_connection_ends_without_waiting_for_its_peer() {
+        for (text, ends) in [("the session continues on another connection", true), ("moving", false)] {
+            let client = &mut ClientConnection::new(NOW, ClientConfig::default());
+            let server = &mut ServerConnection::new(NOW, ServerConfig::default());
+            (0..4).for_each(|_| exchange(client, server));
+            assert!(matches!(client.poll_event(), Some(ClientEvent::Connected { .. })));
+            let error = AmqpError { code: ReplyCode::ConnectionForced, text: text.to_owned(), class: 0, method: 0 };
+            send(server, NOW, ChannelId::CONNECTION, EffectKind::CloseConnection { error }).unwrap();
+            assert_eq!(server.is_closed(), ends, "{text}");
+            exchange(client, server);
+            let end = client.poll_event();
+            assert!(matches!(end, Some(ClientEvent::Ended(ClientEnd::ByServer { code: 320, .. }))), "{end:?}");
+        }
     }
 
     #[test]

@@ -57,6 +57,11 @@ impl Core {
         self.on_primary(|primary| primary.detach(id))
     }
 
+    /// Whether the connection has attached a session and has not started it yet.
+    pub fn is_restoring(&self, id: ConnectionId) -> bool {
+        self.primary().is_some_and(|primary| primary.is_restoring(id))
+    }
+
     /// Whether the command concerns a queue that is held for a session. It and the connection's later commands must then wait
     /// until [`Self::lifted_holds`] has changed, and be checked again.
     pub fn must_wait(&self, id: ConnectionId, channel: ChannelId, command: &Command) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! A request runs at once, for one slice of work at most. What is left becomes a deferred job, and its sender's later requests wait
 //! behind it. Each turn resumes one job, so heartbeats and other clients are served in between. Virtual hosts take turns, and so
-//! do the senders within each.
+//! do the senders within each. A session that is being restored goes first in its virtual host, because it expires meanwhile.
 //!
 //! Backups repeat the primary's work when it is committed, without slicing. Jobs therefore wait while too much expensive work is
 //! uncommitted. Only work that can be deferred counts as such, so the wait ends with the next commits.
@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use understudy_core::{ChannelId, Command, ConnectionId, Core, DiskLevel, LONG_WAIT, Outputs};
+use understudy_core::{ChannelId, Command, ConnectionId, Core, DiskLevel, LONG_WAIT, Outputs, SessionCommand};
 use understudy_record::variant::{ExtraVariant, Variant, is_broken};
 use understudy_record::{Index, ShortStr};
 
@@ -50,6 +50,10 @@ impl Sender {
             Self::Administrators => None,
         }
     }
+
+    fn is_restoring(self, core: &Core) -> bool {
+        matches!(self, Self::Client(id) if core.is_restoring(id))
+    }
 }
 
 pub(super) enum Job {
@@ -76,6 +80,14 @@ impl Job {
     fn publisher(&self) -> Option<ConnectionId> {
         let Self::Commands(id, commands) = self else { return None };
         (commands.len() > 1 && matches!(commands.front(), Some((_, Command::BasicPublish(_))))).then_some(*id)
+    }
+
+    /// Removes and returns the commands after `session.start`, if there are any.
+    fn split_after_start(&mut self) -> Option<Self> {
+        let Self::Commands(id, commands) = self else { return None };
+        let is_start = |(_, command): &(_, Command)| matches!(command, Command::Session(SessionCommand::Start { .. }));
+        let rest: usize = commands.iter().position(is_start)? + 1;
+        (rest < commands.len()).then(|| Self::Commands(*id, commands.split_off(rest)))
     }
 
     fn must_wait(&self, core: &Core) -> bool {
@@ -276,6 +288,10 @@ impl Jobs {
             return;
         }
         if !self.bursts.is_empty() && self.exceeds_burst(&job, executor) {
+            if let Some(rest) = job.split_after_start() {
+                self.submit(job, executor);
+                return self.submit(rest, executor);
+            }
             self.count += 1;
             return self.defer(sender, [job].into(), executor);
         }
@@ -308,10 +324,13 @@ impl Jobs {
         let Some(sender) = self.rotation.pop() else { return };
         let mut waiting = self.deferred.remove(&sender).unwrap_or_default();
         let mut left: usize = waiting.front().map_or(0, |job| self.slice_for(job, executor.slice_work));
+        // A session has gone ahead only to start, so it runs one command at a time until then.
+        let is_ahead: bool = sender.is_restoring(executor.core);
         while left > 0
+            && (!is_ahead || sender.is_restoring(executor.core))
             && let Some(job) = waiting.front_mut().filter(|job| !job.must_wait(executor.core))
         {
-            let (is_done, work) = self.run(job, left, executor);
+            let (is_done, work) = self.run(job, if is_ahead { 1 } else { left }, executor);
             left = left.saturating_sub(work.max(1));
             if is_done {
                 waiting.pop_front();
@@ -344,6 +363,9 @@ impl Jobs {
         if !self.deferred.contains_key(&sender) {
             match jobs.front().is_some_and(|job| job.must_wait(executor.core)) {
                 true => _ = self.parked.insert(sender),
+                false if sender.is_restoring(executor.core) => {
+                    self.rotation.push_front(sender.vhost(executor.clients), sender);
+                }
                 false => self.rotation.push(sender.vhost(executor.clients), sender),
             }
         }

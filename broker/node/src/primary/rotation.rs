@@ -20,11 +20,20 @@ impl<Group: Clone + Ord, Member> Rotation<Group, Member> {
     }
 
     pub(super) fn push(&mut self, group: Group, member: Member) {
+        self.enter(group).push_back(member);
+    }
+
+    /// The member is the next of its group. The group keeps its place.
+    pub(super) fn push_front(&mut self, group: Group, member: Member) {
+        self.enter(group).push_front(member);
+    }
+
+    fn enter(&mut self, group: Group) -> &mut VecDeque<Member> {
         let members = self.members.entry(group.clone()).or_default();
         if members.is_empty() {
             self.order.push_back(group);
         }
-        members.push_back(member);
+        members
     }
 
     pub(super) fn remove(&mut self, group: &Group, member: &Member)

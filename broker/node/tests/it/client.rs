@@ -30,12 +30,16 @@ impl Client {
 
     /// Opens a session with generation 1, and resumes it with a higher one.
     pub(crate) fn attach(scene: &mut Scene, id: u64, generation: u64) -> Self {
+        let client = Self::begin_restoring(scene, id, generation);
+        client.send(scene, [start(), Command::ChannelOpen]);
+        client
+    }
+
+    /// Attaches the session without starting it.
+    pub(crate) fn begin_restoring(scene: &mut Scene, id: u64, generation: u64) -> Self {
         let (client, secret) = (Self::open(scene, id, "/"), Bytes::from_static(&[7; 32]));
         let attach = Attach { secret, generation, timeout_ms: 10_000, received: 0, resume: generation > 1 };
-        let commands = [SessionCommand::Attach(attach), SessionCommand::Start { sequence: 0 }];
-        let commands = commands.map(|command| (ChannelId::CONNECTION, Command::Session(command))).into();
-        scene.node.handle_client(ClientEvent::Commands { id: client.id, commands });
-        client.send(scene, [Command::ChannelOpen]);
+        client.send(scene, [Command::Session(SessionCommand::Attach(attach))]);
         client
     }
 
@@ -51,7 +55,8 @@ impl Client {
 
     /// One step with these commands.
     pub(crate) fn send(&self, scene: &mut Scene, commands: impl IntoIterator<Item = Command>) {
-        let commands: Vec<_> = commands.into_iter().map(|command| (ChannelId(1), command)).collect();
+        let channel = |command: &Command| ChannelId((!matches!(command, Command::Session(_))).into());
+        let commands: Vec<_> = commands.into_iter().map(|command| (channel(&command), command)).collect();
         for (_, command) in &commands {
             if let Command::PublishPart { body } = command {
                 self.outbox.upload.add(body.len());
@@ -123,6 +128,10 @@ pub(crate) fn take_large_message() -> Vec<Command> {
         }),
         Command::BasicGet { queue: queue(), no_ack: false },
     ]
+}
+
+pub(crate) fn start() -> Command {
+    Command::Session(SessionCommand::Start { sequence: 0 })
 }
 
 fn queue() -> ShortStr {

@@ -7,7 +7,7 @@ use understudy_node::{ControlEvent, Event};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Body, ShortStr, VhostSpec};
 
-use crate::client::Client;
+use crate::client::{Client, start};
 use crate::scene::{EPOCH, LOG_END, Scene};
 
 const QUEUES: usize = 200;
@@ -148,6 +148,33 @@ fn the_earlier_connection_of_a_resumed_session_is_released_without_waiting_for_i
         assert!(!earlier.is_kept());
         finish(&mut scene);
         assert_eq!(ready(&scene), 2 * crowd.len() * QUEUES, "the session sends its publishes again");
+    }
+}
+
+#[test]
+fn a_resuming_session_starts_ahead_of_deferred_publishes_and_its_own_wait_for_their_turn() {
+    // With a slice of 1, no restoring command runs on arrival.
+    for slice_work in [100, 1] {
+        let mut scene = Scene::of_primary_at(ClusterVersion::NEWEST, &[1]);
+        Client::connect(&mut scene, 1).send(&mut scene, (0..QUEUES).flat_map(|number| declare(number, false)));
+        let earlier = Client::attach(&mut scene, 2, 1);
+        finish(&mut scene);
+        let crowd: Vec<_> = (10..110).map(|id| Client::connect(&mut scene, id)).collect();
+        scene.node.set_slice_work(slice_work);
+        crowd.iter().for_each(|client| client.send(&mut scene, vec![publish(fanout()); 2]));
+        earlier.lose_socket(&mut scene);
+
+        let resumed = Client::begin_restoring(&mut scene, 3, 2);
+        resumed.send(&mut scene, [Command::ChannelOpen, start(), publish(ShortStr::EMPTY)]);
+        for _ in 0..10 {
+            scene.journal_completes();
+            scene.wait(0);
+        }
+        assert_eq!(scene.node.core().sessions(), (1, 0), "slices of {slice_work}");
+        assert_eq!(ready(&scene) % QUEUES, 0, "its publish has not run");
+        scene.node.set_slice_work(1000);
+        finish(&mut scene);
+        assert_eq!(ready(&scene), 2 * crowd.len() * QUEUES + 1);
     }
 }
 

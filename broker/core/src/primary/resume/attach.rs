@@ -8,7 +8,7 @@ use understudy_record::{Index, Record, SessionChange, SessionId, SessionKey, Vho
 
 use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS, SESSIONS_SINCE};
 use crate::command::{Attach, ConnectionId, ConnectionInfo};
-use crate::effect::{EffectKind, Outputs, SessionEffect};
+use crate::effect::{EffectKind, Outputs, REPLACED, SessionEffect};
 use crate::error::{self, Failure, not_allowed};
 use crate::primary::Primary;
 use crate::primary::connections::admission::check_connection_limits;
@@ -84,7 +84,7 @@ impl Primary {
         }
         self.hold_queues(session);
         if let Some(earlier) = earlier {
-            let failure = error::connection_forced("the session continues on another connection");
+            let failure = error::connection_forced(REPLACED);
             self.withdraw_connection(session, earlier, failure, out);
         }
         if let Some(earlier) = earlier.or_else(|| self.passports.get_mut(session)?.paused_connection.take()) {
@@ -206,6 +206,10 @@ impl Primary {
         self.connections.remove(id);
         let error = failure.of(MethodId::NONE);
         Origin { connection: id, channel: ChannelId::CONNECTION }.emit(EffectKind::CloseConnection { error }, out);
+    }
+
+    pub(crate) fn is_restoring(&self, id: ConnectionId) -> bool {
+        self.connections.get(id).is_some_and(|it| it.attachment.is_some()) && !self.has_started(id)
     }
 
     /// Whether the connection's session has claimed all its deliveries.
