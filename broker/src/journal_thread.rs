@@ -131,6 +131,7 @@ impl JournalThread {
             let Self { worker, inbox, events, queued, .. } = self;
             let mut report = |event| _ = events.blocking_send(Event::Journal(event));
             let written = |bytes: usize| {
+                alarms.note_written(bytes as u64);
                 bytes_until_check = bytes_until_check.checked_sub(bytes as u64).unwrap_or_else(|| alarms.check_disk());
                 queued.remove(bytes);
             };

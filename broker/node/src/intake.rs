@@ -14,6 +14,9 @@ use crate::context::Context;
 const WATERMARK_PER_RESERVED_BYTE: u64 = 8;
 const MAX_RESERVED_BYTES: u64 = 256 << 20;
 
+/// Outside the in-sync set, other records leave this much, or half the reserved bytes if that is less.
+const MAX_MARGIN_BYTES: u64 = 64 << 10;
+
 /// For a new segment, and the file that names it.
 const NEW_LOG_BYTES: u64 = 8 << 10;
 
@@ -44,6 +47,8 @@ pub(crate) struct Intake {
     quiet_until: Duration,
     /// When the current full resync released the old log.
     released_at: Option<Duration>,
+    /// Whether the admitted snapshot's definitions fit only without the old log.
+    begins_with_release: bool,
     stall: Option<Stall>,
     failed_attempts: u8,
 }
@@ -53,8 +58,12 @@ impl Intake {
         now < self.paused_until
     }
 
-    pub(crate) fn begin_resync(&mut self) {
+    /// Call this once the new log has been ordered, before anything is appended to it.
+    pub(crate) fn begin_resync(&mut self, cx: &mut Context) {
         (self.released_at, self.stall, self.failed_attempts) = (None, None, 0);
+        if std::mem::take(&mut self.begins_with_release) {
+            self.release(cx);
+        }
     }
 
     /// The log has no room after `last`. The records that would free space may lie beyond that point, and compaction needs room
@@ -90,21 +99,22 @@ impl Intake {
 
     /// Rule 17, for a replica that is short of space in a full resync. `in_sync` is the last set in its new log.
     pub(crate) fn release_if_allowed(&mut self, in_sync: &[Member], cx: &mut Context) {
-        if self.released_at.is_none() && (is_covered(in_sync.iter(), cx) || ExtraVariant::ReleaseNeededLog.is_enabled())
-        {
-            tracing::warn!(
-                "deleting the old log to make room for the full resync; {} replicas are in sync",
-                in_sync.len()
-            );
-            self.released_at = Some(cx.now);
-            cx.io.release_old_log();
+        if self.released_at.is_none() && may_release(in_sync, cx) {
+            self.release(cx);
         }
     }
 
+    fn release(&mut self, cx: &mut Context) {
+        tracing::warn!("deleting the old log to make room for the full resync; enough other replicas are in sync");
+        self.released_at = Some(cx.now);
+        cx.io.release_old_log();
+    }
+
     /// Whether a snapshot may fit once the old log is gone. Otherwise the caller disconnects.
-    pub(crate) fn admits(&mut self, base: &Base, cx: &Context) -> bool {
+    pub(crate) fn admits(&mut self, base: &Base, is_standby: bool, cx: &Context) -> bool {
         let needed: u64 = least_bytes(&base.queues, cx.io.repeated_bytes());
-        let available: u64 = cx.io.free_bytes().saturating_add(cx.io.stored_bytes());
+        let other: u64 = bytes_of(&base.frames) + reserved_bytes(cx);
+        let available: u64 = cx.io.free_bytes().saturating_add(cx.io.stored_bytes()).saturating_sub(other);
         if needed > available {
             self.paused_until = cx.now + RESYNC_PAUSE;
             tracing::error!(
@@ -114,7 +124,13 @@ impl Intake {
             return false;
         }
         // The old log is released only once the new one has begun.
-        let can_begin: bool = fits_in_new_log(&base.frames, cx);
+        let has_room: bool = fits_in_new_log(&base.frames, cx);
+        self.begins_with_release = !has_room
+            && !is_standby
+            && fits_in_new_log(&[], cx)
+            && cx.io.free_bytes().saturating_add(cx.io.stored_bytes()) >= other + NEW_LOG_BYTES
+            && base.frames.first().and_then(Frame::in_sync_set).is_some_and(|in_sync| may_release(&in_sync, cx));
+        let can_begin: bool = has_room || self.begins_with_release;
         if !can_begin {
             self.pause(Some(needed), cx);
         }
@@ -141,6 +157,10 @@ impl Intake {
     }
 }
 
+fn may_release(in_sync: &[Member], cx: &Context) -> bool {
+    is_covered(in_sync.iter(), cx) || ExtraVariant::ReleaseNeededLog.is_enabled()
+}
+
 /// Whether enough other replicas have every confirmed record (rule 17).
 fn is_covered<'a>(mut in_sync: impl ExactSizeIterator<Item = &'a Member>, cx: &Context) -> bool {
     in_sync.len() >= cx.config.settings.min_in_sync.clamp(1, 2) && in_sync.all(|member| member.store != cx.me.store)
@@ -163,11 +183,18 @@ pub(crate) fn fits_in_new_log(frames: &[Frame], cx: &Context) -> bool {
     cx.io.free_bytes() >= bytes_of(frames).saturating_add(NEW_LOG_BYTES)
 }
 
-pub(crate) fn fits(frames: &[Frame], cx: &Context) -> bool {
+fn reserved_bytes(cx: &Context) -> u64 {
+    (cx.shared.usage.borrow().disk_free_watermark / WATERMARK_PER_RESERVED_BYTE).min(MAX_RESERVED_BYTES)
+}
+
+/// A member of the in-sync set takes every record without a message, because consumers have to be able to make room. Another
+/// replica may have any number of them to catch up on.
+pub(crate) fn fits(frames: &[Frame], is_member: impl FnOnce() -> bool, cx: &Context) -> bool {
     let left: u64 = cx.io.free_bytes().saturating_sub(bytes_of(frames));
     left >= MAX_RESERVED_BYTES
-        || left >= cx.shared.usage.borrow().disk_free_watermark / WATERMARK_PER_RESERVED_BYTE
+        || left >= reserved_bytes(cx)
         || frames.iter().all(|frame| frame.message_index().is_none())
+            && (left >= MAX_MARGIN_BYTES.min(reserved_bytes(cx) / 2) || is_member())
 }
 
 #[cfg(test)]

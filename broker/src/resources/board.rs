@@ -74,6 +74,11 @@ impl AlarmBoard {
         self.free_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// Keeps the free space current between measurements.
+    pub(crate) fn note_written(&self, bytes: u64) {
+        _ = self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| Some(free.saturating_sub(bytes)));
+    }
+
     /// Returns `false` once the core thread has ended.
     pub(super) fn update(&self, change: impl FnOnce(Alarms) -> Alarms) -> bool {
         let mut alarms: MutexGuard<'_, Alarms> = self.alarms.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +88,7 @@ impl AlarmBoard {
             return !self.events.is_closed();
         }
         for text in alarm::since(*alarms, before).describe(&self.name) {
-            tracing::warn!("alarm: {text}; publishers are blocked");
+            tracing::warn!("alarm: {text}; publishers are blocked while this replica is in sync");
         }
         if before.memory.is_some() && alarms.memory.is_none() {
             tracing::info!("the memory alarm has cleared");

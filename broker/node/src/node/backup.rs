@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use understudy_core::Core;
+use understudy_election::Lease;
 use understudy_journal::Flaw;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::UnknownVersion;
@@ -172,10 +173,14 @@ impl Node {
         let frames: &[Frame] = match event {
             UpstreamEvent::Message(PrimaryMessage::Records(records)) => &records.frames,
             UpstreamEvent::Backlog(backlog, _) => &backlog.frames,
-            UpstreamEvent::Message(PrimaryMessage::Base(base)) => return self.intake.admits(base, &self.cx),
+            UpstreamEvent::Message(PrimaryMessage::Base(base)) => {
+                return self.intake.admits(base, self.standby.is_some(), &self.cx);
+            }
             _ => return true,
         };
-        let mut has_room: bool = fits(frames, &self.cx);
+        let is_listed = |lease: &Lease| lease.in_sync().iter().any(|member| member.store == self.cx.me.store);
+        let is_member = || self.standby.is_none() && self.lease.lease().is_none_or(is_listed);
+        let mut has_room: bool = fits(frames, is_member, &self.cx);
         let is_short: bool = !has_room || self.cx.alarms.disk.is_some() || !fits_in_new_log(frames, &self.cx);
         if let (Role::Backup(backup, _), true) = (&self.role, is_short) {
             let resync = backup.catch_up(self.cx.now).filter(|progress| progress.place == 0);
@@ -239,10 +244,10 @@ impl Node {
                 }
                 BackupOutput::Barrier(session) => cx.io.order(JournalCommand::Barrier(Writer::Backup(session))),
                 BackupOutput::BeginBase => {
-                    self.intake.begin_resync();
                     self.checkpoints.cancel(cx);
                     cx.core = Core::new(cx.config.seed);
                     cx.io.order(JournalCommand::BeginBase);
+                    self.intake.begin_resync(cx);
                 }
                 BackupOutput::CompleteBase(session) => cx.io.order(JournalCommand::CompleteBase(session)),
                 BackupOutput::Apply(frames) => self.apply(&frames),

@@ -365,3 +365,55 @@ fn a_full_resync_that_has_run_out_of_room_is_replaced_and_succeeds_after_a_purge
     make_primary(&mut cluster, small);
     assert_eq!(cluster.client().get(&name, true).unwrap().body.to_contiguous(), b"kept"[..]);
 }
+
+/// A cluster whose watermark leaves a backup 375 kB for records without messages, and its stopped backup with a volume of 16 MiB.
+fn with_stopped_small_backup() -> Option<(Cluster, usize, SmallDisk)> {
+    let mut cluster = Cluster::start_with(|settings| {
+        super::patient(settings);
+        settings.extra.push("--disk-free-watermark=3000000".into());
+    });
+    let [small, _] = cluster.backups();
+    let disk = SmallDisk::mount(&cluster.brokers[small].settings.data, 16)?;
+    cluster.brokers[small].settings.through = disk.enter();
+    cluster.brokers[small].restart();
+    cluster.brokers[small].await_ready();
+    cluster.await_all_in_sync();
+    cluster.brokers[small].kill();
+    Some((cluster, small, disk))
+}
+
+fn declare_large(client: &mut Client, name: &str) {
+    client.declare_with(name, FieldTable::default().with("note", "n".repeat(3000).as_str())).unwrap();
+}
+
+fn assert_rejoins_by_a_full_resync(cluster: &mut Cluster, small: usize) {
+    cluster.brokers[small].restart();
+    cluster.brokers[small].await_log("so the replica asks for a full resync");
+    cluster.await_all_in_sync();
+    assert!(!cluster.brokers[small].log().contains("the journal failed"));
+    make_primary(cluster, small);
+    assert_eq!(cluster.client().get("work", true).unwrap().body.to_contiguous(), b"kept"[..]);
+}
+
+#[test]
+fn a_backup_whose_volume_fills_with_records_without_messages_rejoins_by_a_full_resync() {
+    let Some((mut cluster, small, _disk)) = with_stopped_small_backup() else { return };
+    let mut client = cluster.client().publishing_to("work");
+    for _ in 0..6000 {
+        declare_large(&mut client, "temporary");
+        client.delete("temporary").unwrap();
+    }
+    client.publish_confirmed("work", "kept").unwrap();
+    assert_rejoins_by_a_full_resync(&mut cluster, small);
+}
+
+#[test]
+fn a_backup_whose_free_space_is_less_than_the_definitions_rejoins_by_a_full_resync() {
+    let Some((mut cluster, small, _disk)) = with_stopped_small_backup() else { return };
+    let mut client = cluster.client().publishing_to("work");
+    (0..400).for_each(|number| declare_large(&mut client, &format!("q{number}")));
+    (0..80).for_each(|_| client.publish_confirmed("work", vec![7; BODY_BYTES]).unwrap());
+    assert_eq!(client.purge("work").unwrap(), 80);
+    client.publish_confirmed("work", "kept").unwrap();
+    assert_rejoins_by_a_full_resync(&mut cluster, small);
+}
