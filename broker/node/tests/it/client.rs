@@ -31,7 +31,7 @@ impl Client {
     /// Opens a session with generation 1, and resumes it with a higher one.
     pub(crate) fn attach(scene: &mut Scene, id: u64, generation: u64) -> Self {
         let client = Self::begin_restoring(scene, id, generation);
-        client.send(scene, [start(), Command::ChannelOpen]);
+        client.send(scene, [start(0), Command::ChannelOpen]);
         client
     }
 
@@ -130,8 +130,8 @@ pub(crate) fn take_large_message() -> Vec<Command> {
     ]
 }
 
-pub(crate) fn start() -> Command {
-    Command::Session(SessionCommand::Start { sequence: 0 })
+pub(crate) fn start(sequence: u64) -> Command {
+    Command::Session(SessionCommand::Start { sequence })
 }
 
 fn queue() -> ShortStr {

@@ -165,7 +165,7 @@ fn a_resuming_session_starts_ahead_of_deferred_publishes_and_its_own_wait_for_th
         earlier.lose_socket(&mut scene);
 
         let resumed = Client::begin_restoring(&mut scene, 3, 2);
-        resumed.send(&mut scene, [Command::ChannelOpen, start(), publish(ShortStr::EMPTY)]);
+        resumed.send(&mut scene, [Command::ChannelOpen, start(1), publish(ShortStr::EMPTY)]);
         for _ in 0..10 {
             scene.journal_completes();
             scene.wait(0);

@@ -104,6 +104,6 @@ fn a_full_resync_that_cannot_fit_does_not_begin() {
     broker.restart();
     // Each message also has three bytes of properties. With shared messages, only the frames of the longest queue count.
     let needed = bytes + 100 * 50_000 + 200 * 3 + 100 * 56;
-    broker.await_log(&format!("a full resync needs at least {needed} bytes, and this volume has room for 11"));
+    broker.await_log(&format!("a full resync needs at least {needed} bytes, and this volume has room for 10"));
     assert_eq!(broker.metric("replication_received_bytes_total{kind=\"backlog\"}").unwrap_or(0), 0);
 }

@@ -386,9 +386,9 @@ fn declare_large(client: &mut Client, name: &str) {
     client.declare_with(name, FieldTable::default().with("note", "n".repeat(3000).as_str())).unwrap();
 }
 
-fn assert_rejoins_by_a_full_resync(cluster: &mut Cluster, small: usize) {
+fn assert_rejoins_after(log: &str, cluster: &mut Cluster, small: usize) {
     cluster.brokers[small].restart();
-    cluster.brokers[small].await_log("so the replica asks for a full resync");
+    cluster.brokers[small].await_log(log);
     cluster.await_all_in_sync();
     assert!(!cluster.brokers[small].log().contains("the journal failed"));
     make_primary(cluster, small);
@@ -396,7 +396,7 @@ fn assert_rejoins_by_a_full_resync(cluster: &mut Cluster, small: usize) {
 }
 
 #[test]
-fn a_backup_whose_volume_fills_with_records_without_messages_rejoins_by_a_full_resync() {
+fn a_backup_whose_volume_fills_with_records_without_messages_waits_and_rejoins() {
     let Some((mut cluster, small, _disk)) = with_stopped_small_backup() else { return };
     let mut client = cluster.client().publishing_to("work");
     for _ in 0..6000 {
@@ -404,7 +404,7 @@ fn a_backup_whose_volume_fills_with_records_without_messages_rejoins_by_a_full_r
         client.delete("temporary").unwrap();
     }
     client.publish_confirmed("work", "kept").unwrap();
-    assert_rejoins_by_a_full_resync(&mut cluster, small);
+    assert_rejoins_after("this volume has no room", &mut cluster, small);
 }
 
 #[test]
@@ -415,5 +415,5 @@ fn a_backup_whose_free_space_is_less_than_the_definitions_rejoins_by_a_full_resy
     (0..80).for_each(|_| client.publish_confirmed("work", vec![7; BODY_BYTES]).unwrap());
     assert_eq!(client.purge("work").unwrap(), 80);
     client.publish_confirmed("work", "kept").unwrap();
-    assert_rejoins_by_a_full_resync(&mut cluster, small);
+    assert_rejoins_after("so the replica asks for a full resync", &mut cluster, small);
 }
