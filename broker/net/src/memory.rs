@@ -53,6 +53,8 @@ pub struct Tenant {
     backlogs: [Counter; 2],
     /// What its links hold themselves.
     in_links: Counter,
+    /// What its ended connections hold without a reservation; see [`Objects::leave_behind`].
+    left_behind: Counter,
     /// By [`Direction`], the turn to read without a reservation.
     turns: [Queue; 3],
 }
@@ -111,13 +113,14 @@ impl MemoryAccount {
     pub fn tenant(self: &Arc<Self>, virtual_host: &str) -> Arc<Tenant> {
         let mut tenants = self.tenants();
         tenants.get(virtual_host).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (usage, backlogs, in_links, turns) = Default::default();
+            let (usage, backlogs, in_links, left_behind, turns) = Default::default();
             let tenant = Arc::new(Tenant {
                 account: self.clone(),
                 name: virtual_host.to_owned(),
                 usage,
                 backlogs,
                 in_links,
+                left_behind,
                 turns,
             });
             tenants.insert(virtual_host.to_owned(), Arc::downgrade(&tenant));

@@ -25,6 +25,9 @@ const RESERVE_FRACTION: usize = 8;
 /// A virtual host that has less than this is always admitted.
 const GUARANTEED_BYTES: usize = 64 << 10;
 
+/// About what any connection may read without room. More needs a turn, and must not cause refusals.
+const MAX_LEFT_BEHIND_BYTES: usize = 32 << 10;
+
 /// The weight of a connection includes this much for its client properties.
 const USUAL_PROPERTIES_BYTES: usize = 4 << 10;
 
@@ -53,6 +56,7 @@ pub struct Objects {
     weights: Weights,
     charges: BTreeMap<(ChannelId, Key), usize>,
     bytes: usize,
+    left_behind: usize,
     last_unnamed: u64,
     is_exempt: bool,
 }
@@ -81,8 +85,15 @@ impl Weights {
 impl Objects {
     /// Charges the connection. [`Self::admit_connection`] says whether it may stay.
     pub fn new(tenant: Arc<Tenant>, weights: Weights) -> Self {
-        let mut objects =
-            Self { tenant, weights, charges: BTreeMap::new(), bytes: 0, last_unnamed: 0, is_exempt: false };
+        let mut objects = Self {
+            tenant,
+            weights,
+            charges: BTreeMap::new(),
+            bytes: 0,
+            left_behind: 0,
+            last_unnamed: 0,
+            is_exempt: false,
+        };
         objects.charge(weights.connection);
         objects
     }
@@ -99,7 +110,14 @@ impl Objects {
     /// # Errors
     /// If the virtual host has no room.
     pub fn admit_connection(&self) -> Result<(), NoRoom> {
-        self.check("connection", 0, CONNECTION_FACTOR)
+        self.check("connection", self.tenant.left_behind.get(), CONNECTION_FACTOR)
+    }
+
+    /// The connection has ended, and its requests hold `bytes` without a reservation until they have run. They count against
+    /// the new connections of its virtual host, because clients that reconnect would otherwise pile them up.
+    pub fn leave_behind(&mut self, bytes: usize) {
+        let before: usize = std::mem::replace(&mut self.left_behind, bytes.min(MAX_LEFT_BEHIND_BYTES));
+        self.tenant.left_behind.change(before, self.left_behind);
     }
 
     /// # Errors
@@ -177,6 +195,7 @@ impl Objects {
 impl Drop for Objects {
     fn drop(&mut self) {
         self.charge(0);
+        self.leave_behind(0);
     }
 }
 
@@ -246,6 +265,21 @@ mod tests {
             objects.admit_connection().ok().map(|()| objects)
         };
         std::iter::from_fn(open).take(most).collect()
+    }
+
+    #[test]
+    fn requests_of_ended_connections_refuse_new_ones_only_in_their_virtual_host() {
+        let account = MemoryAccount::new(40_000_000);
+        let count = |virtual_host: &str| connect(&account, virtual_host, false, usize::MAX).len();
+        let mut ended = connect(&account, "crowd", false, 400);
+        assert_eq!([count("crowd"), count("other")], [457, 514]);
+        ended[0].leave_behind(100_000_000);
+        assert_eq!(count("crowd"), 456, "one large message");
+        ended.iter_mut().for_each(|objects| objects.leave_behind(20_000));
+        assert_eq!([count("crowd"), count("other")], [257, 514]);
+        let _kept = account.tenant("crowd");
+        drop(ended);
+        assert_eq!(count("crowd"), 857);
     }
 
     #[test]

@@ -202,6 +202,7 @@ impl Memory {
             if !share.try_reserve(bytes) {
                 share.try_reserve(0);
                 share.charge(bytes);
+                self.objects.iter_mut().for_each(|objects| objects.leave_behind(bytes));
             }
             _ = meter.remainder.set((share, self.objects.take()));
         }
