@@ -82,8 +82,11 @@ impl CheckpointThread {
                 worker.set_volume_bytes(volume.total);
                 worker.set_free_watermark(alarms.disk_watermark(volume.total));
             }
-            let mut throttles =
-                Throttles { keep: |bytes| pace.keep(id, bytes), rest: || std::thread::sleep(REMOVE_PAUSE) };
+            let keep = |bytes: u64| {
+                alarms.note_written(bytes);
+                pace.keep(id, bytes)
+            };
+            let mut throttles = Throttles { keep, rest: || std::thread::sleep(REMOVE_PAUSE) };
             if let Some(event) = worker.carry_out(id, order, &mut throttles)
                 && events.blocking_send(Event::Checkpoint(event)).is_err()
             {

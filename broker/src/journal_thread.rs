@@ -33,7 +33,7 @@ enum Order {
 /// Counts the bytes of frames that wait in memory for the journal to write them.
 #[derive(Debug, Default)]
 pub(crate) struct Queued {
-    bytes: AtomicUsize,
+    bytes: Arc<AtomicUsize>,
     shrunk: Notify,
 }
 
@@ -83,6 +83,10 @@ impl JournalHandle {
 
     pub(crate) fn queued(&self) -> Arc<Queued> {
         self.queued.clone()
+    }
+
+    pub(crate) fn queued_bytes(&self) -> Arc<AtomicUsize> {
+        self.queued.bytes.clone()
     }
 
     /// Queues a command; commands run in order. After a failure they are dropped, because the process is exiting.

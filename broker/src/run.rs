@@ -357,8 +357,9 @@ impl Broker {
     ) -> anyhow::Result<(ProcessIo, std::sync::mpsc::Receiver<()>)> {
         let Self { config, events, .. } = self;
         let runtime = Handle::current();
-        let (reader, checkpointer, stopped) = (journal.reader(), journal.checkpointer(), journal.stopped());
+        let (reader, mut checkpointer, stopped) = (journal.reader(), journal.checkpointer(), journal.stopped());
         let journal = JournalHandle::start(journal, events.clone(), self.alarms.clone())?;
+        checkpointer.watch_queued_bytes(journal.queued_bytes());
         let checkpoints = CheckpointHandle::start(checkpointer, config.clone(), self.alarms.clone(), events.clone())?;
         scrub_thread::start(reader.clone(), config.scrub_interval, ScrubMetrics::register(self.metrics.registry())?)?;
         let route = match self.source() {

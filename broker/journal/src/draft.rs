@@ -13,6 +13,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::IoSlice;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
@@ -76,6 +77,7 @@ pub struct Checkpointer {
     options: Options,
     volume_bytes: u64,
     free_watermark: u64,
+    queued_bytes: Arc<AtomicUsize>,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -147,7 +149,7 @@ pub struct Obsolete(pub(crate) Vec<SegmentId>);
 
 impl Checkpointer {
     pub(crate) fn new(storage: Arc<dyn Storage>, store: StoreId, options: Options, shared: Arc<Mutex<Shared>>) -> Self {
-        Self { storage, store, options, volume_bytes: 0, free_watermark: 0, shared }
+        Self { storage, store, options, volume_bytes: 0, free_watermark: 0, queued_bytes: Arc::default(), shared }
     }
 
     /// Lets later checkpoints keep a tenth of `bytes` for a backup, if that exceeds [`Options::retain_for_followers_bytes`].
@@ -160,8 +162,15 @@ impl Checkpointer {
         self.free_watermark = bytes;
     }
 
+    /// The caller's count of the bytes that wait to be appended to the log. Copies leave room for them too.
+    pub fn watch_queued_bytes(&mut self, bytes: Arc<AtomicUsize>) {
+        self.queued_bytes = bytes;
+    }
+
     fn space(&self) -> Space {
-        Space::new(self.storage.free_space().unwrap_or(u64::MAX), self.free_watermark)
+        // Read first, so that bytes that are written meanwhile count at least once.
+        let queued: u64 = self.queued_bytes.load(Ordering::Acquire) as u64;
+        Space::new(self.storage.free_space().unwrap_or(u64::MAX).saturating_sub(queued), self.free_watermark)
     }
 
     fn max_retained_bytes(&self) -> u64 {

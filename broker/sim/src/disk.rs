@@ -1,5 +1,6 @@
 //! The world's disks at work: the journal's batches and the checkpoints, each after what it takes.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::Rng;
@@ -95,6 +96,7 @@ impl World {
             shelf.given_up
         };
         let mut brakes = Throttles { keep: |_| given_up < id.0, rest: || {} };
+        process.queued_bytes.store(process.bytes_to_append(), Ordering::Release);
         let event = process.checkpoints.carry_out(id, order, &mut brakes);
         if self.machines[place.machine].disk.is_dead() {
             self.lose_power(place.machine, POWER_IS_BACK);

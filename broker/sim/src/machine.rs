@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -80,6 +81,8 @@ pub(crate) struct Process {
     /// A batch is under way since then.
     pub(crate) batch_since: Option<Duration>,
     pub(crate) checkpoints: CheckpointWorker,
+    /// What `orders` will append, as of the checkpoint writer's current step.
+    pub(crate) queued_bytes: Arc<AtomicUsize>,
     pub(crate) checkpoint_orders: VecDeque<(CheckpointId, CheckpointCommand)>,
     pub(crate) checkpoint_busy: bool,
     pub(crate) reader: LogReader,
@@ -236,7 +239,9 @@ impl Machine {
             memory_budget: plan.memory_budget,
         };
         let (reader, log_bytes) = (journal.reader(), journal.log_bytes());
-        let checkpoints = CheckpointWorker::new(journal.checkpointer());
+        let (mut checkpointer, queued_bytes) = (journal.checkpointer(), Arc::<AtomicUsize>::default());
+        checkpointer.watch_queued_bytes(queued_bytes.clone());
+        let checkpoints = CheckpointWorker::new(checkpointer);
         let shared = Arc::new(Shared::new(identity.clone()));
         let io = SimIo::default();
         io.shelf().stopped = journal.stopped();
@@ -270,6 +275,7 @@ impl Machine {
             release_after: None,
             batch_since: None,
             checkpoints,
+            queued_bytes,
             checkpoint_orders: VecDeque::new(),
             checkpoint_busy: false,
             reader,

@@ -14,6 +14,7 @@ use understudy_node::{Event, JournalCommand, disk_alarm};
 use understudy_record::{Alarms, Frame, Shortage};
 
 use crate::extra::{Extra, ExtraWorkload};
+use crate::machine::Process;
 use crate::network::Place;
 use crate::report::Situation;
 use crate::world::World;
@@ -67,6 +68,14 @@ impl ExtraWorkload for SmallVolumes {
     }
 }
 
+impl Process {
+    pub(crate) fn bytes_to_append(&self) -> usize {
+        let bytes =
+            |order: &_| if let JournalCommand::Append(_, it) = order { it.iter().map(Frame::len).sum() } else { 0 };
+        self.orders.iter().map(bytes).sum()
+    }
+}
+
 impl World {
     pub(crate) fn has_small_volumes(&self) -> bool {
         self.plan.extra == Some(Extra::SmallVolumes)
@@ -106,10 +115,7 @@ impl World {
         let free: u64 = self.machines[place.machine].disk.free_space().unwrap_or(0);
         let watermark: u64 = self.watermark(place);
         let Some(process) = self.process_at(place) else { return };
-        let bytes =
-            |order: &_| if let JournalCommand::Append(_, it) = order { it.iter().map(Frame::len).sum() } else { 0 };
-        process.io.shelf().free_bytes =
-            Some(free.saturating_sub(process.orders.iter().map(bytes).sum::<usize>() as u64));
+        process.io.shelf().free_bytes = Some(free.saturating_sub(process.bytes_to_append() as u64));
         process.shared.usage.send_modify(|usage| usage.disk_free_watermark = watermark);
         process.checkpoints.set_free_watermark(watermark);
     }

@@ -209,6 +209,20 @@ fn a_failed_or_cancelled_checkpoint_leaves_no_file() {
     assert_eq!(names(&storage), before, "after one that never ended");
 }
 
+#[test]
+fn copies_leave_room_for_the_records_that_wait_for_the_journal() {
+    for (queued, copies) in [(0, true), (99_000, false)] {
+        let (storage, mut journal) = opened();
+        let mut maker = journal.checkpointer();
+        maker.watch_queued_bytes(std::sync::Arc::new(queued.into()));
+        write(&mut journal, 1..=100);
+        let draft = draft(&journal, &maker, &[2, 30, 60]);
+        storage.set_faults(Faults { space: Some(100_000), ..Faults::default() });
+        let finished = finish(&journal, draft).expect("nothing need be moved");
+        assert_eq!(finished.moved_bytes > 0, copies, "{queued} bytes wait");
+    }
+}
+
 /// Segments without live messages are deleted even if there is no room to compact the others.
 #[test]
 fn dead_segments_are_deleted_on_a_full_disk() {
