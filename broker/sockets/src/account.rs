@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::net::TcpStream;
 
-use crate::socket::{Growth, Socket, lock};
+use crate::socket::{Disconnect, Growth, Socket, lock};
 use crate::stalled::Stalled;
 use crate::stream::MeteredStream;
 
@@ -58,9 +58,9 @@ impl SocketAccount {
     }
 
     /// Names the virtual host of the latest client from this address.
-    pub fn assign(&self, client: SocketAddr, virtual_host: &str) {
+    pub fn assign(&self, client: SocketAddr, virtual_host: &str) -> Option<Disconnect> {
         let socket = lock(&self.unassigned).remove(&client).and_then(|socket| socket.upgrade());
-        socket.into_iter().for_each(|socket| lock(&socket).assign(virtual_host.into()));
+        socket.map(|socket| lock(&socket).assign(virtual_host.into()))
     }
 
     /// A client is disconnected for its unread data, which may be buffered outside a socket.

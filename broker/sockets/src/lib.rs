@@ -14,4 +14,5 @@ mod stream;
 mod tests;
 
 pub use account::SocketAccount;
+pub use socket::Disconnect;
 pub use stream::MeteredStream;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 
 use crate::kernel;
 
@@ -39,7 +40,12 @@ pub(crate) struct Socket {
     unread_reviews: u32,
     unsent_reviews: u32,
     is_disconnected: bool,
+    disconnect: Disconnect,
 }
+
+/// Tells a task that neither reads nor writes its socket that the account has disconnected the client.
+#[derive(Clone, Debug, Default)]
+pub struct Disconnect(Arc<Notify>);
 
 #[derive(Debug)]
 struct ReceiveBuffer {
@@ -58,6 +64,13 @@ pub(crate) struct Usage {
     pub(crate) virtual_host: Arc<str>,
     /// Most of it is input, as with a blocked publisher.
     pub(crate) is_input: bool,
+}
+
+impl Disconnect {
+    /// Completes once, for one waiter. It is cancel-safe.
+    pub async fn wait(&self) {
+        self.0.notified().await;
+    }
 }
 
 impl Growth {
@@ -84,11 +97,13 @@ impl Socket {
             unread_reviews: 0,
             unsent_reviews: 0,
             is_disconnected: false,
+            disconnect: Disconnect::default(),
         }
     }
 
-    pub(crate) fn assign(&mut self, virtual_host: Arc<str>) {
+    pub(crate) fn assign(&mut self, virtual_host: Arc<str>) -> Disconnect {
         self.virtual_host = virtual_host;
+        self.disconnect.clone()
     }
 
     /// Fails after a disconnect, which leaves a gap in the input.
@@ -139,6 +154,7 @@ impl Socket {
     pub(crate) fn disconnect_client(&mut self) -> Option<SocketAddr> {
         let (client, socket) = (self.client?, SockRef::from(&self.stream));
         self.is_disconnected = true;
+        self.disconnect.0.notify_one();
         // Otherwise the kernel would keep the unsent output after the close.
         _ = socket.set_linger(Some(Duration::ZERO));
         _ = socket.shutdown(Shutdown::Both);

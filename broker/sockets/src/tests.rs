@@ -94,6 +94,21 @@ async fn only_the_clients_that_have_been_stalled_longest_are_disconnected() {
 }
 
 #[tokio::test]
+async fn a_task_that_does_not_use_its_socket_is_told_of_a_disconnect() {
+    let (account, mut crowd) = (account(0), Vec::new());
+    while account.review(usize::MAX, 0) <= 17 * MIB {
+        let pair = stall(client(account).await).await;
+        crowd.push((account.assign(pair.1.local_addr().unwrap(), "busy").unwrap(), pair));
+    }
+    account.review(16 * MIB, 0);
+    assert!(account.take_disconnects() > 0);
+    for (disconnect, (own, _)) in &crowd {
+        let is_told = tokio::time::timeout(std::time::Duration::ZERO, disconnect.wait()).await.is_ok();
+        assert_eq!(is_told, own.with_socket(|_| ()).is_err());
+    }
+}
+
+#[tokio::test]
 async fn a_crowd_costs_no_other_virtual_host_a_connection() {
     let account = account(0);
     let stalled_in = async |virtual_host| {

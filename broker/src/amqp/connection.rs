@@ -30,6 +30,7 @@ use understudy_net::timer::Timer;
 use understudy_protocol::extension::Extension;
 use understudy_protocol::{ChannelId, DeliveryTag, End, Event, ReplyCode, ServerConfig, ServerConnection, channel};
 use understudy_record::ShortStr;
+use understudy_sockets::Disconnect;
 
 use self::declaring::Declaring;
 pub(super) use self::in_process::PIPE_BYTES;
@@ -63,6 +64,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Connection {
     amqp: Arc<Amqp>,
     peer: Peer,
+    /// Set when the connection opens, if this process has the client's socket.
+    disconnect: Option<Disconnect>,
     id: ConnectionId,
     protocol: ServerConnection,
     flow_control: FlowControl,
@@ -130,6 +133,7 @@ impl Connection {
             memory: Memory::new(amqp.memory.unassigned()),
             amqp,
             peer,
+            disconnect: None,
             id,
             protocol,
             flow_control: FlowControl::default(),
@@ -233,6 +237,7 @@ impl Connection {
                 () = must_leave(&mut self.remote_link), if is_remote_link => {
                     self.protocol.send_method(ChannelId::CONNECTION, &Extension::Leave.into());
                 }
+                () = disconnected(self.disconnect.as_ref()), if !may_read => return self.end().await,
                 () = upload.shrunk(), if is_upload_full => {}
                 () = poll_fn(|context| self.memory.poll_turn(context)), if !allowance.may_read => {}
                 written = write_some(&mut writing, output), if has_output => {
@@ -499,6 +504,13 @@ impl Connection {
         if !std::mem::replace(&mut self.ended, true) {
             self.amqp.metrics.connections.dec();
         }
+    }
+}
+
+async fn disconnected(disconnect: Option<&Disconnect>) {
+    match disconnect {
+        Some(disconnect) => Box::pin(disconnect.wait()).await,
+        None => std::future::pending().await,
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use understudy_management::Client;
 use understudy_proto as wire;
-use understudy_sockets::SocketAccount;
+use understudy_sockets::{Disconnect, SocketAccount};
 
 use crate::tunnel::TunnelHandle;
 
@@ -69,12 +69,12 @@ impl Peer {
     }
 
     /// Charges the client's socket to its virtual host, in whichever broker has that socket.
-    pub(crate) fn assign_socket(&self, virtual_host: &str) {
-        match (&self.tunnel, self.socket) {
-            (Some(tunnel), _) => tunnel.announce(virtual_host),
-            (None, Some(address)) => SocketAccount::of_process().assign(address, virtual_host),
-            (None, None) => {}
+    pub(crate) fn assign_socket(&self, virtual_host: &str) -> Option<Disconnect> {
+        if let Some(tunnel) = &self.tunnel {
+            tunnel.announce(virtual_host);
+            return None;
         }
+        SocketAccount::of_process().assign(self.socket?, virtual_host)
     }
 
     pub(crate) fn to_relay(&self, via: &str) -> wire::RelayBytes {

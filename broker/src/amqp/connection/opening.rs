@@ -72,7 +72,7 @@ impl Connection {
     }
 
     pub(super) async fn open(&mut self, virtual_host: &ShortStr) {
-        self.peer.assign_socket(&virtual_host.to_text());
+        self.disconnect = self.peer.assign_socket(&virtual_host.to_text());
         if self.needs_proxy(virtual_host).await {
             self.proxied = Some(virtual_host.detached());
             self.relocation.take().into_iter().for_each(|it| it.request(&self.amqp.runtimes.links));
