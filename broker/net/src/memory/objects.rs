@@ -25,6 +25,9 @@ const RESERVE_FRACTION: usize = 8;
 /// A virtual host that has less than this is always admitted.
 const GUARANTEED_BYTES: usize = 64 << 10;
 
+/// What a virtual host's ended connections may hold without a reservation, as a fraction of the limit.
+const LEFT_BEHIND_FRACTION: usize = 16;
+
 /// About what any connection may read without room. More needs a turn, and must not cause refusals.
 const MAX_LEFT_BEHIND_BYTES: usize = 32 << 10;
 
@@ -110,11 +113,14 @@ impl Objects {
     /// # Errors
     /// If the virtual host has no room.
     pub fn admit_connection(&self) -> Result<(), NoRoom> {
-        self.check("connection", self.tenant.left_behind.get(), CONNECTION_FACTOR)
+        if !self.is_exempt && self.tenant.left_behind.get() > self.tenant.account.limit() / LEFT_BEHIND_FRACTION {
+            return Err(NoRoom { object: "connection", usage: self.tenant.describe() });
+        }
+        self.check("connection", 0, CONNECTION_FACTOR)
     }
 
-    /// The connection has ended, and its requests hold `bytes` without a reservation until they have run. They count against
-    /// the new connections of its virtual host, because clients that reconnect would otherwise pile them up.
+    /// The connection has ended, and its requests hold `bytes` without a reservation until they have run. Clients that
+    /// reconnect could pile these up, so their virtual host gets no new connections while there are too many.
     pub fn leave_behind(&mut self, bytes: usize) {
         let before: usize = std::mem::replace(&mut self.left_behind, bytes.min(MAX_LEFT_BEHIND_BYTES));
         self.tenant.left_behind.change(before, self.left_behind);
@@ -274,9 +280,12 @@ mod tests {
         let mut ended = connect(&account, "crowd", false, 400);
         assert_eq!([count("crowd"), count("other")], [457, 514]);
         ended[0].leave_behind(100_000_000);
-        assert_eq!(count("crowd"), 456, "one large message");
-        ended.iter_mut().for_each(|objects| objects.leave_behind(20_000));
-        assert_eq!([count("crowd"), count("other")], [257, 514]);
+        assert_eq!(count("crowd"), 457, "one large message");
+        ended[..125].iter_mut().for_each(|objects| objects.leave_behind(20_000));
+        assert_eq!(count("crowd"), 457);
+        ended[125].leave_behind(1);
+        assert_eq!([count("crowd"), count("other")], [0, 514]);
+        assert_eq!(connect(&account, "crowd", true, 1).len(), 1, "a resuming session");
         let _kept = account.tenant("crowd");
         drop(ended);
         assert_eq!(count("crowd"), 857);
