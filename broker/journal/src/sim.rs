@@ -35,7 +35,7 @@ pub struct Faults {
     pub sync_error_after: Option<u64>,
     /// This many more reads succeed, then one fails with EIO.
     pub read_error_after: Option<u64>,
-    /// The free space in bytes. Writes beyond it fail with ENOSPC. Removing or truncating a file frees space.
+    /// The free space in bytes. Writes beyond it fail with ENOSPC. Removing, replacing or truncating a file frees space.
     pub space: Option<u64>,
     /// File syncs block while this is true.
     pub hang_syncs: bool,
@@ -314,9 +314,12 @@ impl Storage for SimStorage {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut disk = self.disk();
+        let disk = &mut *self.disk();
         let id = disk.find(from)?;
-        disk.rename_change(NameChange::Rename(from.to_owned(), to.to_owned(), id))
+        let freed = disk.find(to).map_or(0, |replaced| disk.files[replaced].data.len() as u64);
+        disk.rename_change(NameChange::Rename(from.to_owned(), to.to_owned(), id))?;
+        disk.faults.space.iter_mut().for_each(|space| *space += freed);
+        Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
