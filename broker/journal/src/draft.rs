@@ -12,7 +12,7 @@ mod space;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::io::IoSlice;
+use std::io::{ErrorKind, IoSlice};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -23,10 +23,10 @@ use understudy_record::{BasePiece, Frame, HeldMessage, Index, PartRef, Position,
 use self::copies::Copies;
 use self::snapshot::Snapshot;
 use self::space::Space;
-use crate::checkpoint::{self, CHECKPOINT_DRAFT_NAME, Entry, Manifest};
+use crate::checkpoint::{self, CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME, Entry, Manifest};
 use crate::compaction::{Budget, Health, Source, Step, plan, plan_without_room, postpone};
 use crate::error::Failure;
-use crate::journal::Options;
+use crate::journal::{NEW_FILE_BYTES, Options};
 use crate::live::LiveSet;
 use crate::locations::LocationTable;
 use crate::reader::{LogReader, ReadError, Shared, lock};
@@ -355,6 +355,9 @@ impl Draft {
         self.append(&[IoSlice::new(&manifest)])?;
         self.len += manifest.len() as u64;
         let storage = &*self.maker.storage;
+        if self.takes_last_space(&obsolete, moved_bytes) {
+            return Err(Failure::of(storage, "write", CHECKPOINT_DRAFT_NAME)(ErrorKind::StorageFull.into()).into());
+        }
         self.file.sync_data().map_err(Failure::of(storage, "sync", CHECKPOINT_DRAFT_NAME))?;
         if !created.ids.is_empty() {
             // The new segments' names must be durable before the rename that makes the checkpoint refer to them.
@@ -380,6 +383,16 @@ impl Draft {
             bytes,
             moved_bytes,
         })
+    }
+
+    /// Whether the checkpoint would take more than it frees, and leave too little to begin a full resync.
+    fn takes_last_space(&self, obsolete: &[SegmentId], moved_bytes: u64) -> bool {
+        let free: u64 = self.maker.space().free();
+        free < NEW_FILE_BYTES && {
+            let names = obsolete.iter().map(|id| id.name()).chain([CHECKPOINT_NAME.to_owned()]);
+            let freed: u64 = names.filter_map(|name| self.maker.storage.open(&name).ok()?.len().ok()).sum();
+            freed < self.len + moved_bytes && free + freed < NEW_FILE_BYTES
+        }
     }
 
     /// Copies live messages out of mostly dead segments, and writes the location table.

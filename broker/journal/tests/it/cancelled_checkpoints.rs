@@ -210,6 +210,21 @@ fn a_failed_or_cancelled_checkpoint_leaves_no_file() {
 }
 
 #[test]
+fn a_checkpoint_that_frees_nothing_leaves_room_for_a_full_resync() {
+    for (space, is_written) in [(8_000, false), (40_000, true)] {
+        let (storage, mut journal) = opened();
+        let maker = journal.checkpointer();
+        write(&mut journal, 1..=1);
+        let before = names(&storage);
+        let draft = draft(&journal, &maker, &[1]);
+        storage.set_faults(Faults { space: Some(space), ..Faults::default() });
+        let outcome = finish(&journal, draft);
+        assert_eq!(outcome.is_ok(), is_written, "{outcome:?}");
+        assert_eq!(names(&storage) != before, is_written);
+    }
+}
+
+#[test]
 fn copies_leave_room_for_the_records_that_wait_for_the_journal() {
     for (queued, copies) in [(0, true), (99_000, false)] {
         let (storage, mut journal) = opened();
