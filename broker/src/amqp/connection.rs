@@ -509,7 +509,7 @@ impl Connection {
 
 async fn disconnected(disconnect: Option<&Disconnect>) {
     match disconnect {
-        Some(disconnect) => Box::pin(disconnect.wait()).await,
+        Some(disconnect) => disconnect.wait().await,
         None => std::future::pending().await,
     }
 }

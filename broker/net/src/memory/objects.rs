@@ -47,10 +47,11 @@ pub struct Weights {
 
 /// The cause of a refusal, and what the application can do about it.
 #[derive(Debug, thiserror::Error)]
-#[error("no memory for another {object}: {usage}; close unused connections, channels and consumers")]
+#[error("no memory for another {object}: {usage}; {remedy}")]
 pub struct NoRoom {
     object: &'static str,
     usage: String,
+    remedy: &'static str,
 }
 
 /// One connection's objects. Dropping it refunds them.
@@ -114,7 +115,8 @@ impl Objects {
     /// If the virtual host has no room.
     pub fn admit_connection(&self) -> Result<(), NoRoom> {
         if !self.is_exempt && self.tenant.left_behind.get() > self.tenant.account.limit() / LEFT_BEHIND_FRACTION {
-            return Err(NoRoom { object: "connection", usage: self.tenant.describe() });
+            let remedy = "connect again once the requests of its closed connections have run";
+            return Err(NoRoom { object: "connection", usage: self.tenant.describe(), remedy });
         }
         self.check("connection", 0, CONNECTION_FACTOR)
     }
@@ -177,7 +179,8 @@ impl Objects {
             || self.tenant.usage.objects.get() + bytes < GUARANTEED_BYTES
             || self.tenant.has_room(bytes, factor, |usage| &usage.objects)
             || self.fits_reserve(bytes, factor);
-        if fits { Ok(()) } else { Err(NoRoom { object, usage: self.tenant.describe() }) }
+        let remedy = "close unused connections, channels and consumers";
+        if fits { Ok(()) } else { Err(NoRoom { object, usage: self.tenant.describe(), remedy }) }
     }
 
     /// Visits every virtual host, so it comes last.
