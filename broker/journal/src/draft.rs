@@ -30,7 +30,7 @@ use crate::journal::{NEW_FILE_BYTES, Options};
 use crate::live::LiveSet;
 use crate::locations::LocationTable;
 use crate::reader::{LogReader, ReadError, Shared, lock};
-use crate::segment::SegmentId;
+use crate::segment::{SEGMENT_HEADER_BYTES, SegmentId};
 use crate::store_map::{KeptSegment, StoreMap};
 use crate::{Storage, StorageFile};
 
@@ -474,8 +474,9 @@ impl Draft {
         // Size estimates are far too low for frames that name many queues. Use the estimate as the weight, so that a
         // fully live segment does not look half dead and get copied by every checkpoint.
         for kept in &mut moved {
-            let share = u128::from(bytes) * u128::from(kept.len) / u128::from(moved_bytes.max(1));
-            kept.weight = u64::try_from(share).map_or(kept.len, |share| share.min(kept.len));
+            let frames: u64 = kept.len.saturating_sub(SEGMENT_HEADER_BYTES);
+            let share = u128::from(bytes) * u128::from(frames) / u128::from(moved_bytes.max(1));
+            kept.weight = u64::try_from(share).map_or(frames, |share| share.min(frames));
         }
         arranged.kept.extend(moved);
         arranged.moved_bytes += moved_bytes;

@@ -259,6 +259,22 @@ fn dead_segments_are_deleted_on_a_full_disk() {
     assert_readable(&open(storage).journal, &live);
 }
 
+/// In a shortage, a tenth of dead bytes makes a segment due. Its header must not count as such.
+#[test]
+fn a_compacted_segment_with_one_short_message_stays_in_a_shortage() {
+    let (storage, mut journal) = opened();
+    let mut maker = journal.checkpointer();
+    maker.set_free_watermark(1 << 20);
+    write(&mut journal, 1..=40);
+    storage.set_faults(Faults { space: Some(1 << 20), ..Faults::default() });
+    let moved = [(); 3].map(|()| {
+        let finished = checkpoint(&journal, &maker, &[2]);
+        install(&mut journal, &maker, &finished);
+        finished.moved_bytes
+    });
+    assert!(moved[0] > 0 && moved[1..] == [0, 0], "{moved:?} bytes were moved");
+}
+
 /// A frame that names many queues is much longer than its estimated size. It must not be copied by every checkpoint.
 #[test]
 fn fully_live_segments_are_not_compacted_repeatedly() {
