@@ -160,7 +160,10 @@ fn strand_a_backup(world: &mut World) -> Result<(), String> {
     world.stop_clients();
     // A drainer stops at an empty queue, so the clients' deliveries must be back first.
     let closed_at: Duration = world.schedule.now + CLOSES_WITHIN;
-    run_until(world, SETTLES_WITHIN, "time stands still", |world| world.schedule.now > closed_at)?;
+    run_until(world, SETTLES_WITHIN, "closed connections remain", |world| {
+        let mut processes = world.machines.iter().flat_map(|machine| &machine.process);
+        world.schedule.now > closed_at && processes.all(|it| it.node.core().object_counts().clients == 0)
+    })?;
     world.start_drainers();
     run_until(world, DRAINS_WITHIN, "the queues cannot be drained", is_drained)?;
     world.fill_volume(backup);
