@@ -91,8 +91,11 @@ class System(Group):
         return Process(command, self._home / "gateway.log", own["amqp"])
 
     def hear(self, event: dict[str, Any]) -> None:
-        if event["event"] == "started" and self.pids.get(event["name"]) not in (None, *self._signalled):
-            self._problems.append(f"{event['name']} exited by itself")
+        if event["event"] == "started" and (ended := self.pids.get(event["name"])) is not None:
+            if ended not in self._signalled:
+                self._problems.append(f"{event['name']} exited by itself")
+            # A later broker may get the same process ID.
+            self._signalled.discard(ended)
         if event["event"] == "primary":
             if not self._expects_election:
                 self._problems.append(f"a failover that the test did not cause: {event}")
