@@ -153,8 +153,12 @@ impl Memory {
         if self.input.admits(context, self.held) { Poll::Ready(()) } else { Poll::Pending }
     }
 
+    /// For a notice while the primary blocks nobody. Without a wait for a turn, its block has ended since the decision.
     pub(super) fn blocked_reason(&self) -> String {
-        format!("{}; publishers take turns", self.input.tenant().describe())
+        match self.waits_since {
+            Some(_) => format!("{}; publishers take turns", self.input.tenant().describe()),
+            None => "the primary was blocking publishers until a moment ago".to_owned(),
+        }
     }
 
     /// `are_all`: no command is left that has been read.
