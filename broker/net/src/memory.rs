@@ -5,6 +5,9 @@
 //! therefore gets 80 % of the limit and two get 44 % each, and another still finds room. Memory that is held without a
 //! reservation counts as used, but takes no room from other virtual hosts.
 //!
+//! Several large virtual hosts can leave almost nothing, and objects, output and resumed sessions can overfill the account.
+//! Small virtual hosts therefore share a reserve beyond the limit for their objects, and another for their messages.
+//!
 //! | Memory | Type | Without room |
 //! | --- | --- | --- |
 //! | Messages that are read from a socket | [`Share`] | The virtual host's connections take turns |
@@ -29,6 +32,10 @@ const FAIR_FACTOR: usize = 4;
 
 /// It is short of memory once it uses this many times what is free.
 const SHORT_FACTOR: usize = 2;
+
+/// The fractions of the limit that one virtual host may take from a reserve, and that the reserve has.
+const SMALL_FRACTION: usize = 16;
+const RESERVE_FRACTION: usize = 8;
 
 /// The windows of one virtual host's links take this fraction of the limit.
 const LINKS_FRACTION: usize = 4;
@@ -59,12 +66,14 @@ pub struct Tenant {
     turns: [Queue; 3],
 }
 
-/// Each counter includes the next.
+/// `used` includes `reserved`, which includes the others.
 #[derive(Default)]
 struct Usage {
     used: Counter,
     reserved: Counter,
     objects: Counter,
+    /// Taken from the reserve for messages.
+    borrowed: Counter,
 }
 
 #[derive(Default)]
@@ -174,6 +183,14 @@ impl Tenant {
 
     fn may_reserve(&self, more: usize) -> bool {
         self.has_room(more, FAIR_FACTOR, |usage| &usage.reserved)
+    }
+
+    /// Whether the reserve for messages has room, and this virtual host holds less than the size of that reserve.
+    fn may_borrow(&self, more: usize) -> bool {
+        let (limit, own) = (self.account.limit(), self.usage.borrowed.get().saturating_add(more));
+        let free: usize = (limit / RESERVE_FRACTION).saturating_sub(self.account.total.borrowed.get());
+        self.usage.reserved.get().saturating_add(more) < limit / RESERVE_FRACTION
+            && own < (limit / SMALL_FRACTION).min(free.saturating_sub(more) * FAIR_FACTOR)
     }
 
     #[inline]

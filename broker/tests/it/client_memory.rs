@@ -33,6 +33,15 @@ fn messages_without_room_wait_until_the_admitted_ones_are_complete() {
 }
 
 #[test]
+fn a_small_virtual_host_takes_no_turns_when_others_have_filled_the_account() {
+    let broker = start(&[LIMIT, "--send-timeout-ms=600000"]);
+    ["second", "third"].iter().for_each(|name| broker.add_vhost(name));
+    let begin = |(name, count)| announce((0..count).map(|_| open_in(broker.amqp(), name)).collect());
+    let _slow = [("/", 40), ("second", 40), ("third", 40), ("other", 1)].map(begin);
+    assert_neighbour_works(broker.amqp());
+}
+
+#[test]
 fn a_message_that_is_never_finished_loses_its_memory_to_those_that_wait() {
     let broker = start(&[LIMIT, "--send-timeout-ms=500"]);
     let mut late = broker.client().publishing_to("work");
@@ -358,8 +367,12 @@ fn neighbour(route: SocketAddr) -> Client {
 }
 
 fn open(route: SocketAddr) -> Raw {
+    open_in(route, "/")
+}
+
+fn open_in(route: SocketAddr, virtual_host: &str) -> Raw {
     let mut raw = Raw::connect(route);
-    raw.send(&handshake("/"));
+    raw.send(&handshake(virtual_host));
     raw.methods_until(1, |method| matches!(method, Method::ChannelOpenOk(_)));
     raw
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use understudy_protocol::{ChannelId, FieldTable, FieldValue};
 
-use super::{FAIR_FACTOR, Tenant};
+use super::{FAIR_FACTOR, RESERVE_FRACTION, SMALL_FRACTION, Tenant};
 
 /// New connections may exceed the fair share, so that an application can connect after channels or consumers have leaked.
 const CONNECTION_FACTOR: usize = 6;
@@ -16,11 +16,6 @@ const CONNECTION_FACTOR: usize = 6;
 /// A connection's first channels and consumers may go further still, so that an admitted connection can work.
 const FIRST_OBJECTS_FACTOR: usize = 8;
 const FIRST_OBJECTS: usize = 8;
-
-/// Resumed sessions can overfill the account. Virtual hosts whose objects take less than the first of these fractions of the
-/// limit therefore share the second, whatever the larger ones hold.
-const SMALL_FRACTION: usize = 16;
-const RESERVE_FRACTION: usize = 8;
 
 /// A virtual host that has less than this is always admitted.
 const GUARANTEED_BYTES: usize = 64 << 10;
@@ -183,7 +178,7 @@ impl Objects {
         if fits { Ok(()) } else { Err(NoRoom { object, usage: self.tenant.describe(), remedy }) }
     }
 
-    /// Visits every virtual host, so it comes last.
+    /// Small virtual hosts share the reserve, whatever the larger ones hold. This visits every virtual host, so it comes last.
     fn fits_reserve(&self, bytes: usize, factor: usize) -> bool {
         let (account, own) = (&self.tenant.account, self.tenant.usage.objects.get() + bytes);
         let is_small = |objects: &usize| *objects < account.limit() / SMALL_FRACTION;

@@ -64,6 +64,8 @@ pub struct Share {
     direction: Direction,
     used: usize,
     reserved: usize,
+    /// The part of `reserved` that comes from the reserve of small virtual hosts.
+    borrowed: usize,
     /// It is reading an announced message within its reservation.
     is_receiving: bool,
     /// Since when it has kept others waiting.
@@ -115,7 +117,8 @@ impl Held {
 
 impl Share {
     pub fn new(tenant: Arc<Tenant>, direction: Direction) -> Self {
-        Self { tenant, direction, used: 0, reserved: 0, is_receiving: false, holds_up_since: None, turn: None }
+        let (used, reserved, borrowed) = (0, 0, 0);
+        Self { tenant, direction, used, reserved, borrowed, is_receiving: false, holds_up_since: None, turn: None }
     }
 
     pub fn tenant(&self) -> &Tenant {
@@ -263,11 +266,16 @@ impl Share {
     }
 
     fn reserve(&mut self, bytes: usize) -> bool {
-        let fits = bytes <= self.reserved || self.tenant.may_reserve(bytes - self.reserved);
-        if fits {
-            self.tenant.change(std::mem::replace(&mut self.reserved, bytes), bytes, |usage| &usage.reserved);
-        }
-        fits
+        let borrowed: usize = match bytes.saturating_sub(self.reserved) {
+            0 => self.borrowed.saturating_sub(self.reserved - bytes),
+            more if self.tenant.may_reserve(more) => self.borrowed,
+            // A link would keep the reserve for as long as its destination is down.
+            more if self.direction != Direction::ThroughLink && self.tenant.may_borrow(more) => self.borrowed + more,
+            _ => return false,
+        };
+        self.tenant.change(std::mem::replace(&mut self.borrowed, borrowed), borrowed, |usage| &usage.borrowed);
+        self.tenant.change(std::mem::replace(&mut self.reserved, bytes), bytes, |usage| &usage.reserved);
+        true
     }
 
     #[inline]
@@ -315,7 +323,7 @@ mod tests {
     use std::task::Waker;
 
     use super::*;
-    use crate::memory::MemoryAccount;
+    use crate::memory::{Backlog, MemoryAccount};
 
     const LIMIT: usize = 1 << 20;
 
@@ -341,6 +349,33 @@ mod tests {
         assert_eq!(overdrawn.reason_to_shed(), None);
         overdrawn.tenant.account.set_pressure(true);
         assert_eq!([&reserved, &overdrawn, &neighbour].map(|it| it.reason_to_shed().is_some()), [false, true, false]);
+    }
+
+    /// Reserves messages of a hundredth of the limit, each on its own connection, until one has no room.
+    fn fill(account: &Arc<MemoryAccount>, virtual_host: &str, direction: Direction) -> Vec<Share> {
+        let reserve = || {
+            let mut share = Share::new(account.tenant(virtual_host), direction);
+            share.try_reserve(LIMIT / 100).then_some(share)
+        };
+        std::iter::from_fn(reserve).collect()
+    }
+
+    #[test]
+    fn small_virtual_hosts_share_a_reserve_while_the_account_is_overfilled() {
+        let account = MemoryAccount::new(LIMIT);
+        let _large = ["a", "b"].map(|name| fill(&account, name, Direction::ToBroker));
+        let unread = Backlog::new(account.tenant("a"));
+        unread.add(LIMIT / 2);
+        let count = |name: &str, direction| fill(&account, name, direction).len();
+        assert_eq!(["a", "b", "small"].map(|name| count(name, Direction::ToBroker)), [0, 0, 6]);
+        assert_eq!([Direction::ToClient, Direction::ThroughLink].map(|it| count("small", it)), [6, 0]);
+
+        let mut small = ["c", "d", "e", "f"].map(|name| fill(&account, name, Direction::ToBroker));
+        assert_eq!(small.each_ref().map(Vec::len), [6, 5, 1, 0], "an eighth of the limit in all");
+        small[0].iter_mut().for_each(|share| assert!(share.try_reserve(0)));
+        assert_eq!(count("f", Direction::ToBroker), 5);
+        drop(small);
+        assert_eq!(account.total.borrowed.get(), 0);
     }
 
     #[test]
