@@ -139,7 +139,7 @@ impl Share {
 
     /// Changes the reservation to `bytes` if there is room, for a caller that never waits.
     pub fn try_reserve(&mut self, bytes: usize) -> bool {
-        let fits = self.reserve(bytes);
+        let fits = self.reserve(bytes, true);
         self.set_used(self.reserved);
         fits
     }
@@ -212,7 +212,9 @@ impl Share {
     }
 
     fn admits_much(&mut self, context: &mut Context<'_>, held: Held, needed: usize) -> bool {
-        let fits = self.reserve(if needed < FLOOR_BYTES { 0 } else { needed });
+        // A stalled connection or a link would keep the small virtual hosts' reserve for as long as it waits.
+        let may_borrow: bool = !held.is_stalled && self.direction != Direction::ThroughLink;
+        let fits = self.reserve(if needed < FLOOR_BYTES { 0 } else { needed }, may_borrow);
         self.set_used(self.reserved.max(held.whole + held.partial) + held.buffers);
         self.is_receiving = fits && self.reserved > 0 && held.awaited > 0 && !held.is_stalled;
         if fits && (self.turn.is_some() || !self.is_receiving) {
@@ -265,12 +267,11 @@ impl Share {
         (self.turn, self.holds_up_since) = (None, None);
     }
 
-    fn reserve(&mut self, bytes: usize) -> bool {
+    fn reserve(&mut self, bytes: usize, may_borrow: bool) -> bool {
         let borrowed: usize = match bytes.saturating_sub(self.reserved) {
             0 => self.borrowed.saturating_sub(self.reserved - bytes),
             more if self.tenant.may_reserve(more) => self.borrowed,
-            // A link would keep the reserve for as long as its destination is down.
-            more if self.direction != Direction::ThroughLink && self.tenant.may_borrow(more) => self.borrowed + more,
+            more if may_borrow && self.tenant.may_borrow(more) => self.borrowed + more,
             _ => return false,
         };
         self.tenant.change(std::mem::replace(&mut self.borrowed, borrowed), borrowed, |usage| &usage.borrowed);
@@ -351,26 +352,28 @@ mod tests {
         assert_eq!([&reserved, &overdrawn, &neighbour].map(|it| it.reason_to_shed().is_some()), [false, true, false]);
     }
 
-    /// Reserves messages of a hundredth of the limit, each on its own connection, until one has no room.
-    fn fill(account: &Arc<MemoryAccount>, virtual_host: &str, direction: Direction) -> Vec<Share> {
+    /// Opens connections that hold the same until one gets no reservation.
+    fn fill(account: &Arc<MemoryAccount>, virtual_host: &str, direction: Direction, held: Held) -> Vec<Share> {
         let reserve = || {
             let mut share = Share::new(account.tenant(virtual_host), direction);
-            share.try_reserve(LIMIT / 100).then_some(share)
+            admits(&mut share, held);
+            (share.reserved > 0).then_some(share)
         };
         std::iter::from_fn(reserve).collect()
     }
 
     #[test]
     fn small_virtual_hosts_share_a_reserve_while_the_account_is_overfilled() {
-        let account = MemoryAccount::new(LIMIT);
-        let _large = ["a", "b"].map(|name| fill(&account, name, Direction::ToBroker));
+        let (account, message) = (MemoryAccount::new(100 * LIMIT), announced(LIMIT));
+        let _large = ["a", "b"].map(|name| fill(&account, name, Direction::ToBroker, message));
         let unread = Backlog::new(account.tenant("a"));
-        unread.add(LIMIT / 2);
-        let count = |name: &str, direction| fill(&account, name, direction).len();
+        unread.add(50 * LIMIT);
+        let count = |name: &str, direction| fill(&account, name, direction, message).len();
         assert_eq!(["a", "b", "small"].map(|name| count(name, Direction::ToBroker)), [0, 0, 6]);
         assert_eq!([Direction::ToClient, Direction::ThroughLink].map(|it| count("small", it)), [6, 0]);
+        assert!(fill(&account, "blocked", Direction::ToBroker, message.stalled(true)).is_empty());
 
-        let mut small = ["c", "d", "e", "f"].map(|name| fill(&account, name, Direction::ToBroker));
+        let mut small = ["c", "d", "e", "f"].map(|name| fill(&account, name, Direction::ToBroker, message));
         assert_eq!(small.each_ref().map(Vec::len), [6, 5, 1, 0], "an eighth of the limit in all");
         small[0].iter_mut().for_each(|share| assert!(share.try_reserve(0)));
         assert_eq!(count("f", Direction::ToBroker), 5);
