@@ -27,6 +27,9 @@ const LOG_PER_CHECKPOINT_BYTE: u64 = 4;
 /// A backup that lacks less keeps its log even during a disk alarm, when a full resync would hardly fit.
 const SHORT_ABSENCE_BYTES: u64 = 4 << 20;
 
+/// During a disk alarm, this much new free space is worth another attempt at compaction.
+const MIN_GAINED_BYTES: u64 = 1 << 20;
+
 #[derive(Debug)]
 enum Stage {
     Idle,
@@ -57,13 +60,17 @@ pub(crate) struct Checkpoints {
     written: u64,
     /// Log bytes that the current checkpoint covers. They count again if it fails.
     covered: u64,
+    /// The last applied record when the last checkpoint began. A backup applies records later than it writes them.
+    applied: Index,
+    /// The volume's free bytes at that time.
+    free_bytes: u64,
     /// The size of the last checkpoint.
     last_bytes: u64,
     /// The largest total size of the messages since the last checkpoint began.
     peak_bytes: u64,
     /// The last checkpoint left segments for the next one to compact.
     has_more_to_compact: bool,
-    /// The last checkpoint may have kept log or sparse segments, which a disk alarm must release even if nothing is written.
+    /// The last checkpoint may have kept log, parts or sparse segments, which a disk alarm must release even if nothing changes.
     may_free_more: bool,
     not_before: Duration,
     /// A separate limit for checkpoints that free space, because their cause may outlast them.
@@ -80,6 +87,8 @@ impl Checkpoints {
             current: CheckpointId(0),
             written: log_bytes,
             covered: 0,
+            applied: Index(0),
+            free_bytes: 0,
             last_bytes: 0,
             peak_bytes: 0,
             has_more_to_compact: false,
@@ -118,7 +127,7 @@ impl Checkpoints {
     pub(crate) fn drive(&mut self, role: &Role, sets: &RecordedSets, cx: &mut Context) {
         let live_bytes = cx.core.message_bytes();
         self.peak_bytes = self.peak_bytes.max(live_bytes);
-        let frees = self.frees(cx.now, live_bytes, cx.alarms.disk.is_some());
+        let frees = self.frees(live_bytes, cx);
         if (frees || self.is_due(cx.now)) && may_begin(role, cx) {
             if frees {
                 self.freeing_not_before = cx.now + RETRY;
@@ -220,12 +229,19 @@ impl Checkpoints {
 
     /// Acknowledgements free much space but barely grow the log. A checkpoint is therefore also due when an interval's worth of
     /// messages has gone, or during a disk alarm.
-    fn frees(&self, now: Duration, live_bytes: u64, has_disk_alarm: bool) -> bool {
+    fn frees(&self, live_bytes: u64, cx: &Context) -> bool {
         let freed = self.peak_bytes.saturating_sub(live_bytes) >= self.interval;
         matches!(self.stage, Stage::Idle)
-            && (self.written > 0 || self.may_free_more)
-            && (freed || has_disk_alarm)
-            && now >= self.not_before.max(self.freeing_not_before)
+            && (freed || cx.alarms.disk.is_some())
+            && cx.now >= self.not_before.max(self.freeing_not_before)
+            && self.may_differ(cx)
+    }
+
+    /// Whether another checkpoint could free more than the last. Blocked publishers write nothing that would prompt one.
+    fn may_differ(&self, cx: &Context) -> bool {
+        self.may_free_more
+            || cx.core.last_index() != self.applied
+            || cx.io.free_bytes().saturating_sub(self.free_bytes) >= MIN_GAINED_BYTES
     }
 
     fn note_failed(&mut self) {
@@ -249,6 +265,7 @@ impl Checkpoints {
         let reader = cx.core.begin_topology(SnapshotScope::Local);
         self.current = CheckpointId(self.current.0 + 1);
         self.covered = std::mem::take(&mut self.written);
+        (self.applied, self.free_bytes) = (last, cx.io.free_bytes());
         self.peak_bytes = cx.core.message_bytes();
         cx.io.checkpoint(self.current, CheckpointCommand::Begin);
         cx.io.checkpoint(self.current, CheckpointCommand::Pieces { committed, pieces: vec![start] });
@@ -310,10 +327,10 @@ impl Checkpoints {
                 Role::Primary(role) => role.retain_from(is_pressed, short_absence),
                 _ => Index(u64::MAX),
             };
-            self.may_free_more = retain_from <= position || cx.alarms.disk.is_none();
             let floor = cx.core.last_index();
             // Parts that are still being sent to clients, although their messages are not in the checkpoint.
             let pinned = cx.core.pinned_parts();
+            self.may_free_more = retain_from <= position || !pinned.is_empty() || cx.alarms.disk.is_none();
             cx.io.checkpoint(id, CheckpointCommand::Finish { floor, retain_from, pinned });
             self.stage = Stage::Writing;
         }

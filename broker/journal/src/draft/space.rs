@@ -3,6 +3,10 @@
 const MIN_RESERVED_BYTES: u64 = 1 << 10;
 const MAX_RESERVED_BYTES: u64 = 256 << 20;
 
+/// Copies may always take a quarter of the free space beyond this. Otherwise a few live messages in each segment would keep a
+/// volume full whose free space is below the reserved bytes.
+const LAST_BYTES: u64 = 256 << 10;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
     free: u64,
@@ -27,7 +31,8 @@ impl Space {
     /// a quarter for the publishes that a primary admits above half the watermark.
     pub(super) fn reserved(self) -> u64 {
         let admitted: u64 = self.free.saturating_sub(self.watermark / 2).min(self.watermark / 4);
-        (self.watermark / 8 + admitted).clamp(MIN_RESERVED_BYTES, MAX_RESERVED_BYTES)
+        let wanted: u64 = (self.watermark / 8 + admitted).clamp(MIN_RESERVED_BYTES, MAX_RESERVED_BYTES);
+        self.free.checked_sub(LAST_BYTES).map_or(wanted, |beyond| wanted.min(self.free - beyond / 4))
     }
 
     pub(super) fn room(self) -> u64 {

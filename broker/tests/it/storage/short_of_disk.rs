@@ -1,6 +1,6 @@
 //! The disk space of consumed messages is reclaimed even while publishers are blocked and the log barely grows.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use understudy_protocol::{FieldTable, queue};
 
@@ -14,6 +14,8 @@ const WATERMARK: u64 = 32 << 20;
 const BODY_BYTES: usize = 256 << 10;
 /// Somewhat more than fits before the watermark is reached, but less than the disk holds.
 const MESSAGES: usize = (40 << 20) / BODY_BYTES;
+/// Longer than the pause between checkpoints in an alarm, so that none is pending afterwards.
+const CHECKPOINTS_AT_REST: Duration = Duration::from_secs(7);
 
 /// The checkpoint interval is larger than the disk.
 #[test]
@@ -186,6 +188,74 @@ fn a_broker_starts_on_a_full_volume_and_a_purge_makes_room() {
         assert_eq!(client.purge("work").unwrap(), 79);
         await_true("the space is free", || broker.metric("disk_free_bytes") > Some(20 << 20));
     });
+}
+
+/// Leaves 80 small messages among 20 MiB of dead ones, and restarts the broker on a volume that other files have filled.
+fn restart_with_sparse_log(broker: &mut Broker, disk: &SmallDisk, kept_bytes: usize) {
+    let mut client = Client::guest(broker.amqp()).publishing_to("work");
+    client.declare("kept").unwrap();
+    for _ in 0..80 {
+        client.publish_confirmed("kept", vec![7; kept_bytes]).unwrap();
+        client.publish_confirmed("work", vec![7; BODY_BYTES]).unwrap();
+    }
+    assert_eq!(client.purge("work").unwrap(), 80);
+    let reserve = disk.outside(&broker.settings.data.join(".reserve"));
+    await_true("the reserve has grown", || reserve.metadata().is_ok_and(|file| file.len() >= WATERMARK / 8));
+    broker.kill();
+    disk.put_file(&broker.settings.data.join("first"), 8);
+    disk.fill(&broker.settings.data.join("second"));
+    broker.restart();
+    broker.await_ready();
+}
+
+fn assert_compacts_sparse_log(broker: &Broker) {
+    await_true("the space is free", || broker.metric("disk_free_bytes") > Some(20 << 20));
+    let mut client = Client::guest(broker.amqp());
+    assert_eq!(std::iter::from_fn(|| client.get("kept", true)).count(), 80);
+}
+
+#[test]
+fn a_few_live_messages_are_compacted_on_a_full_volume() {
+    on_small_disk(|broker, disk| {
+        restart_with_sparse_log(broker, disk, 4000);
+        assert_compacts_sparse_log(broker);
+    });
+}
+
+#[test]
+fn compaction_continues_when_space_is_freed_although_the_alarm_lasts() {
+    on_small_disk(|broker, disk| {
+        restart_with_sparse_log(broker, disk, 40_000);
+        await_true("a checkpoint has closed the segment", || broker.metric("checkpoints_total") >= Some(2));
+        std::thread::sleep(CHECKPOINTS_AT_REST);
+        assert!(broker.metric("disk_free_bytes").unwrap() < 8 << 20);
+        disk.put_file(&broker.settings.data.join("first"), 0);
+        assert_compacts_sparse_log(broker);
+    });
+}
+
+/// The backup writes the purge before it may apply it, and no record follows.
+#[test]
+fn a_purge_ends_the_alarm_of_an_idle_backup() {
+    let mut cluster = Cluster::start_with(|settings| {
+        super::patient(settings);
+        settings.scrub_interval_ms = 3_600_000;
+    });
+    let [small, _] = cluster.backups();
+    let broker = &mut cluster.brokers[small];
+    let Some(disk) = SmallDisk::mount(&broker.settings.data, DISK_MEGABYTES) else { return };
+    broker.settings.through = disk.enter();
+    broker.restart();
+    broker.await_ready();
+    cluster.await_all_in_sync();
+    let (mut client, broker) = (cluster.client().publishing_to("work"), &cluster.brokers[small]);
+    (0..80).for_each(|_| client.publish_confirmed("work", vec![7; BODY_BYTES]).unwrap());
+    disk.put_file(&broker.settings.data.join("other"), 16);
+    client.await_blocked();
+    await_true("the alarm has caused a checkpoint", || broker.metric("checkpoints_total") > Some(0));
+    std::thread::sleep(CHECKPOINTS_AT_REST);
+    assert_eq!(client.purge("work").unwrap(), 80);
+    client.await_unblocked();
 }
 
 #[test]
