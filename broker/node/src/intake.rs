@@ -13,6 +13,7 @@ use crate::context::Context;
 /// Messages leave the watermark divided by this, for the records that remove them.
 const WATERMARK_PER_RESERVED_BYTE: u64 = 8;
 const MAX_RESERVED_BYTES: u64 = 256 << 20;
+const RESERVED_BYTES_WITHOUT_WATERMARK: u64 = 1 << 20;
 
 /// Outside the in-sync set, other records leave this much, or half the reserved bytes if that is less.
 const MAX_MARGIN_BYTES: u64 = 64 << 10;
@@ -30,10 +31,15 @@ const RESYNC_PAUSE: Duration = Duration::from_secs(30);
 /// How long a backup waits at one record before it asks for a full resync. Its checkpoints have two attempts in this time.
 const STALL_LIMIT: Duration = Duration::from_secs(10);
 
+/// The least time between two log lines about a lack of room. A wait at one record that lasts this long is an error.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
 /// A full resync that has run out of room this often is replaced by a new one, because its messages may be gone by now.
 const RESYNC_ATTEMPTS: u8 = 2;
 
-/// A backup that has no room for the record after `last`.
+const NO_ROOM: &str = "this volume has no room for the primary's messages";
+
+/// A backup or standby that has no room for the record after `last`.
 #[derive(Debug)]
 struct Stall {
     last: Index,
@@ -58,6 +64,12 @@ impl Intake {
         now < self.paused_until
     }
 
+    /// Why the replica is not connected, during a pause and the connection attempt that follows it.
+    pub(crate) fn obstacle(&self, now: Duration) -> Option<String> {
+        (!self.paused_until.is_zero() && now < self.paused_until + PAUSE)
+            .then(|| format!("{NO_ROOM}; consume or delete messages, or expand the volume"))
+    }
+
     /// Call this once the new log has been ordered, before anything is appended to it.
     pub(crate) fn begin_resync(&mut self, cx: &mut Context) {
         (self.released_at, self.stall, self.failed_attempts) = (None, None, 0);
@@ -67,20 +79,23 @@ impl Intake {
     }
 
     /// The log has no room after `last`. The records that would free space may lie beyond that point, and compaction needs room
-    /// too, so waiting may never help. A full resync does, if rule 17 would let it delete this log.
-    pub(crate) fn note_stalled(
+    /// too, so waiting may never help. A full resync does, if rule 17 would let it delete this log. `in_sync` is `None` for a
+    /// standby, and without a Lease. The caller disconnects.
+    pub(crate) fn pause_log(
         &mut self,
         last: Index,
-        in_sync: &BTreeSet<Member>,
+        in_sync: Option<&BTreeSet<Member>>,
         is_checkpointing: bool,
         cx: &Context,
     ) {
         let since: Duration = self.stall.as_ref().filter(|it| it.last == last).map_or(cx.now, |it| it.since);
         let wants_resync: bool = cx.now >= since + STALL_LIMIT
             && !is_checkpointing
-            && is_covered(in_sync.iter(), cx)
+            && in_sync.is_some_and(|in_sync| is_covered(in_sync.iter(), cx))
             && !ExtraVariant::StallWithoutResync.is_enabled();
         self.stall = Some(Stall { last, since, wants_resync });
+        self.paused_until = cx.now + PAUSE;
+        self.report(None, cx.now >= since + REPORT_INTERVAL, cx);
     }
 
     /// Asks for a full resync if one is wanted, by offering no record to resume from. The next hello offers the log again, in
@@ -132,27 +147,34 @@ impl Intake {
             && base.frames.first().and_then(Frame::in_sync_set).is_some_and(|in_sync| may_release(&in_sync, cx));
         let can_begin: bool = has_room || self.begins_with_release;
         if !can_begin {
-            self.pause(Some(needed), cx);
+            self.pause_resync(needed, cx);
         }
         can_begin
     }
 
     /// The caller disconnects. `to_copy`: the bytes that a full resync has yet to receive.
-    pub(crate) fn pause(&mut self, to_copy: Option<u64>, cx: &Context) {
+    pub(crate) fn pause_resync(&mut self, to_copy: u64, cx: &Context) {
         if self.released_at.is_some_and(|at| cx.now < at + PAUSE) {
             self.paused_until = cx.now + PAUSE;
             return;
         }
-        let ends_attempt: bool = to_copy.is_some() && !self.is_paused(cx.now);
+        let ends_attempt: bool = !self.is_paused(cx.now);
         self.failed_attempts = self.failed_attempts.saturating_add(ends_attempt.into());
-        self.paused_until = cx.now + to_copy.map_or(PAUSE, |_| RESYNC_PAUSE);
-        if cx.now >= self.quiet_until {
-            self.quiet_until = cx.now + RESYNC_PAUSE;
-            tracing::error!(
-                free_bytes = cx.io.free_bytes(),
-                bytes_to_copy = to_copy,
-                "this volume has no room for the primary's messages, so the replica waits; expand the volume"
-            );
+        self.paused_until = cx.now + RESYNC_PAUSE;
+        self.report(Some(to_copy), self.failed_attempts >= RESYNC_ATTEMPTS, cx);
+    }
+
+    /// A replica usually makes room by itself, so only a lasting shortage is an error that needs an administrator.
+    fn report(&mut self, bytes_to_copy: Option<u64>, is_lasting: bool, cx: &Context) {
+        if cx.now < self.quiet_until {
+            return;
+        }
+        self.quiet_until = cx.now + REPORT_INTERVAL;
+        let free_bytes: u64 = cx.io.free_bytes();
+        if is_lasting {
+            tracing::error!(free_bytes, bytes_to_copy, "{NO_ROOM}, so the replica waits; expand the volume");
+        } else {
+            tracing::warn!(free_bytes, bytes_to_copy, "{NO_ROOM}, so the replica waits and tries to make room");
         }
     }
 }
@@ -184,7 +206,10 @@ pub(crate) fn fits_in_new_log(frames: &[Frame], cx: &Context) -> bool {
 }
 
 fn reserved_bytes(cx: &Context) -> u64 {
-    (cx.shared.usage.borrow().disk_free_watermark / WATERMARK_PER_RESERVED_BYTE).min(MAX_RESERVED_BYTES)
+    match cx.shared.usage.borrow().disk_free_watermark {
+        0 => RESERVED_BYTES_WITHOUT_WATERMARK,
+        watermark => (watermark / WATERMARK_PER_RESERVED_BYTE).min(MAX_RESERVED_BYTES),
+    }
 }
 
 /// A member of the in-sync set takes every record without a message, because consumers have to be able to make room. Another

@@ -65,7 +65,7 @@ pub struct NodeStatus {
     pub inconsistencies: u64,
     /// Reads for backups that met damage in this replica's log.
     pub unreadable_reads: u64,
-    /// Why this replica thinks no primary can be elected, while it has none.
+    /// Why this replica follows no primary: it has no room, or none can be elected.
     pub waits: Option<String>,
     /// The primary's current cluster version, or the one in the store.
     pub cluster_version: ClusterVersion,

@@ -1,5 +1,5 @@
-//! A full disk. Unwritten messages are not confirmed, and the broker exits with an error that names the remedy. Once
-//! there is space again, every confirmed message is still there.
+//! A full disk. Unwritten messages are not confirmed: a primary exits with an error that names the remedy, and a backup
+//! waits. Once there is space again, every confirmed message is still there.
 //!
 //! The disk alarm would block publishers long before the disk is full, so these tests disable it.
 
@@ -83,11 +83,10 @@ fn a_full_disk_stops_only_the_affected_replica() {
     cluster.brokers[small].restart();
     cluster.await_all_in_sync();
 
-    // As a backup, it leaves the in-sync set and the others continue.
-    ledger.publish_until(&mut cluster, |cluster, _| cluster.brokers[small].has_ended());
-    expect_full(&mut cluster.brokers[small]);
+    // As a backup, it leaves the in-sync set and waits, and the others continue.
+    ledger.publish_until(&mut cluster, |_, published| published == (12 << 20) / PADDING as u64);
     cluster.await_set(&[first, other]);
-    ledger.publish_until(&mut cluster, |_, published| published == 10);
+    assert!(!cluster.brokers[small].has_ended());
     assert_eq!(cluster.primary(), first);
 
     // As primary it is replaced.

@@ -188,13 +188,14 @@ impl Node {
             if resync.is_some() && self.standby.is_none() {
                 self.intake.release_if_allowed(self.recorded_sets.latest(), &mut self.cx);
             }
-            if !has_room {
-                self.intake.pause(resync.map(|it| it.bytes.saturating_sub(it.bytes_done)), &self.cx);
-            }
-            if let Some(lease) = self.lease.lease().filter(|_| !has_room && resync.is_none() && self.standby.is_none())
-            {
-                let last: Index = backup.history().last().index;
-                self.intake.note_stalled(last, lease.in_sync(), self.checkpoints.is_running(), &self.cx);
+            match resync {
+                _ if has_room => {}
+                Some(resync) => self.intake.pause_resync(resync.bytes.saturating_sub(resync.bytes_done), &self.cx),
+                None => {
+                    let last: Index = backup.history().last().index;
+                    let in_sync = self.lease.lease().filter(|_| self.standby.is_none()).map(Lease::in_sync);
+                    self.intake.pause_log(last, in_sync, self.checkpoints.is_running(), &self.cx);
+                }
             }
         }
         has_room

@@ -113,11 +113,16 @@ impl Node {
             inconsistency: self.divergences.own().map(|own| own.text.clone()),
             inconsistencies: self.divergences.own_count(),
             unreadable_reads: self.damaged_reads.count(),
-            waits: cx.shared.waits(),
+            waits: self.waits(),
             cluster_version: log.map_or(ClusterVersion::FIRST, |log| log.cluster_version),
             needs_upgrade: self.needs_upgrade.clone(),
             settings: Some(cx.config.settings.clone()),
         }
+    }
+
+    fn waits(&self) -> Option<String> {
+        let is_backup: bool = matches!(self.role, Role::Backup(..));
+        self.intake.obstacle(self.cx.now).filter(|_| is_backup).or_else(|| self.cx.shared.waits())
     }
 
     fn role_status(&self) -> RoleStatus {

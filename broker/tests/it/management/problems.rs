@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::cluster::start;
 use super::http::{Api, column};
 use super::single;
-use crate::harness::{await_some, await_true};
+use crate::harness::{PATIENCE, SmallDisk, await_some, await_true, await_within};
 
 const PROBLEMS: &str = "/api/understudy/problems";
 
@@ -18,6 +18,30 @@ fn problem_of(api: &Api, kind: &str) -> Option<Value> {
 fn change(api: &Api, epoch: u64) -> Value {
     let latest = || api.get("/api/understudy/failovers")["failovers"][0].clone();
     await_some("the change is timed", || Some(latest()).filter(|it| it["epoch"] == epoch && it["duration_ms"].is_u64()))
+}
+
+#[test]
+fn a_backup_without_room_is_reported_with_that_cause_and_logs_an_error_if_it_lasts() {
+    let (mut cluster, apis) = start();
+    let (api, [small, _]) = (&apis[cluster.primary()], cluster.backups());
+    let Some(disk) = SmallDisk::mount(&cluster.brokers[small].settings.data, 8) else { return };
+    cluster.brokers[small].settings.through = disk.enter();
+    cluster.brokers[small].settings.extra.push("--disk-free-watermark=0".into());
+    cluster.brokers[small].restart();
+    cluster.brokers[small].await_ready();
+    cluster.await_all_in_sync();
+    let mut client = cluster.client().publishing_to("work");
+    (0..48).for_each(|_| client.publish_confirmed("work", vec![7; 256 << 10]).unwrap());
+
+    let names_cause = |it: &Value| it["message"].as_str().unwrap().contains(": this volume has no room");
+    await_true("the cause", || api.get(PROBLEMS)["problems"].as_array().unwrap().iter().any(names_cause));
+    let is_error = |line: &str| line.contains(" ERROR ") && line.contains("no room for the primary's messages");
+    await_within(3 * PATIENCE, "the error", || cluster.brokers[small].log().lines().any(is_error).then_some(()));
+
+    assert_eq!(client.purge("work").unwrap(), 48);
+    await_within(2 * PATIENCE, "the backup rejoins", || problem_of(api, "node").is_none().then_some(()));
+    cluster.await_all_in_sync();
+    assert!(!cluster.brokers[small].has_ended());
 }
 
 #[test]

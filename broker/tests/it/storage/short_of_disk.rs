@@ -404,6 +404,7 @@ fn a_backup_that_has_no_room_to_reach_the_purge_of_a_backlog_rejoins_by_a_full_r
     cluster.brokers[small].await_log("this volume has no room for the primary's messages");
     cluster.await_all_in_sync();
     assert_eq!(resumptions(&cluster.brokers[small]).last().map(String::as_str), Some("Base"));
+    assert!(!cluster.brokers[small].log().contains(" ERROR "), "nobody had to intervene");
     make_primary(&mut cluster, small);
     assert_eq!(cluster.client().get("work", true).unwrap().body.to_contiguous(), b"kept"[..]);
 }
