@@ -39,6 +39,17 @@ const RESYNC_ATTEMPTS: u8 = 2;
 
 const NO_ROOM: &str = "this volume has no room for the primary's messages";
 
+/// What ends a wait, beside a larger volume. A replica that has to continue its log cannot reach the records that remove messages.
+#[derive(Clone, Copy, Debug, Default)]
+enum Remedy {
+    #[default]
+    OnlyExpansion,
+    /// A full resync is allowed, and needs room only for the current messages.
+    FewerMessages,
+    /// Rule 17 forbids a full resync.
+    MoreInSync,
+}
+
 /// A backup or standby that has no room for the record after `last`.
 #[derive(Debug)]
 struct Stall {
@@ -51,6 +62,7 @@ struct Stall {
 pub(crate) struct Intake {
     paused_until: Duration,
     quiet_until: Duration,
+    remedy: Remedy,
     /// When the current full resync released the old log.
     released_at: Option<Duration>,
     /// Whether the admitted snapshot's definitions fit only without the old log.
@@ -66,8 +78,13 @@ impl Intake {
 
     /// Why the replica is not connected, during a pause and the connection attempt that follows it.
     pub(crate) fn obstacle(&self, now: Duration) -> Option<String> {
+        let other: &str = match self.remedy {
+            Remedy::OnlyExpansion => "",
+            Remedy::FewerMessages => ", or consume or delete messages",
+            Remedy::MoreInSync => ", or start the missing replicas so that it may discard its log",
+        };
         (!self.paused_until.is_zero() && now < self.paused_until + PAUSE)
-            .then(|| format!("{NO_ROOM}; consume or delete messages, or expand the volume"))
+            .then(|| format!("{NO_ROOM}, and it tries again within {RESYNC_PAUSE:?}; expand the volume{other}"))
     }
 
     /// Call this once the new log has been ordered, before anything is appended to it.
@@ -89,9 +106,14 @@ impl Intake {
         cx: &Context,
     ) {
         let since: Duration = self.stall.as_ref().filter(|it| it.last == last).map_or(cx.now, |it| it.since);
+        self.remedy = match in_sync {
+            Some(in_sync) if is_covered(in_sync.iter(), cx) => Remedy::FewerMessages,
+            Some(_) => Remedy::MoreInSync,
+            None => Remedy::OnlyExpansion,
+        };
         let wants_resync: bool = cx.now >= since + STALL_LIMIT
             && !is_checkpointing
-            && in_sync.is_some_and(|in_sync| is_covered(in_sync.iter(), cx))
+            && matches!(self.remedy, Remedy::FewerMessages)
             && !ExtraVariant::StallWithoutResync.is_enabled();
         self.stall = Some(Stall { last, since, wants_resync });
         self.paused_until = cx.now + PAUSE;
@@ -131,7 +153,7 @@ impl Intake {
         let other: u64 = bytes_of(&base.frames) + reserved_bytes(cx);
         let available: u64 = cx.io.free_bytes().saturating_add(cx.io.stored_bytes()).saturating_sub(other);
         if needed > available {
-            self.paused_until = cx.now + RESYNC_PAUSE;
+            (self.paused_until, self.remedy) = (cx.now + RESYNC_PAUSE, Remedy::FewerMessages);
             tracing::error!(
                 "a full resync needs at least {needed} bytes, and this volume has room for {available}, so the replica waits; \
                  expand the volume"
@@ -160,7 +182,7 @@ impl Intake {
         }
         let ends_attempt: bool = !self.is_paused(cx.now);
         self.failed_attempts = self.failed_attempts.saturating_add(ends_attempt.into());
-        self.paused_until = cx.now + RESYNC_PAUSE;
+        (self.paused_until, self.remedy) = (cx.now + RESYNC_PAUSE, Remedy::FewerMessages);
         self.report(Some(to_copy), self.failed_attempts >= RESYNC_ATTEMPTS, cx);
     }
 
@@ -205,21 +227,25 @@ pub(crate) fn fits_in_new_log(frames: &[Frame], cx: &Context) -> bool {
     cx.io.free_bytes() >= bytes_of(frames).saturating_add(NEW_LOG_BYTES)
 }
 
+fn watermark(cx: &Context) -> u64 {
+    cx.shared.usage.borrow().disk_free_watermark
+}
+
 fn reserved_bytes(cx: &Context) -> u64 {
-    match cx.shared.usage.borrow().disk_free_watermark {
+    match watermark(cx) {
         0 => RESERVED_BYTES_WITHOUT_WATERMARK,
         watermark => (watermark / WATERMARK_PER_RESERVED_BYTE).min(MAX_RESERVED_BYTES),
     }
 }
 
 /// A member of the in-sync set takes every record without a message, because consumers have to be able to make room. Another
-/// replica may have any number of them to catch up on.
+/// replica may have any number of them to catch up on. Without a watermark, no alarm starts a checkpoint, so a member waits too.
 pub(crate) fn fits(frames: &[Frame], is_member: impl FnOnce() -> bool, cx: &Context) -> bool {
     let left: u64 = cx.io.free_bytes().saturating_sub(bytes_of(frames));
     left >= MAX_RESERVED_BYTES
         || left >= reserved_bytes(cx)
         || frames.iter().all(|frame| frame.message_index().is_none())
-            && (left >= MAX_MARGIN_BYTES.min(reserved_bytes(cx) / 2) || is_member())
+            && (left >= MAX_MARGIN_BYTES.min(reserved_bytes(cx) / 2) || watermark(cx) > 0 && is_member())
 }
 
 #[cfg(test)]

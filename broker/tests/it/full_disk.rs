@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use understudy_protocol::ClientConfig;
+use understudy_protocol::{ClientConfig, FieldTable};
 
 use crate::harness::{Broker, Client, Cluster, Places, Settings, SmallDisk, drain_numbers, write_certificates};
 
@@ -111,6 +111,28 @@ fn a_full_disk_stops_only_the_affected_replica() {
     let seen = drain_numbers(&mut cluster.client(), "work");
     let lost: Vec<_> = ledger.confirmed.difference(&seen).collect();
     assert!(lost.is_empty(), "confirmed and lost: {lost:?}");
+}
+
+#[test]
+fn a_backup_that_has_no_room_for_records_without_messages_leaves_the_set_and_rejoins() {
+    let mut cluster = Cluster::start();
+    let [small, _] = cluster.backups();
+    let Some(disk) = SmallDisk::mount(&cluster.brokers[small].settings.data, 4) else { return };
+    cluster.brokers[small].settings.through = disk.enter();
+    cluster.brokers[small].settings.extra.push(REGARDLESS.into());
+    cluster.brokers[small].restart();
+    cluster.brokers[small].await_ready();
+    cluster.await_all_in_sync();
+
+    let mut client = cluster.client();
+    let arguments = || FieldTable::default().with("note", "n".repeat(3000).as_str());
+    for _ in 0..1600 {
+        client.declare_with("temporary", arguments()).unwrap();
+        client.delete("temporary").unwrap();
+    }
+    assert!(!cluster.brokers[small].has_ended());
+    cluster.brokers[small].await_log("this volume has no room");
+    cluster.await_all_in_sync();
 }
 
 /// Publishes large, uniquely numbered messages to the current primary, one at a time.

@@ -23,7 +23,7 @@ fn change(api: &Api, epoch: u64) -> Value {
 #[test]
 fn a_backup_without_room_is_reported_with_that_cause_and_logs_an_error_if_it_lasts() {
     let (mut cluster, apis) = start();
-    let (api, [small, _]) = (&apis[cluster.primary()], cluster.backups());
+    let (api, [small, other]) = (&apis[cluster.primary()], cluster.backups());
     let Some(disk) = SmallDisk::mount(&cluster.brokers[small].settings.data, 8) else { return };
     cluster.brokers[small].settings.through = disk.enter();
     cluster.brokers[small].settings.extra.push("--disk-free-watermark=0".into());
@@ -33,11 +33,20 @@ fn a_backup_without_room_is_reported_with_that_cause_and_logs_an_error_if_it_las
     let mut client = cluster.client().publishing_to("work");
     (0..48).for_each(|_| client.publish_confirmed("work", vec![7; 256 << 10]).unwrap());
 
-    let names_cause = |it: &Value| it["message"].as_str().unwrap().contains(": this volume has no room");
-    await_true("the cause", || api.get(PROBLEMS)["problems"].as_array().unwrap().iter().any(names_cause));
+    let await_remedy = |remedy: &str| {
+        let is_named = |text: &str| text.contains(": this volume has no room") && text.contains(remedy);
+        let problems = || api.get(PROBLEMS)["problems"].as_array().unwrap().clone();
+        await_within(2 * PATIENCE, remedy, || {
+            problems().into_iter().find(|it| is_named(it["message"].as_str().unwrap()))
+        });
+    };
+    await_remedy("expand the volume, or consume or delete messages");
+    cluster.brokers[other].kill();
+    await_remedy("expand the volume, or start the missing replicas");
     let is_error = |line: &str| line.contains(" ERROR ") && line.contains("no room for the primary's messages");
     await_within(3 * PATIENCE, "the error", || cluster.brokers[small].log().lines().any(is_error).then_some(()));
 
+    cluster.brokers[other].restart();
     assert_eq!(client.purge("work").unwrap(), 48);
     await_within(2 * PATIENCE, "the backup rejoins", || problem_of(api, "node").is_none().then_some(()));
     cluster.await_all_in_sync();
