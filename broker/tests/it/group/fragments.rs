@@ -245,22 +245,26 @@ fn a_shovel_follows_its_vhost_and_keeps_its_queue_at_the_source() {
 fn a_shovel_repeats_nothing_and_keeps_its_count_through_moves() {
     let group = Group::start_with(&[1, 1], json!([{"pattern": "^a$", "set": "shop-1"}]), |_| {});
     group.add_vhost("a");
-    let mut publisher = group.client("a").publishing_to("in");
-    publisher.declare(QUEUE).unwrap();
-    (0..8000).for_each(|number| publisher.publish("in", number.to_string()));
-    publisher.await_confirms().unwrap();
+    let publish = |numbers: std::ops::Range<u32>| {
+        let mut publisher = group.client("a").publishing_to("in");
+        numbers.for_each(|number| publisher.publish("in", number.to_string()));
+        publisher.await_confirms().unwrap();
+    };
+    let ready = |queue: &str| group.client("a").declare(queue).unwrap().message_count;
+    assert_eq!((ready(QUEUE), ready("in")), (0, 0));
     let shovel = json!({
         "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": QUEUE,
         "src-prefetch-count": 8, "src-delete-after": 7000,
     });
     add_shovel(&group, "a", &shovel);
-    let ready = |queue: &str| group.client("a").declare(queue).unwrap().message_count;
-    for set in [0, 1] {
+    // The shovel cannot reach its count before the last batch, however long the moves take.
+    for (set, numbers) in [(0, 0..3400), (1, 3400..6800)] {
         let before = ready(QUEUE);
+        publish(numbers);
         await_true("the shovel is busy", || ready(QUEUE) > before + 20);
         group.move_vhost("a", set);
-        assert!(ready(QUEUE) < 7000, "the shovel has finished already");
     }
+    publish(6800..8000);
     for thousands in 1..=7 {
         await_true("the shovel continues", || ready(QUEUE) >= thousands * 1000);
     }
