@@ -35,9 +35,19 @@ pub(crate) fn await_busy(cluster: &Cluster, queue: &str, least: u32) {
     assert!(arrived < MESSAGES - 100, "the link has finished already");
 }
 
+/// Fails if the link stalls. The total time is not limited, because each window takes several commits.
+#[track_caller]
+pub(crate) fn await_arrived(cluster: &Cluster, queue: &str, count: u32) {
+    let mut arrived = 0;
+    while arrived < count.into() {
+        let what = format!("more than {arrived} of {count} messages have arrived");
+        arrived = await_some(&what, || Some(depth(cluster, queue)).filter(|now| *now > arrived));
+    }
+}
+
 #[track_caller]
 pub(crate) fn assert_arrived_once(cluster: &Cluster, queue: &str, count: u32) {
-    await_true("the messages have arrived", || depth(cluster, queue) >= count.into());
+    await_arrived(cluster, queue, count);
     await_true("the links are idle", || links(cluster).iter().all(|it| it["unacknowledged"] == 0));
     let mut client = cluster.client();
     assert_eq!(ready(&mut client, queue), count);
