@@ -51,6 +51,7 @@ impl Queue {
         self.annotations.as_ref().map_or(0, |it| it.bytes)
     }
 
+    #[inline]
     pub(crate) fn annotations_of(&self, index: Index) -> Option<&Bytes> {
         Some(&self.annotations.as_ref()?.by_message.get(&index)?.headers)
     }

@@ -2,7 +2,9 @@
 
 use std::iter::repeat_n;
 
-use understudy_core::{AdminCommand, ChannelId, Command, ConnectionId, DiskLevel, Restore, SessionCommand};
+use understudy_core::{
+    AdminCommand, ChannelId, Command, ConnectionId, DiskLevel, EffectKind, Outputs, Restore, SessionCommand,
+};
 use understudy_protocol::extension::Extension;
 use understudy_protocol::{DeliveryTag, FieldTable, Method, session};
 use understudy_record::Record;
@@ -119,6 +121,26 @@ fn annotations_are_ignored_without_room_and_their_message_returns() {
         (is_stored, warnings)
     });
     assert_eq!(outcomes, [(true, 0), (false, 1), (false, 1), (false, 1), (false, 1)]);
+}
+
+#[test]
+fn annotations_count_towards_the_bytes_that_one_step_delivers() {
+    let mut story = session_with_delivery(&[]);
+    story.say(1, 1, repeat_n(persistent("q", "small"), 998));
+    story.say(2, 1, repeat_n(get("q", ""), 999));
+    story.say(2, 1, (1..=1000).flat_map(|tag| [annotate(tag), nack(tag, false, true)]));
+    story.core.handle(ConnectionId(1), ChannelId(1), consume("q", "c", "no-wait"), &mut Outputs::default());
+    let steps = [(); 20].map(|()| {
+        let mut out = Outputs::default();
+        story.core.deliver(&mut out);
+        story.core.handle_committed(story.core.last_index(), story.core.last_index(), &mut out);
+        let sizes = out.effects.iter().filter_map(|effect| match &effect.kind {
+            EffectKind::BasicDeliver { message, .. } => Some(message.properties.len()),
+            _ => None,
+        });
+        sizes.sum::<usize>()
+    });
+    assert!(steps.iter().sum::<usize>() > 4_000_000 && steps.iter().all(|bytes| *bytes < 1_100_000), "{steps:?}");
 }
 
 #[test]

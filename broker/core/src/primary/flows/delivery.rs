@@ -214,9 +214,8 @@ impl Primary {
         if self.consumers.is_pull(consumer) && !self.fragments.try_give(queue, &self.connections, &self.cx) {
             return Err(TurnEnd::Idle);
         }
-        let bytes = entry.memory_bytes();
-        self.send(consumer, DeliveryId { queue: id, index, requeues: entry.delivery_count }, message, out)
-            .map(|()| bytes)
+        let bytes: u32 = entry.memory_bytes();
+        self.send(consumer, DeliveryId { queue: id, index, requeues: entry.delivery_count }, message, bytes, out)
     }
 
     /// Sets searches and the consumers of an ordered queue aside until one makes progress, or an ordinary consumer is next.
@@ -236,23 +235,23 @@ impl Primary {
                 Some(Found::Match(index, message)) => {
                     let entry = self.state.queue(id).and_then(|queue| queue.entry(index)).ok_or(TurnEnd::Idle)?;
                     let (requeues, bytes) = (entry.delivery_count, entry.memory_bytes());
-                    return self
-                        .send(consumer, DeliveryId { queue: id, index, requeues }, message, out)
-                        .map(|()| bytes);
+                    return self.send(consumer, DeliveryId { queue: id, index, requeues }, message, bytes, out);
                 }
             }
         }
         self.deliver_next(id, searched, out)
     }
 
+    /// Returns the bytes delivered. A message's annotations can be a thousand times its `stored_bytes`.
     #[inline(always)]
     fn send(
         &mut self,
         consumer: ConsumerId,
         delivery: DeliveryId,
         message: Arc<Message>,
+        stored_bytes: u32,
         out: &mut Outputs,
-    ) -> Result<(), TurnEnd> {
+    ) -> Result<u32, TurnEnd> {
         let DeliveryId { queue: id, index, requeues } = delivery;
         let queue = self.state.queue(id).ok_or(TurnEnd::Idle)?;
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, requeues);
@@ -266,6 +265,7 @@ impl Primary {
             || queue.rules.counts_deliveries()
             || origin.connection.rules().gets_delivery_counts;
         let delivery_count = if is_reported { delivery_count } else { 0 };
+        let bytes: u32 = stored_bytes.saturating_add(queue.annotations_of(index).map_or(0, |it| it.len() as u32));
         let message: Arc<Message> = queue.annotated(index, message);
         let message: Arc<Message> = match origin.connection.rules().gets_remaining_ttl.then(|| queue.expires(index)) {
             Some(Some(deadline)) => with_remaining_ttl(&message, deadline.get().saturating_sub(self.cx.time.wall_ms)),
@@ -292,7 +292,7 @@ impl Primary {
         }
         let consumer_tag = tag.clone();
         origin.emit(EffectKind::BasicDeliver { consumer_tag, delivery_tag, redelivered, delivery_count, message }, out);
-        Ok(())
+        Ok(bytes)
     }
 
     pub(crate) fn await_large_deliveries(&mut self, id: ConnectionId) {
