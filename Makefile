@@ -164,7 +164,7 @@ STEPS_management = "management-suites MANAGEMENT_SUITES='--only ours'" \
 	"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" console bench-routes
 STEPS_combination = "combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'"
 STEPS_overload = $(foreach limit,256MiB 1GiB,"overload OVERLOAD='--limit $(limit) --seconds 1800 --seed $$seed'") \
-	"overload OVERLOAD='--volume 400MiB --seconds 900 --seed $$seed'"
+	"overload OVERLOAD='--volume 400MiB --memory-alarm --seconds 900 --seed $$seed'"
 STEPS_kubernetes = e2e e2e-ipv6 upgrade-check
 STEPS_packaging = container dist-check cargo-install-check push-check oldest-kubernetes apple-check
 steps_of = $(or $(STEPS_$(1)),$(error unknown part '$(1)'; use $(sort $(patsubst STEPS_%,%,$(filter STEPS_%,$(.VARIABLES))))))

@@ -122,7 +122,7 @@ class Probe:
 
     def _on_blocked(self, reason: str) -> None:
         # A fault may leave too few replicas in sync.
-        if "memory" in reason or not self._met_fault():
+        if ("memory" in reason and not self._tenant.expects_memory_alarm) or not self._met_fault():
             self._complain(f"was blocked: {reason}")
 
     def _met_fault(self) -> bool:
@@ -138,6 +138,7 @@ class QuietTenant:
         self.problems: list[str] = []
         # Infinite during a fault.
         self.fault_ended_at = 0.0
+        self.expects_memory_alarm = False
         self._probes = [Probe(self, protocol, route) for protocol in PROTOCOLS for route in ROUTES]
         self._reported = [0] * len(self._probes)
         system.add_tenant(TENANT)
@@ -166,7 +167,7 @@ class QuietTenant:
         return percentile([seconds for some in recent for seconds in some], 0.99) * 1000
 
     def report(self, has_latencies: bool) -> None:
-        """A disk alarm blocks every tenant, so a run that fills the volumes measures no latency."""
+        """An alarm blocks every tenant, so a run that raises one measures no latency."""
         heading = "\nquiet client   confirmed  undelivered  repeated"
         print(heading + ("  median ms  p99 ms  max ms" if has_latencies else ""))
         for it in self._probes:

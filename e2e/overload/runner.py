@@ -6,7 +6,8 @@ not cause, an error in a log, or if the quiet tenant is blocked, is refused or l
 Before each fault, a worker must drain a backlog through the gateway.
 
 With small volumes, a further tenant fills them before each fault. A disk alarm blocks every tenant, so the quiet one
-may then wait until the virtual hosts are deleted.
+may then wait until the virtual hosts are deleted. The same holds with --memory-alarm, which raises that alarm in every
+second round, starting with the first.
 
 With --soak, the test also fails on a leak, or if a further load loses, repeats or reorders a message.
 """
@@ -62,17 +63,21 @@ class Run:
             for name in ("only", "routes", "faults", "fillers")
         )
         self._await_service()
-        while True:
+        for number in itertools.count():
+            squeezes = arguments.memory_alarm and number % 2 == 0
+            self._quiet.expects_memory_alarm = squeezes
             mix = {kind: next(routes) for kind in itertools.islice(kinds, arguments.mix)}
             if arguments.volume:
                 mix[next(fillers)] = next(routes)
+            if arguments.volume or squeezes:
                 self._quiet.fault_ended_at = math.inf
             fault = next(faults, None)
             load = ", ".join(f"{kind} via {route}" for kind, route in mix.items()) or "no misbehaviour"
+            load += "; memory alarm" if squeezes else ""
             print(f"{time.monotonic() - began:4.0f} s: {load}; {fault or 'no fault'}", flush=True)
             if self._soak:
                 self._soak.begin_round(fault)
-            self._overload(mix, fault)
+            self._overload(mix, fault, squeezes)
             self._system.await_in_sync()
             for name in mix:
                 self._system.delete_tenant(name)
@@ -81,12 +86,12 @@ class Run:
                 self._soak.end_round(self._await)
             self._await_service()
             self._quiet.fault_ended_at = min(self._quiet.fault_ended_at, time.monotonic())
-            latency = "" if arguments.volume else f"quiet p99 {self._quiet.recent_p99_ms():.0f} ms; "
+            latency = "" if has_alarms(arguments) else f"quiet p99 {self._quiet.recent_p99_ms():.0f} ms; "
             print(f"        {latency}up to {self._system.recent_peaks()}")
             if time.monotonic() - began >= arguments.seconds:
                 return self._finish()
 
-    def _overload(self, mix: dict[str, str], fault: str | None) -> None:
+    def _overload(self, mix: dict[str, str], fault: str | None, squeezes: bool) -> None:
         seconds = min(self._arguments.round_seconds, self._arguments.seconds)
         self._worker.fill()
         try:
@@ -99,8 +104,14 @@ class Run:
                 tenant.port.value = self._system.port(tenant.route)
                 tenant.start()
             if self._arguments.volume:
-                return self._fill_volumes(seconds, fault)
-            self._await("load from every tenant", lambda: all(tenant.steps.value for tenant in self._tenants))
+                self._await("a disk alarm", lambda: self._system.has_alarm("disk"), FILL_SECONDS)
+            else:
+                self._await("load from every tenant", lambda: all(tenant.steps.value for tenant in self._tenants))
+            if squeezes:
+                self._system.squeeze_backup()
+                self._await("a memory alarm", lambda: self._system.has_alarm("memory"))
+            if self._arguments.volume or squeezes:
+                return self._endure_alarm(seconds, fault)
             self._watch(seconds * SHARE_BEFORE_FAULT)
             self._worker.drain()
             if fault:
@@ -108,13 +119,13 @@ class Run:
             self._watch(seconds * (1 - SHARE_BEFORE_FAULT))
             self._await_service()
         finally:
+            self._system.end_squeeze()
             for tenant in self._tenants:
                 tenant.stop()
                 print(f"        {tenant.name}: {tenant.steps.value} steps, {tenant.refusals.value} refusals")
             self._tenants.clear()
 
-    def _fill_volumes(self, seconds: float, fault: str | None) -> None:
-        self._await("a disk alarm", self._system.has_disk_alarm, FILL_SECONDS)
+    def _endure_alarm(self, seconds: float, fault: str | None) -> None:
         self._watch(seconds / 2)
         self._worker.drain()
         if fault:
@@ -141,7 +152,7 @@ class Run:
         self._check()
         if errors := self._system.complaints():
             raise Failure("errors in the logs:\n" + "\n".join(errors[:20]))
-        if not self._arguments.volume and not self._quiet.p99_ms() <= self._arguments.max_p99_ms:
+        if not has_alarms(self._arguments) and not self._quiet.p99_ms() <= self._arguments.max_p99_ms:
             raise Failure(f"the quiet tenant's p99 is not within {self._arguments.max_p99_ms:g} ms")
 
     def _await_service(self) -> None:
@@ -172,6 +183,10 @@ class Run:
         for tenant in self._tenants:
             tenant.check()
             tenant.port.value = self._system.port(tenant.route)
+
+
+def has_alarms(arguments: argparse.Namespace) -> bool:
+    return bool(arguments.volume or arguments.memory_alarm)
 
 
 def shuffled(names: Sequence[str], seed: str) -> Iterator[str]:
@@ -210,6 +225,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--limit", type=mebibytes, default=256, help="memory of each process (default: 256MiB)")
     parser.add_argument("--volume", type=mebibytes, help="volume of each broker, which is filled (default: none)")
+    parser.add_argument("--memory-alarm", action="store_true", help="raise it in every second round; needs root")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30), help="of the rounds (default: random)")
     parser.add_argument("--seconds", type=positive, default=120, help="start no round after this time (default: 120)")
     parser.add_argument("--round-seconds", type=positive, help="load in a round (default: 20 for each 256 MiB)")
@@ -231,10 +247,11 @@ def parse_arguments() -> argparse.Namespace:
 
 def find_failures(home: Path, arguments: argparse.Namespace) -> list[str]:
     with contextlib.ExitStack() as stack:
-        system = System(stack, home, arguments.limit << 20, arguments.volume and arguments.volume << 20)
+        volume = arguments.volume and arguments.volume << 20
+        system = System(stack, home, arguments.limit << 20, volume, arguments.memory_alarm)
         stack.callback(system.report)
         quiet = QuietTenant(system)
-        stack.callback(quiet.report, has_latencies=not arguments.volume)
+        stack.callback(quiet.report, has_latencies=not has_alarms(arguments))
         stack.callback(quiet.stop)
         run = Run(system, quiet, Soak(stack, system, arguments.seed) if arguments.soak else None, arguments)
         try:

@@ -44,18 +44,27 @@ done
 case $name in
 {joins}
   *) false ;;
-esac && exec {programs}/$program "$@"
+esac && exec {launcher} {programs}/$program "$@"
 """
+
+# The process reads the machine's memory from a file of the test. Lowering its cgroup's limit instead would kill it.
+WITH_OWN_MEMINFO = """unshare --mount sh -c 'mount --bind "$0" /proc/meminfo && exec "$@"' {home}/$name.meminfo"""
+SQUEEZED_BYTES = 4 << 20
 
 
 class System(Group):
-    def __init__(self, stack: contextlib.ExitStack, home: Path, limit: int, volume: int | None) -> None:
+    def __init__(
+        self, stack: contextlib.ExitStack, home: Path, limit: int, volume: int | None, may_squeeze: bool
+    ) -> None:
         self._home, self._limit, wrapper = home, limit, home / "in-cgroup"
         super().__init__(1, [f"--broker-bin={wrapper}"], gateway=False)
         self._groups = stack.enter_context(cgroups.limited([*BROKERS, GATEWAY], limit))
         joins = "\n".join(f"  {name}) echo $$ >{shlex.quote(str(it.procs))} ;;" for name, it in self._groups.items())
-        wrapper.write_text(WRAPPER.format(joins=joins, programs=shlex.quote(os.path.abspath(os.environ["BIN_DIR"]))))
+        launcher = WITH_OWN_MEMINFO.format(home=shlex.quote(str(home))) if may_squeeze else ""
+        programs = shlex.quote(os.path.abspath(os.environ["BIN_DIR"]))
+        wrapper.write_text(WRAPPER.format(joins=joins, launcher=launcher, programs=programs))
         wrapper.chmod(0o755)
+        self.end_squeeze()
 
         for name in BROKERS:
             if volume:
@@ -175,14 +184,26 @@ class System(Group):
                     shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
             os.kill(self.pids[name], signal.SIGTERM if action == "restart" else signal.SIGKILL)
 
+    def squeeze_backup(self) -> None:
+        """The backup that serves no route finds less memory than it uses, and so raises the memory alarm."""
+        [name] = set(BROKERS) - {self.primary, self.process_of("backup")}
+        self._report_memory(name, SQUEEZED_BYTES)
+
+    def end_squeeze(self) -> None:
+        for name in self._groups:
+            self._report_memory(name, self._limit)
+
+    def _report_memory(self, name: str, size: int) -> None:
+        (self._home / f"{name}.meminfo").write_text(f"MemTotal: {size >> 10} kB\n")
+
     def has_restarted(self) -> bool:
         return not self._expects_election and self._signalled.isdisjoint(self.pids.values())
 
     def has_no_alarm(self) -> bool:
         return all(metrics.get(alarm) == 0 for metrics in map(self._metrics, BROKERS) for alarm in ALARMS)
 
-    def has_disk_alarm(self) -> bool:
-        return any(self._metrics(name).get("understudy_disk_alarm") for name in BROKERS)
+    def has_alarm(self, resource: str) -> bool:
+        return any(self._metrics(name).get(f"understudy_{resource}_alarm") for name in BROKERS)
 
     def recent_peaks(self) -> str:
         """The highest resident memory + socket buffers that were sampled since the last call."""
