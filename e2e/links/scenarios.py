@@ -1,5 +1,6 @@
 """Links and proxies between a local cluster and one RabbitMQ node. Each scenario prints its figures."""
 
+import contextlib
 import json
 import os
 import signal
@@ -8,6 +9,8 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import brokers
@@ -56,11 +59,21 @@ class Pair:
             self.ours.await_epoch_after(epoch)
             self.ours.await_in_sync()
             publisher.await_more()
+        self.restart_rabbit()
+        publisher.await_more()
+
+    def restart_rabbit(self) -> None:
         for command in ("kill", "start"):
             arguments = [brokers.RABBITMQ_CLUSTER, command, self.rabbit.addresses()[0]]
             quiet = subprocess.DEVNULL
             subprocess.run(arguments, env=self.rabbit.environment, stdout=quiet, stderr=quiet, check=True)
-        publisher.await_more()
+
+    @contextlib.contextmanager
+    def without_links(self) -> Iterator[None]:
+        """A sealed cluster runs no links."""
+        self.ours.administer("seal", "--yes")
+        yield
+        self.ours.administer("unseal", "--yes")
 
 
 def shovels(pair: Pair) -> str:
@@ -103,6 +116,46 @@ def streams(pair: Pair) -> str:
     pair.await_problem("replay", "it was a stream")
     pair.clear("shovel", "replay")
     return figures
+
+
+def recreated(pair: Pair) -> str:
+    """A shovel continues in RabbitMQ's stream, and notices one that was declared again while it did not run."""
+    names = {protocol: f"again-{protocol}" for protocol in ("amqp091", "amqp10")}
+
+    def publish(numbers: range) -> None:
+        with channel(pair.there) as opened:
+            opened.queue_declare("again", durable=True, arguments={"x-queue-type": "stream"})
+            opened.confirm_delivery()
+            for number in numbers:
+                opened.basic_publish("", "again", b"%d" % number, PERSISTENT)
+
+    def expect(numbers: range) -> None:
+        for name in names.values():
+            wait_until(f"{name} has {numbers}", partial(lambda it: ready(pair.here, it) >= len(numbers), name))
+            with channel(pair.here) as opened:
+                bodies = iter(partial(lambda it, on: on.basic_get(it, auto_ack=True)[2], name, opened), None)
+                assert (found := list(map(int, bodies))) == list(numbers), (name, found)
+
+    publish(range(10))
+    for protocol, name in names.items():
+        pair.declare(name, pair.here)
+        source = {"src-address": "/queues/again"} if protocol == "amqp10" else {"src-queue": "again"}
+        ends = {"src-protocol": protocol, "src-uri": pair.there, "dest-uri": "amqp://", "dest-queue": name}
+        pair.set("shovel", name, {**source, **ends})
+    expect(range(10))
+    pair.restart_rabbit()
+    publish(range(10, 15))
+    expect(range(10, 15))
+    # The first new stream passes the old offset, and the second does not reach it.
+    for numbers in (range(100, 130), range(200, 203)):
+        with pair.without_links():
+            with channel(pair.there) as opened:
+                opened.queue_delete("again")
+            publish(numbers)
+        expect(numbers)
+    for name in names.values():
+        pair.clear("shovel", name)
+    return "nothing repeated after a restart, and nothing skipped in 2 new streams, over 2 protocols"
 
 
 def sources(pair: Pair) -> str:
@@ -291,7 +344,8 @@ def rate(pair: Pair) -> str:
 def main() -> None:
     # Unwinding stops the brokers.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped by SIGTERM"))
-    scenarios = {it.__name__: it for it in (migration, shovels, streams, sources, federation, proxies, export, rate)}
+    functions = (migration, shovels, streams, recreated, sources, federation, proxies, export, rate)
+    scenarios = {it.__name__: it for it in functions}
     names = sys.argv[1:] or [name for name in scenarios if name != "rate"]
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are: {', '.join(scenarios)}")

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use understudy_core::{AdminCommand, DEFAULT_VHOST, SHOVEL_RUN, shovel_run_name};
-use understudy_link::{Progress, StreamPlace};
+use understudy_link::{Landmark, Progress, StreamPlace};
 use understudy_record::{Index, LogId, ParameterSpec, ShortStr};
 
 use crate::fingerprint;
@@ -30,6 +30,9 @@ pub struct ShovelRun {
     is_stream: bool,
     #[serde(default)]
     offset: Option<i64>,
+    /// Its offset and checksum.
+    #[serde(default)]
+    landmark: Option<(i64, u32)>,
 }
 
 impl ShovelRun {
@@ -45,13 +48,15 @@ impl ShovelRun {
             moved: 0,
             is_stream: false,
             offset: None,
+            landmark: None,
         }
     }
 
     pub fn progress(&self) -> Progress {
         let mut progress: Progress = Progress::default();
         (progress.limit, progress.moved) = (self.limit, self.moved);
-        progress.place = StreamPlace { is_stream: self.is_stream, offset: self.offset };
+        let landmark: Option<Landmark> = self.landmark.map(|(offset, checksum)| Landmark { offset, checksum });
+        progress.place = StreamPlace { is_stream: self.is_stream, offset: self.offset, landmark };
         progress
     }
 
@@ -60,6 +65,7 @@ impl ShovelRun {
         let has_changed: bool = progress != self.progress();
         (self.limit, self.moved) = (progress.limit, progress.moved);
         (self.is_stream, self.offset) = (progress.place.is_stream, progress.place.offset);
+        self.landmark = progress.place.landmark.map(|it| (it.offset, it.checksum));
         has_changed.then(|| self.store())
     }
 

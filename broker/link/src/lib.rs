@@ -31,7 +31,7 @@ pub use batch::{Batch, RequestFailure};
 pub use demand::{Backlog, Demand, FederatedDemand, Reading, Rounds};
 pub use id::{LinkId, LinkKind};
 pub use link::{End, Link, Pause, Status};
-pub use progress::{Progress, StreamPlace};
+pub use progress::{Landmark, Progress, StreamPlace};
 pub use removal::Removal;
 pub use spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, OBJECTS_PROPERTY, Source, Tap};
 pub use understudy_protocol::discovery::LINK_CAPABILITY;

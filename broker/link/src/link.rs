@@ -360,7 +360,7 @@ impl Link {
         let of_publisher: Option<Duration> = self.publisher.poll_timeout().filter(|_| self.may_publish());
         let own =
             [of_publisher, self.stop.map(|stop| stop.deadline), of_remover, self.rebind_at, self.leaving.deadline()];
-        of_sides.chain(own.into_iter().flatten()).min().filter(|_| !self.has_ended())
+        of_sides.chain(own.into_iter().flatten()).chain(self.position.deadline()).min().filter(|_| !self.has_ended())
     }
 
     /// `unix_seconds` is only written into headers.
@@ -394,6 +394,7 @@ impl Link {
             self.stop(now, true);
         }
         self.tend_source();
+        self.await_landmark(now);
         self.tend_leaving(now);
         self.rebind(now);
         self.tend_removal(now);
@@ -462,7 +463,8 @@ impl Link {
             }
             (End::Source, Event::Other(ClientEvent::Delivery(_, delivery))) => {
                 match self.position.check_delivery(&self.spec, &delivery) {
-                    Ok(()) => self.take(delivery, unix_seconds),
+                    Ok(true) => self.take(delivery, unix_seconds),
+                    Ok(false) => self.window.skip(delivery.delivery_tag),
                     Err(reason) => self.fail(now, end, &Failure::new(reason)),
                 }
             }

@@ -3,15 +3,19 @@
 //! Understudy stores the position under a name, and its ordinary queues ignore the arguments for that. At another broker, the
 //! shovel needs a fixed start, and its caller stores its [`StreamPlace`]. AMQP 0-9-1 does not reveal a queue's type, so the
 //! shovel asks for the first message, and subscribes again without that if RabbitMQ's ordinary queue refuses it.
+//!
+//! Another broker's stream may have been declared again while the shovel was away. So the shovel subscribes at a [`Landmark`],
+//! and starts over unless the stream has that message, or has since removed it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use understudy_protocol::stream::{FILTER, OFFSET, OFFSET_NAME, OFFSET_TRACKING, StreamStart};
-use understudy_protocol::{Delivery, DeliveryTag, FieldTable, FieldValue, Properties};
+use understudy_protocol::{BasicProperties, Delivery, DeliveryTag, FieldTable, FieldValue};
 use understudy_record::ShortStr;
 
 use crate::peer::{Failure, Product};
-use crate::progress::StreamPlace;
+use crate::progress::{Landmark, StreamPlace};
 use crate::spec::{Kind, Limit, LinkSpec, Source};
 use crate::window::Ack;
 
@@ -25,6 +29,12 @@ const NO_LENGTH: &str = "src-delete-after cannot be queue-length for a stream, w
 
 const REPLACED: &str = "an ordinary queue has replaced the stream; declare the stream again, or restart the shovel to move \
     the messages out of that queue";
+
+const RECREATED: &str = "the stream lacks the last message that the shovel read, so it may have been declared again; the \
+    shovel reads it from its first message";
+
+/// RabbitMQ delivers nothing from a stream that ends before the start. Too short a wait would repeat a slow broker's stream.
+const LANDMARK_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Source {
     /// If the queue is a stream of Understudy, it stores the link's offset under `name`, unless the consumer's arguments say
@@ -64,10 +74,22 @@ pub(crate) struct Position {
     has_found_source: bool,
     /// The configured start belongs to a stream that is gone, so it would skip messages of the new one.
     was_deleted: bool,
-    /// The offsets of the current connection's unacknowledged deliveries.
-    pending: BTreeMap<DeliveryTag, i64>,
-    /// The offset after the last delivery that had one.
-    next: Option<i64>,
+    /// The points that would repeat the current connection's unacknowledged deliveries.
+    pending: BTreeMap<DeliveryTag, Point>,
+    /// The point after the last delivery that had an offset.
+    next: Option<Point>,
+    /// The current subscription starts at the landmark of `next`, which has not arrived.
+    awaits_landmark: bool,
+    landmark_deadline: Option<Duration>,
+    /// The current connection's source chooses its own start.
+    ignores_start: bool,
+}
+
+/// Where a shovel continues.
+#[derive(Clone, Copy, Debug)]
+struct Point {
+    offset: i64,
+    landmark: Option<Landmark>,
 }
 
 impl Position {
@@ -78,14 +100,29 @@ impl Position {
 
     pub(crate) fn place(&self) -> StreamPlace {
         let restart: Option<i64> = (self.was_deleted && self.is_stream).then_some(0);
-        let offset: Option<i64> = self.pending.values().next().copied().or(self.next).or(restart);
-        if self.is_foreign { StreamPlace { is_stream: self.is_stream, offset } } else { StreamPlace::default() }
+        let point: Option<Point> = self.pending.values().next().copied().or(self.next);
+        let (offset, landmark) = (point.map(|it| it.offset).or(restart), point.and_then(|it| it.landmark));
+        match self.is_foreign {
+            true => StreamPlace { is_stream: self.is_stream, offset, landmark },
+            false => StreamPlace::default(),
+        }
+    }
+
+    /// The offset that the next subscription asks for, unless it takes the configured start.
+    pub(crate) fn start(&self) -> Option<i64> {
+        self.next.map(|next| next.landmark.map_or(next.offset, |it| it.offset))
+    }
+
+    /// Call it before the connection's subscription.
+    pub(crate) fn note_ignored_start(&mut self) {
+        self.ignores_start = true;
     }
 
     /// Call it before the first subscription.
     pub(crate) fn resume(&mut self, place: StreamPlace) {
         if place != StreamPlace::default() {
-            (self.is_stream, self.next) = (place.is_stream, place.offset);
+            self.is_stream = place.is_stream;
+            self.next = place.offset.map(|offset| Point { offset, landmark: place.landmark });
             (self.is_foreign, self.has_found_source) = (true, place.offset.is_some());
         }
     }
@@ -104,9 +141,11 @@ impl Position {
             self.is_stream |= arguments.contains(OFFSET) || arguments.contains(FILTER);
         }
         self.asked = (!self.is_ordinary).then_some(product);
-        match self.next {
+        self.awaits_landmark =
+            self.reads_offsets() && !self.ignores_start && self.next.is_some_and(|it| it.landmark.is_some());
+        match self.start() {
             _ if self.is_ordinary => arguments,
-            Some(next) => arguments.with(OFFSET, next),
+            Some(start) => arguments.with(OFFSET, start),
             None if arguments.contains(OFFSET) && !self.was_deleted => arguments,
             None => arguments.with(OFFSET, FIRST),
         }
@@ -128,13 +167,25 @@ impl Position {
         if is_replaced { Err(REPLACED) } else { self.check(spec) }
     }
 
-    /// Fails if the delivery reveals a stream that the shovel must not consume.
-    pub(crate) fn check_delivery(&mut self, spec: &LinkSpec, delivery: &Delivery) -> Result<(), &'static str> {
+    /// Returns whether the destination may lack the message. Fails if it reveals a stream that the shovel must not consume, or
+    /// must read from the start.
+    pub(crate) fn check_delivery(&mut self, spec: &LinkSpec, delivery: &Delivery) -> Result<bool, &'static str> {
         if !self.reads_offsets() {
-            return Ok(());
+            return Ok(true);
         }
-        self.note_offset(delivery.delivery_tag, offset_of(&delivery.properties));
-        self.check(spec)
+        let is_new: bool = self.note_delivery(delivery.delivery_tag, landmark_of(delivery))?;
+        self.check(spec).map(|()| is_new)
+    }
+
+    /// Fails if the landmark is overdue. Time counts only while the link `is_receiving`.
+    pub(crate) fn check_deadline(&mut self, now: Duration, is_receiving: bool) -> Result<(), &'static str> {
+        self.landmark_deadline =
+            (self.awaits_landmark && is_receiving).then(|| self.landmark_deadline.unwrap_or(now + LANDMARK_TIMEOUT));
+        if self.landmark_deadline.is_some_and(|at| now >= at) { Err(self.start_over()) } else { Ok(()) }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Duration> {
+        self.landmark_deadline
     }
 
     pub(crate) fn note_ack(&mut self, ack: &Ack) {
@@ -146,10 +197,17 @@ impl Position {
 
     /// A stream that `may_be_deleted` can return with its offsets starting at 0.
     pub(crate) fn forget_connection(&mut self, may_be_deleted: bool) {
-        let first_pending: Option<i64> = std::mem::take(&mut self.pending).into_values().next();
+        let first_pending: Option<Point> = std::mem::take(&mut self.pending).into_values().next();
         self.next = first_pending.or(self.next).filter(|_| !may_be_deleted);
         self.was_deleted |= may_be_deleted && self.has_found_source;
-        (self.asked, self.is_ordinary) = (None, false);
+        (self.asked, self.is_ordinary, self.ignores_start) = (None, false, false);
+        (self.awaits_landmark, self.landmark_deadline) = (false, None);
+    }
+
+    /// Returns the reason for which the link must fail.
+    fn start_over(&mut self) -> &'static str {
+        self.forget_connection(true);
+        RECREATED
     }
 
     fn reads_offsets(&self) -> bool {
@@ -166,17 +224,34 @@ impl Position {
         }
     }
 
-    fn note_offset(&mut self, tag: DeliveryTag, offset: Option<i64>) {
-        self.is_stream |= offset.is_some() && self.asked == Some(Product::RabbitMq);
-        self.pending.extend(offset.or(self.next).map(|offset| (tag, offset)));
-        self.next = offset.map(|offset| offset.saturating_add(1)).or(self.next);
+    /// `found` is the delivered message, if it has an offset.
+    fn note_delivery(&mut self, tag: DeliveryTag, found: Option<Landmark>) -> Result<bool, &'static str> {
+        if std::mem::take(&mut self.awaits_landmark)
+            && let (Some(found), Some(Point { offset, landmark: Some(awaited) })) = (found, self.next)
+            && found.offset <= awaited.offset
+        {
+            if found != awaited {
+                return Err(self.start_over());
+            } else if found.offset < offset {
+                return Ok(false);
+            }
+        }
+        self.is_stream |= found.is_some() && self.asked == Some(Product::RabbitMq);
+        let own: Option<Point> = found.map(|it| Point { offset: it.offset, landmark: found });
+        self.pending.extend(own.or(self.next).map(|point| (tag, point)));
+        self.next = own.map(|it| Point { offset: it.offset.saturating_add(1), ..it }).or(self.next);
+        Ok(true)
     }
 }
 
 /// Searches the bytes first, so that ordinary messages are not decoded twice.
-fn offset_of(properties: &Properties) -> Option<i64> {
-    properties.as_bytes().windows(OFFSET.len()).find(|bytes| *bytes == OFFSET.as_bytes())?;
-    properties.decode().headers?.get(OFFSET)?.as_int()
+fn landmark_of(delivery: &Delivery) -> Option<Landmark> {
+    delivery.properties.as_bytes().windows(OFFSET.len()).find(|bytes| *bytes == OFFSET.as_bytes())?;
+    let BasicProperties { headers, message_id, timestamp, .. } = delivery.properties.decode();
+    let offset: i64 = headers?.get(OFFSET)?.as_int()?;
+    let of_time: u32 = crc32c::crc32c(&timestamp.unwrap_or_default().to_be_bytes());
+    let of_id: u32 = crc32c::crc32c_append(of_time, message_id.unwrap_or_default().as_bytes());
+    Some(Landmark { offset, checksum: delivery.body.pieces().fold(of_id, |sum, it| crc32c::crc32c_append(sum, it)) })
 }
 
 #[cfg(test)]
@@ -195,6 +270,48 @@ mod tests {
         FieldTable::new().with(OFFSET, value)
     }
 
+    fn deliver(position: &mut Position, tag: u64, offset: i64) {
+        assert_eq!(position.note_delivery(DeliveryTag(tag), Some(Landmark { offset, checksum: 7 })), Ok(true));
+    }
+
+    /// It has forwarded the messages up to offset 10, and has subscribed again.
+    fn resubscribed(spec: &LinkSpec) -> Position {
+        let mut position = Position::default();
+        position.subscribe(spec, Product::RabbitMq);
+        position.check_declared(spec, false).unwrap();
+        deliver(&mut position, 1, 10);
+        position.note_ack(&Ack { tag: DeliveryTag(1), multiple: true });
+        position.forget_connection(false);
+        assert_eq!(position.subscribe(spec, Product::RabbitMq), start(10_i64));
+        position
+    }
+
+    #[test]
+    fn a_stream_without_the_landmark_is_read_from_its_first_message() {
+        let spec = shovel(start(3_i64), None);
+        for (offset, checksum, expected, next_start) in [
+            (10, 7, Ok(false), start(10_i64)),
+            (50, 8, Ok(true), start(50_i64)),
+            (10, 8, Err(RECREATED), start(FIRST)),
+            (2, 7, Err(RECREATED), start(FIRST)),
+        ] {
+            let mut position = resubscribed(&spec);
+            assert_eq!(position.note_delivery(DeliveryTag(1), Some(Landmark { offset, checksum })), expected);
+            position.forget_connection(false);
+            assert_eq!(position.subscribe(&spec, Product::RabbitMq), next_start);
+        }
+    }
+
+    #[test]
+    fn the_landmark_is_overdue_after_a_minute_of_receiving() {
+        let spec = shovel(FieldTable::new(), None);
+        let mut position = resubscribed(&spec);
+        let outcomes = [(0, true), (59, false), (60, true), (119, true), (120, true)]
+            .map(|(second, is_receiving)| position.check_deadline(Duration::from_secs(second), is_receiving));
+        assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Ok(()), Err(RECREATED)]);
+        assert_eq!(position.subscribe(&spec, Product::RabbitMq), start(FIRST));
+    }
+
     #[test]
     fn another_broker_is_asked_for_the_first_unacknowledged_offset() {
         let (mut position, spec) = (Position::default(), shovel(FieldTable::new(), None));
@@ -203,15 +320,15 @@ mod tests {
             position.subscribe(&spec, Product::RabbitMq)
         };
         assert_eq!(reconnect(&mut position, false), start(FIRST));
-        (1..=4).zip(10..).for_each(|(tag, offset)| position.note_offset(DeliveryTag(tag), Some(offset)));
+        (1..=4).zip(10..).for_each(|(tag, offset)| deliver(&mut position, tag, offset));
         position.note_ack(&Ack { tag: DeliveryTag(2), multiple: true });
         position.note_ack(&Ack { tag: DeliveryTag(4), multiple: false });
         for _ in 0..2 {
             assert_eq!(reconnect(&mut position, false), start(12_i64));
         }
-        position.note_offset(DeliveryTag(1), Some(12));
+        deliver(&mut position, 1, 12);
         position.note_ack(&Ack { tag: DeliveryTag(1), multiple: true });
-        assert_eq!(reconnect(&mut position, false), start(13_i64));
+        assert_eq!((reconnect(&mut position, false), position.place().offset), (start(12_i64), Some(13)));
         assert_eq!(reconnect(&mut position, true), start(FIRST));
     }
 
@@ -227,11 +344,11 @@ mod tests {
         position.subscribe(&spec, Product::RabbitMq);
         position.check_declared(&spec, false).unwrap();
         assert_eq!(continued(&position), start(3_i64));
-        (1..=3).zip(10..).for_each(|(tag, offset)| position.note_offset(DeliveryTag(tag), Some(offset)));
+        (1..=3).zip(10..).for_each(|(tag, offset)| deliver(&mut position, tag, offset));
         position.note_ack(&Ack { tag: DeliveryTag(2), multiple: false });
         assert_eq!(continued(&position), start(10_i64));
         position.note_ack(&Ack { tag: DeliveryTag(3), multiple: true });
-        assert_eq!(continued(&position), start(13_i64));
+        assert_eq!((continued(&position), position.place().offset), (start(12_i64), Some(13)));
         position.forget_connection(true);
         assert_eq!(continued(&position), start(0_i64));
     }
@@ -256,7 +373,7 @@ mod tests {
         assert!(!position.withdraw_start(&refusal));
         position.forget_connection(false);
         assert_eq!(position.subscribe(&spec, Product::RabbitMq), start(FIRST));
-        position.note_offset(DeliveryTag(1), Some(0));
+        deliver(&mut position, 1, 0);
         assert!(!position.withdraw_start(&refusal));
     }
 
@@ -275,7 +392,7 @@ mod tests {
         ] {
             let (mut position, spec) = (Position::default(), shovel(arguments, limit));
             position.subscribe(&spec, product);
-            position.note_offset(DeliveryTag(1), Some(7));
+            deliver(&mut position, 1, 7);
             assert_eq!(
                 position.check_declared(&spec, product == Product::Understudy),
                 expected,

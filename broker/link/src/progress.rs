@@ -19,6 +19,16 @@ pub struct StreamPlace {
     pub is_stream: bool,
     /// The offset of the first message that the destination may lack.
     pub offset: Option<i64>,
+    /// The message at that offset, or the one before it.
+    pub landmark: Option<Landmark>,
+}
+
+/// A message that a stream is known to have. One that has been deleted and declared again has the same offsets, but lacks it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Landmark {
+    pub offset: i64,
+    /// Of the body, the message ID and the timestamp. It is stored.
+    pub checksum: u32,
 }
 
 /// The methods take the number of confirms that this link has received.

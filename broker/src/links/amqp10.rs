@@ -48,6 +48,9 @@ impl Amqp10 {
         let has_transferred = socket.transfer(context, now, self, may_read);
         let has_exchanged = link.connection(end).is_some_and(|connection| self.0.exchange(now, connection));
         link.explain(end, self.0.problem());
+        if end == End::Source && self.0.ignores_offset() {
+            link.note_ignored_start();
+        }
         // The link first handles the confirms that arrived before the failure.
         let failure = self.0.failure().filter(|_| !has_exchanged);
         failure.into_iter().for_each(|failure| link.handle_failure(now, end, &failure.reason, failure.is_refusal));

@@ -227,7 +227,7 @@ impl Task {
                     endpoint.amqp10 = Amqp10::of(now, &current(uris), end, &mut config);
                 }
                 if let (End::Source, Some(amqp10), Some(name)) = (end, &mut endpoint.amqp10, &self.offset_name) {
-                    amqp10.adapter().resume_stream(name, self.was_stream);
+                    amqp10.adapter().resume_stream(name, self.link.stream_start(), self.was_stream);
                 }
                 endpoint.socket = Some(socket);
                 if end == End::Destination && self.is_within_vhost {

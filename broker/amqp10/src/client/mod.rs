@@ -76,10 +76,16 @@ impl Adapter {
         (Self { shovel: ServerConnection::new(now, limits), transport, link, failure: None }, own)
     }
 
-    /// Makes a source that is a stream start at its first message, or at the offset that Understudy stores under this name.
-    /// `was_stream` is the previous connection's [`Self::has_found_stream`]. Call this before any input.
-    pub fn resume_stream(&mut self, offset_name: &str, was_stream: bool) {
-        self.transport.set_start(StreamStart::new(offset_name, was_stream));
+    /// Makes a stream of Understudy start at the offset that it stores under this name, one of RabbitMQ at `offset`, and else
+    /// either at its first message. `was_stream` is the previous connection's [`Self::has_found_stream`]. Call this before any
+    /// input.
+    pub fn resume_stream(&mut self, offset_name: &str, offset: Option<i64>, was_stream: bool) {
+        self.transport.set_start(StreamStart::new(offset_name, offset, was_stream));
+    }
+
+    /// Whether the link is attached without the `offset` of [`Self::resume_stream`].
+    pub fn ignores_offset(&self) -> bool {
+        self.transport.is_attached() && !self.transport.start().gives_offset()
     }
 
     /// Whether the source is or was a stream of Understudy. No ordinary queue is then accepted in its place.

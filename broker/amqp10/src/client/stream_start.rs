@@ -15,6 +15,7 @@ use crate::error::Error;
 #[derive(Default)]
 pub(super) struct StreamStart {
     offset_name: Option<String>,
+    offset: Option<u64>,
     /// This connection or an earlier one has found a stream of Understudy.
     is_stream: bool,
     mode: Mode,
@@ -26,13 +27,19 @@ enum Mode {
     Unfiltered,
     /// RabbitMQ 3 has streams, but a start can make its ordinary queues fail.
     Unsupported,
-    First,
+    /// The shovel keeps the offset.
+    Given,
     Stored,
 }
 
 impl StreamStart {
-    pub(super) fn new(offset_name: &str, is_stream: bool) -> Self {
-        Self { offset_name: Some(offset_name.to_owned()), is_stream, mode: Mode::Unfiltered }
+    pub(super) fn new(offset_name: &str, offset: Option<i64>, is_stream: bool) -> Self {
+        let offset: Option<u64> = offset.and_then(|it| it.try_into().ok());
+        Self { offset_name: Some(offset_name.to_owned()), offset, is_stream, mode: Mode::Unfiltered }
+    }
+
+    pub(super) fn gives_offset(&self) -> bool {
+        self.mode == Mode::Given
     }
 
     pub(super) fn is_stream(&self) -> bool {
@@ -53,22 +60,25 @@ impl StreamStart {
             _ if self.offset_name.is_none() => Mode::Unfiltered,
             _ if property("platform").starts_with("Understudy") => Mode::Stored,
             "RabbitMQ" if property("version").starts_with("3.") => Mode::Unsupported,
-            "RabbitMQ" => Mode::First,
+            "RabbitMQ" => Mode::Given,
             _ => Mode::Unfiltered,
         };
     }
 
     pub(super) fn filters(&self) -> Option<FilterSet> {
-        let filter = |name: &str, value: &str| {
-            let (descriptor, value): (Descriptor, Value) = (Descriptor::Name(name.into()), Value::String(value.into()));
+        let filter = |name: &str, value: Value| {
+            let descriptor: Descriptor = Descriptor::Name(name.into());
             (Symbol::from(name), Value::Described(Box::new(Described { descriptor, value })))
         };
-        let first: (Symbol, Value) = filter("rabbitmq:stream-offset-spec", "first");
+        let start = |offset: Option<u64>| {
+            filter("rabbitmq:stream-offset-spec", offset.map_or_else(|| Value::String("first".into()), Value::Ulong))
+        };
         match self.mode {
             Mode::Unfiltered | Mode::Unsupported => None,
-            Mode::First => Some(FilterSet::from_iter([first])),
+            Mode::Given => Some(FilterSet::from_iter([start(self.offset)])),
             Mode::Stored => {
-                Some(FilterSet::from_iter([first, filter("understudy:stream-offset-name", self.offset_name.as_ref()?)]))
+                let name: Value = Value::String(self.offset_name.clone()?);
+                Some(FilterSet::from_iter([start(None), filter("understudy:stream-offset-name", name)]))
             }
         }
     }

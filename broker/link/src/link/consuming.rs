@@ -5,6 +5,7 @@ use std::time::Duration;
 use understudy_protocol::FieldTable;
 
 use super::{End, Link, Pause, peer_of};
+use crate::peer::Failure;
 use crate::receipts::{MAX_PREFETCH, Receipts};
 use crate::removal::Remover;
 use crate::source::{Subscription, upstream_bindings};
@@ -63,6 +64,24 @@ impl Link {
         }
         if let Some((receipts, tag)) = self.receipts.as_mut().zip(acks.iter().map(|ack| ack.tag).max()) {
             receipts.note_acknowledged(peer, tag);
+        }
+    }
+
+    /// The offset at which the next connection to another broker's stream must start, if the link has read it before.
+    pub fn stream_start(&self) -> Option<i64> {
+        self.position.start()
+    }
+
+    /// The source of the current connection does not follow [`Self::stream_start`]. Call it before that connection is open.
+    pub fn note_ignored_start(&mut self) {
+        self.position.note_ignored_start();
+    }
+
+    pub(super) fn await_landmark(&mut self, now: Duration) {
+        let is_receiving: bool =
+            self.subscription.as_ref().is_some_and(Subscription::is_consuming) && self.may_read(End::Source);
+        if let Err(reason) = self.position.check_deadline(now, is_receiving) {
+            self.fail(now, End::Source, &Failure::new(reason));
         }
     }
 

@@ -25,7 +25,7 @@ function restartButton({ vhost, name, id }) {
   const ask = () =>
     confirmAction({
       title: "Restart link",
-      text: html`Restart ${nameText(name)}? Messages in flight may arrive twice. A shovel from another broker's stream repeats the stream.`,
+      text: html`Restart ${nameText(name)}? Messages in flight may arrive twice.`,
       action: "Restart",
       // This route takes any kind of link, and ignores the node.
       run: () => request("DELETE", path`federation-links/vhost/${vhost}/${id}/primary/restart`),

@@ -52,7 +52,7 @@ fn each_shovel_copies_a_whole_stream_once_through_a_pause_and_a_failover() {
 }
 
 #[test]
-fn a_shovel_continues_in_another_brokers_stream_after_a_failover() {
+fn a_shovel_continues_in_another_brokers_stream_unless_it_was_declared_again() {
     let (mut cluster, remote) = (Cluster::start(), Single::start());
     let mut there = confirming(remote.client());
     declare_stream(&mut there, "log");
@@ -77,7 +77,19 @@ fn a_shovel_continues_in_another_brokers_stream_after_a_failover() {
     await_link(&cluster, "s", "running");
     publish_numbers(&mut there, "", "log", 10..12);
     await_true("the new messages are copied", || links(&cluster)[0]["forwarded"].as_u64() >= Some(2));
-    assert_eq!(take_numbers(&mut cluster.client(), "copy"), [10, 11]);
+    let mut client = cluster.client();
+    assert_eq!(take_numbers(&mut client, "copy"), [10, 11]);
+    client.declare("committed too").unwrap();
+
+    cluster.brokers.iter_mut().for_each(|broker| broker.kill());
+    there.delete("log").unwrap();
+    declare_stream(&mut there, "log");
+    publish_numbers(&mut there, "", "log", 100..120);
+    cluster.brokers.iter_mut().for_each(|broker| broker.restart());
+    await_link(&cluster, "s", "running");
+    let mut client = cluster.client();
+    await_ready(&mut client, "copy", 20);
+    assert_eq!(take_numbers(&mut client, "copy"), Vec::from_iter(100..120));
 }
 
 #[test]

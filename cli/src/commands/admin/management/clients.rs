@@ -75,10 +75,7 @@ pub(crate) async fn restart_link(
         return Err(link.missing());
     }
     if !yes {
-        confirm(&format!(
-            "This restarts {link}. Messages in flight may arrive twice, and a shovel from another broker's stream \
-             repeats the stream"
-        ))?;
+        confirm(&format!("This restarts {link}. Messages in flight may arrive twice"))?;
     }
     for id in ids {
         // This route takes any kind of link, and ignores the node.
