@@ -181,7 +181,8 @@ impl Metrics {
         metrics.peer_certificate_expiry("cluster");
         metrics.status.lock().unwrap().add_example("orders-1");
         let identity = Identity { name: ReplicaName::new("standby-0"), store: StoreId(1), process: ProcessId(1) };
-        let observer = ObserverStatus { identity, is_connected: true, catching_up: false, lag: Lag::default() };
+        let observer =
+            ObserverStatus { identity, is_connected: true, catching_up: false, lag: Lag::default(), lacks_room: false };
         let remote =
             RemoteStatus { observers: vec![observer], standby: Some(Default::default()), ..Default::default() };
         metrics.remote.set(&remote, Default::default());

@@ -124,7 +124,8 @@ impl Intake {
 
     /// Asks for a full resync if one is wanted, by offering no record to resume from. The next hello offers the log again, in
     /// case the snapshot does not fit either and the volume has been expanded.
-    pub(crate) fn adjust(&mut self, hello: &mut Hello) {
+    pub(crate) fn adjust(&mut self, hello: &mut Hello, now: Duration) {
+        hello.lacks_room = self.obstacle(now).is_some();
         if self.failed_attempts >= RESYNC_ATTEMPTS && hello.half_base.take().is_some() {
             tracing::warn!("the volume has no room to finish this full resync, so the replica asks for a new one");
         }

@@ -24,6 +24,8 @@ pub struct Hello {
     pub knows: VersionRange,
     /// An incomplete snapshot that it can resume. `history` and `first` then describe the new log.
     pub half_base: Option<HalfBase>,
+    /// It ended its last connection because its volume had no room. This is only reported.
+    pub lacks_room: bool,
 }
 
 /// Identifies an incomplete snapshot. The two numbers suffice, because an epoch has only one primary process.

@@ -144,6 +144,7 @@ fn hello_to_wire(hello: &Hello, cluster: &str) -> wire::Hello {
         inconsistent_at: 0,
         grpc_address: String::new(),
         queue_filter: None,
+        lacks_room: hello.lacks_room,
         log_id: hello.history.log_id().map(|id| id.to_string()).unwrap_or_default(),
         committed: hello.history.committed().0,
         half_base: hello.half_base.map(|half| wire::HalfBase { epoch: half.epoch.0, sync_id: half.sync_id.0 }),
@@ -174,6 +175,7 @@ pub(super) fn hello(from: wire::Hello, cluster: &str) -> Result<Hello, ConvertEr
             newest: ClusterVersion::said(from.max_version),
         },
         half_base: from.half_base.map(|half| HalfBase { epoch: Epoch(half.epoch), sync_id: SyncId(half.sync_id) }),
+        lacks_room: from.lacks_room,
     })
 }
 

@@ -89,7 +89,11 @@ impl From<RemoteStatus> for Remote {
 
 impl Lag {
     fn to_text(self) -> String {
-        format!("lag {:.1} s, {}", self.milliseconds as f64 / 1000.0, mebibytes(self.bytes))
+        format!("{}, {}", self.age_text(), mebibytes(self.bytes))
+    }
+
+    fn age_text(self) -> String {
+        format!("lag {:.1} s", self.milliseconds as f64 / 1000.0)
     }
 }
 
@@ -138,7 +142,9 @@ impl Remote {
             lines.push("Standby: promoted; its source must stay sealed".into());
         } else if let Some(Standby { position, lag, problem, .. }) = &self.standby {
             let copy = position.as_ref().map_or("no complete copy yet".into(), |at| format!("complete up to {at}"));
-            let parts: Vec<_> = [copy].into_iter().chain(lag.map(Lag::to_text)).chain(problem.clone()).collect();
+            // Only the source knows the size, and it reports nothing to a standby that does not follow.
+            let lag = lag.map(|lag| if problem.is_some() { lag.age_text() } else { lag.to_text() });
+            let parts: Vec<_> = [copy].into_iter().chain(lag).chain(problem.clone()).collect();
             lines.push(format!("Standby: {}", parts.join("; ")));
         }
         lines
@@ -163,5 +169,8 @@ mod tests {
             remote.to_lines(),
             ["Observer away-0 (store 5f0c61d2): lag 1.5 s, 3.0 MiB", "Standby: complete up to 3:7; lag 1.5 s, 3.0 MiB"]
         );
+        let stalled = json!({"standby": {"position": "3:7", "lag": lag, "message": "no room"}});
+        let remote = Remote::from(serde_json::from_value::<RemoteStatus>(stalled).unwrap());
+        assert_eq!(remote.to_lines(), ["Standby: complete up to 3:7; lag 1.5 s; no room"]);
     }
 }

@@ -136,7 +136,7 @@ impl Node {
             UpstreamEvent::Connected(sender) => {
                 upstream.handle_connected(sender);
                 let mut hello = backup.handle_connected(self.cx.now);
-                self.intake.adjust(&mut hello);
+                self.intake.adjust(&mut hello, self.cx.now);
                 upstream.send(ToPrimary::Hello(Box::new(hello), self.divergences.own().map(|own| own.at)));
             }
             UpstreamEvent::Message(message) => {

@@ -209,6 +209,7 @@ impl Scene {
             floor: Index(0),
             clean: true,
             half_base: None,
+            lacks_room: false,
             knows: VersionRange::OWN,
         };
         self.receive(backup, FollowerEvent::Hello(Box::new(hello), sender));

@@ -29,6 +29,7 @@ impl Backup {
                 Building::Snapshot(catch_up) => Some(catch_up.id()),
                 Building::Nothing | Building::Abandoned => None,
             },
+            lacks_room: false,
         }
     }
 

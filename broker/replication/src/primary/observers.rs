@@ -43,6 +43,8 @@ pub struct ObserverStatus {
     /// It receives a snapshot, or waits for one. `lag` then covers only the records after the snapshot position.
     pub catching_up: bool,
     pub lag: Lag,
+    /// It has reported a full volume, and has written nothing since.
+    pub lacks_room: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -61,6 +63,7 @@ struct Observer {
     /// A snapshot whose position is not confirmable yet.
     held: Option<Base>,
     lag_sent: Duration,
+    lacks_room: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,6 +71,7 @@ struct Absent {
     identity: Identity,
     durable: Index,
     since: Duration,
+    lacks_room: bool,
 }
 
 impl Observers {
@@ -141,12 +145,14 @@ impl Primary {
             is_connected: true,
             catching_up: observer.stream.floor.is_none(),
             lag: self.observers.lag(now, observer.position()),
+            lacks_room: observer.lacks_room,
         });
         connected.chain(self.observers.disconnected().map(move |absent| ObserverStatus {
             identity: absent.identity.clone(),
             is_connected: false,
             catching_up: false,
             lag: self.observers.lag(now, absent.durable),
+            lacks_room: absent.lacks_room,
         }))
     }
 
@@ -190,9 +196,10 @@ impl Primary {
         if let Resume::After(_) = resume {
             self.observers.absent.remove(&store);
         }
-        self.observers
-            .connected
-            .insert(stream, Observer { stream: follower, durable: common, held: None, lag_sent: now });
+        let lacks_room: bool = hello.lacks_room;
+        self.observers.absent.get_mut(&store).into_iter().for_each(|absent| absent.lacks_room = lacks_room);
+        let observer = Observer { stream: follower, durable: common, held: None, lag_sent: now, lacks_room };
+        self.observers.connected.insert(stream, observer);
         match resume {
             Resume::Base => self.enqueue_resync(now, stream, Receiver::Observer, out),
             Resume::After(_) | Resume::SameBase(_) => self.pump(now, stream, out),
@@ -210,6 +217,7 @@ impl Primary {
         if let Err(reason) = observer.stream.note_acknowledged(now, ack) {
             return self.close(now, stream, &reason, out);
         }
+        observer.lacks_room &= ack.durable <= observer.durable;
         observer.durable = observer.durable.max(ack.durable);
         self.note_received(now, stream, ack.received);
         self.pump(now, stream, out);
@@ -226,7 +234,7 @@ impl Primary {
         let Some(observer) = self.observers.connected.get_mut(&stream).filter(|it| !it.stream.awaits_snapshot) else {
             return;
         };
-        observer.durable = observer.position();
+        (observer.durable, observer.lacks_room) = (observer.position(), false);
         (observer.stream.last_contact, observer.stream.floor) = (now, Some(floor));
         self.observers.absent.remove(&observer.stream.identity.store);
         self.end_resync_of(stream, out);
@@ -285,13 +293,16 @@ impl Primary {
 
     /// Does nothing unless the stream is an observer's.
     pub(super) fn disconnect_observer(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
-        let Some(Observer { stream: follower, durable, .. }) = self.observers.connected.remove(&stream) else { return };
+        let Some(Observer { stream: follower, durable, lacks_room, .. }) = self.observers.connected.remove(&stream)
+        else {
+            return;
+        };
         self.interrupt_resync(now, stream, out);
         if follower.floor.is_none() {
             return;
         }
         let absent = &mut self.observers.absent;
-        absent.insert(follower.identity.store, Absent { identity: follower.identity, durable, since: now });
+        absent.insert(follower.identity.store, Absent { identity: follower.identity, durable, since: now, lacks_room });
         if absent.len() > MAX_OBSERVERS
             && let Some(oldest) = absent.iter().min_by_key(|(_, absent)| absent.since).map(|(store, _)| *store)
         {

@@ -75,6 +75,7 @@ pub(crate) fn hello(n: u64, process: u64, history: History) -> Hello {
         floor: Index(0),
         clean: true,
         half_base: None,
+        lacks_room: false,
         knows: VersionRange::OWN,
     }
 }

@@ -155,3 +155,17 @@ fn an_isolated_primary_disconnects_its_observers() {
     );
     assert!(sent(&connect(&mut primary, OBSERVER, &observer(90, 1)))[0].contains("isolated"));
 }
+
+#[test]
+fn a_lack_of_room_is_reported_until_the_observer_writes_again() {
+    let (mut primary, _) = three_in_sync();
+    let lacks_room = |primary: &Primary| Vec::from_iter(primary.observers(at(6)).map(|it| it.lacks_room));
+    connect(&mut primary, OBSERVER, &Hello { lacks_room: true, ..observer(90, 1) });
+    append(&mut primary, 2);
+    commit(&mut primary, 2);
+    for (durable, expected) in [(1, true), (2, false)] {
+        let written = Acknowledge { epoch: Epoch(1), durable: Index(durable), received: Index(durable) };
+        primary.handle_observer_acknowledge(at(6), OBSERVER, written, &mut Vec::new());
+        assert_eq!(lacks_room(&primary), [expected]);
+    }
+}

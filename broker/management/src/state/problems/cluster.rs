@@ -50,9 +50,15 @@ fn standbys(shared: &Shared) -> Vec<Suspect> {
     for standby in shared.remote().observers.iter().filter(|it| it.identity.name.as_str() != BACKUP_OBSERVER) {
         let name: &str = standby.identity.name.as_str();
         let mut add = |reason: Reason, state: &str, seconds: u64| {
-            suspects.push((reason.with(format!("The standby {name} {state}")).about("standby", name), seconds));
+            let mut problem: Problem = reason.with(format!("The standby {name} {state}")).about("standby", name);
+            if standby.lacks_room {
+                problem.remedy = "Expand the standby's volume. A promotion now would lose the later messages.".into();
+            }
+            suspects.push((problem, seconds));
         };
-        if !standby.is_connected {
+        if standby.lacks_room {
+            add(Reason::StandbyNotReady, "has no room on its volume for the primary's messages", 0);
+        } else if !standby.is_connected {
             add(Reason::StandbyNotReady, "is disconnected", 10);
         } else if standby.catching_up {
             add(Reason::StandbyNotReady, "is still copying a snapshot", 600);
