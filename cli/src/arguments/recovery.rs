@@ -56,6 +56,9 @@ pub(crate) struct CreateBackupOptions {
     /// After a successful backup, delete all but the newest N backups of this cluster's log under the prefix
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: Option<u32>,
+    /// Identifies the installation. If another has written this log's backups under the prefix, begin a new series
+    #[arg(long, env = "UNDERSTUDY_BACKUP_WRITER", value_name = "ID")]
+    pub(crate) writer: Option<String>,
     /// Upload to an object store in equal parts of this size, at most 10,000 (default: from 16 MiB upwards, or 64 for
     /// Cloudflare R2)
     #[arg(long, env = "UNDERSTUDY_PART_SIZE_MIB", value_name = "MIB")]

@@ -48,18 +48,34 @@ impl Location {
         Ok(Self { store, url })
     }
 
-    /// A new name under this prefix. Also writes the marker of `series` if it is missing.
-    pub(crate) async fn new_backup(&self, series: Series) -> anyhow::Result<Self> {
-        let marker = self.child(&series.marker()).url;
-        // Replacing an object can need a permission that creating one does not.
-        let marked = match self.store.head(&marker.path).await {
-            Err(object_store::Error::NotFound { .. }) => {
-                self.store.put(&marker.path, PutPayload::new()).await.map(drop)
-            }
-            found => found.map(drop),
-        };
-        marked.map_err(|error| anyhow!("cannot create {marker}: {error}"))?;
+    /// A new name under this prefix. Also writes the marker of its series if that is missing.
+    ///
+    /// Copies of a cluster's volumes have its series, which belongs to its first `writer`. Any other gets a series of its own,
+    /// and so neither deletes nor supersedes the original's backups.
+    pub(crate) async fn new_backup(&self, mut series: Series, writer: Option<&str>) -> anyhow::Result<Self> {
+        if let Some(writer) = writer
+            && !self.child(&series.claim()).ensure_exists(writer).await?
+        {
+            series = series.of_writer(writer);
+        }
+        self.child(&series.marker()).ensure_exists("").await?;
         Ok(self.child(&names::generate(OffsetDateTime::now_utc(), series)))
+    }
+
+    /// Creates a missing object, and returns whether it has this text. Replacing one could need another permission.
+    async fn ensure_exists(&self, text: &str) -> anyhow::Result<bool> {
+        let path: &Path = &self.url.path;
+        let has_text = async {
+            match self.store.head(path).await {
+                Err(object_store::Error::NotFound { .. }) => {
+                    self.store.put(path, PutPayload::from(text.to_owned())).await.map(|_| true)
+                }
+                Ok(found) if found.size != text.len() as u64 => Ok(false),
+                Ok(_) => Ok(text.is_empty() || self.store.get(path).await?.bytes().await? == text),
+                Err(error) => Err(error),
+            }
+        };
+        has_text.await.map_err(|error| anyhow!("cannot create {}: {error}", self.url))
     }
 
     /// The object to read: this one, or the newest backup under this prefix. If the prefix has several series, they are listed on
@@ -136,5 +152,34 @@ impl Location {
     fn child(&self, name: &str) -> Self {
         let path: Path = self.url.path.parts().chain([name.into()]).collect();
         Self { store: self.store.clone(), url: Url { path, is_prefix: false, ..self.url.clone() } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_copy_of_the_volumes_neither_deletes_nor_supersedes_the_originals_backups() {
+        let url = Url::parse("s3://backups/shop/".as_ref()).unwrap().unwrap();
+        let prefix = Location { store: Arc::new(InMemory::new()), url };
+        let series = Series::new(understudy_record::LogId(7), 1);
+        let earlier = prefix.child(&names::generate(OffsetDateTime::UNIX_EPOCH, series));
+        let write = async |writer| {
+            let object = prefix.new_backup(series, Some(writer)).await.unwrap();
+            object.ensure_exists("").await.unwrap();
+            let mut deleted = Vec::new();
+            prefix.prune(1, &object, |url| deleted.push(url.to_string())).await.unwrap();
+            deleted
+        };
+        earlier.ensure_exists("").await.unwrap();
+        assert_eq!(write("uid-1").await, [earlier.url.to_string()]);
+
+        earlier.ensure_exists("").await.unwrap();
+        assert_eq!(write("uid-2").await, [""; 0]);
+        assert!(prefix.for_reading(Purpose::Restore).await.is_err_and(|it| it.to_string().contains("several logs")));
+        assert!(write("uid-1").await.contains(&earlier.url.to_string()));
     }
 }

@@ -33,6 +33,11 @@ impl Series {
         Self(sets.into_iter().fold(0x811c_9dc5, |hash: u32, set| (hash ^ set.0).wrapping_mul(0x0100_0193)))
     }
 
+    /// The series of a writer that finds this one claimed by another.
+    pub(super) fn of_writer(self, writer: &str) -> Self {
+        Self::of_group([self].into_iter().chain(writer.bytes().map(|byte| Self(byte.into()))).collect())
+    }
+
     /// `None` unless the name is a generated one.
     pub(super) fn of_backup(name: &str) -> Option<Self> {
         u32::from_str_radix(&GENERATED.captures(name)?[1], 16).ok().map(Self)
@@ -40,6 +45,11 @@ impl Series {
 
     pub(super) fn marker(self) -> String {
         format!("understudy-{self}.series")
+    }
+
+    /// The object that names the series' writer.
+    pub(super) fn claim(self) -> String {
+        format!("understudy-{self}.writer")
     }
 }
 

@@ -42,6 +42,8 @@ fn backups_are_a_cron_job_that_leaves_the_brokers_unchanged() {
     );
     assert_eq!(container["envFrom"], json!([{"secretRef": {"name": "s3"}}]));
     assert_eq!(container["env"][0]["name"], "SSL_CERT_FILE");
+    let uid = &object(&built, "CronJob", "orders-backup")["metadata"]["ownerReferences"][0]["uid"];
+    assert_eq!(container["env"][1], json!({"name": "UNDERSTUDY_BACKUP_WRITER", "value": uid}));
 }
 
 #[test]

@@ -46,7 +46,7 @@ pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
 }
 
 async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
-    let CreateBackupOptions { file, set, keep, part_size_mib, json, target } = options;
+    let CreateBackupOptions { file, set, keep, writer, part_size_mib, json, target } = options;
     let target = target.try_into()?;
     let url = Url::parse(&file)?;
     ensure!(
@@ -56,7 +56,7 @@ async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
     let subject = Subject::find(target, set.as_deref()).await?;
     if let Some(url) = url {
         let part_size = PartSize::choose(&url, part_size_mib);
-        return create_object(&subject, &Location::new(url)?, part_size, keep, json).await;
+        return create_object(&subject, &Location::new(url)?, writer.as_deref(), part_size, keep, json).await;
     }
     if is_standard_stream(&file) {
         ensure!(!io::stdout().is_terminal(), "a backup file is binary; redirect standard output, or name a file");
@@ -76,11 +76,12 @@ async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
 async fn create_object(
     subject: &Subject,
     location: &Location,
+    writer: Option<&str>,
     part_size: PartSize,
     keep: Option<u32>,
     json: bool,
 ) -> anyhow::Result<()> {
-    let created = to_object::create(subject, location, part_size, cancellation()?).await;
+    let created = to_object::create(subject, location, writer, part_size, cancellation()?).await;
     let (object, summary) = created.with_context(|| format!("cannot write {}", location.url))?;
     let url = &object.url;
     output::print_line(report(&format!("wrote {url}"), &summary, Some(url), json))?;

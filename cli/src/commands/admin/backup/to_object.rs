@@ -13,6 +13,7 @@ use crate::object_storage::{Location, PartSize, Series, Upload};
 pub(super) async fn create(
     subject: &Subject,
     location: &Location,
+    writer: Option<&str>,
     part_size: PartSize,
     cancelled: impl Future<Output = ()>,
 ) -> anyhow::Result<(Location, Verified)> {
@@ -20,7 +21,7 @@ pub(super) async fn create(
     let mut attempt = 1;
     loop {
         let (object, series, mut upload) = tokio::select! {
-            begun = begin(subject, location, part_size) => begun?,
+            begun = begin(subject, location, writer, part_size) => begun?,
             () = &mut cancelled => bail!("cancelled"),
         };
         let copied = tokio::select! {
@@ -45,12 +46,13 @@ pub(super) async fn create(
 async fn begin(
     subject: &Subject,
     location: &Location,
+    writer: Option<&str>,
     part_size: PartSize,
 ) -> anyhow::Result<(Location, Option<Series>, Upload)> {
     let (object, series) = match location.url.is_prefix {
         true => {
             let series = subject.current_series().await?;
-            (location.new_backup(series).await?, Some(series))
+            (location.new_backup(series, writer).await?, Some(series))
         }
         false => (location.clone(), None),
     };

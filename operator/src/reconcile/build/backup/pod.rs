@@ -24,7 +24,7 @@ pub(super) struct Task<'a> {
     /// its own region there, which overrides `envFrom`.
     pub(super) region_key: Option<&'static str>,
     pub(super) arguments: Vec<String>,
-    pub(super) variable: Option<EnvVar>,
+    pub(super) variable: EnvVar,
     pub(super) volume: Volume,
     pub(super) mount: VolumeMount,
 }
@@ -51,7 +51,7 @@ pub(super) fn template(target: &Target, task: Task<'_>, observed: &Observed) -> 
     let container = Container {
         command: Some(vec![PROGRAM.into()]),
         args: Some(task.arguments.iter().map(|argument| literal(argument)).collect()),
-        env: some_list(ca_variable.into_iter().chain(task.variable).chain(region)),
+        env: some_list(ca_variable.into_iter().chain([task.variable]).chain(region)),
         env_from: some_list(credentials.into_iter()),
         termination_message_policy: Some("FallbackToLogsOnError".into()),
         volume_mounts: some_list([task.mount].into_iter().chain(ca_mount)),

@@ -169,11 +169,11 @@ fn job(target: &Target, restore: &Restore, observed: &Observed, claim_name: Stri
         region_key: observed.restore.region_key,
         arguments: arguments.map(str::to_owned).into(),
         // Selects this cluster's file in the backup of a group. Released images would refuse a flag.
-        variable: Some(EnvVar {
+        variable: EnvVar {
             name: "UNDERSTUDY_RESTORE_SET".into(),
             value: Some(target.cluster.name.to_string()),
             value_from: None,
-        }),
+        },
         volume: Volume {
             name: DATA_VOLUME.into(),
             persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource { claim_name, read_only: None }),

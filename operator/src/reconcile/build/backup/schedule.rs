@@ -1,7 +1,9 @@
 //! The CronJob for `spec.backup` of a cluster or a group.
 
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
-use k8s_openapi::api::core::v1::{KeyToPath, ProjectedVolumeSource, SecretProjection, Volume, VolumeProjection};
+use k8s_openapi::api::core::v1::{
+    EnvVar, KeyToPath, ProjectedVolumeSource, SecretProjection, Volume, VolumeProjection,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 use understudy_crds::{Backup, ClusterName};
@@ -78,7 +80,12 @@ fn cron_job(
         access: &backup.access,
         region_key: observed.backups.region_key,
         arguments,
-        variable: None,
+        // A restored namespace has the original's log and prefix, but another UID. Released images would refuse a flag.
+        variable: EnvVar {
+            name: "UNDERSTUDY_BACKUP_WRITER".into(),
+            value: Some(cluster.uid.clone()),
+            value_from: None,
+        },
         volume,
         mount: mount(TLS, TLS_DIR, true),
     };
