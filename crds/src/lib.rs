@@ -42,7 +42,7 @@ pub use validated::{
     AllowedSources, BrokerOptions, ClientSettings, ClusterName, DEFAULT_MAX_CATCH_UPS, DEFAULT_MEMORY_WATERMARK,
     DEFAULTS_ANNOTATION, DefaultsVersion, FENCED_ANNOTATION, FORCE_PRIMARY_ANNOTATION, FORCE_RECOVERY_ANNOTATION,
     FailoverTimes, GatewaySettings, HIBERNATION_ANNOTATION, InvalidCluster, MAINTENANCE_ANNOTATION, MANAGEMENT_PORT,
-    MANAGEMENT_TLS_PORT, MAX_NAME_BYTES, ManagementSettings, Membership, Mistake, Orders, RECONCILE_ANNOTATION,
-    ResourceAmounts, SWITCHOVER_ANNOTATION, ServicePorts, StandbyAccessSettings, TokenSettings, UpdateWindows,
-    ValidatedCluster,
+    MANAGEMENT_TLS_PORT, MAX_NAME_BYTES, METRICS_KEY_LABEL, ManagementSettings, Membership, Mistake, Orders,
+    RECONCILE_ANNOTATION, ResourceAmounts, SWITCHOVER_ANNOTATION, ServicePorts, StandbyAccessSettings, TokenSettings,
+    UpdateWindows, ValidatedCluster,
 };

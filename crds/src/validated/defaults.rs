@@ -6,6 +6,9 @@ use std::fmt;
 /// key on objects that it owns.
 pub const DEFAULTS_ANNOTATION: &str = "understudy.dev/defaults";
 
+/// On the pods of brokers and gateways: the query parameter `key` with which a scrape includes the names of virtual hosts.
+pub const METRICS_KEY_LABEL: &str = "understudy.dev/metrics-key";
+
 /// Named after the release that introduced it. A cluster keeps the version that it was created with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DefaultsVersion {

@@ -36,7 +36,7 @@ use crate::spec::{
 
 pub use broker::BrokerOptions;
 pub use clients::{ClientSettings, ServicePorts};
-pub use defaults::{DEFAULTS_ANNOTATION, DefaultsVersion};
+pub use defaults::{DEFAULTS_ANNOTATION, DefaultsVersion, METRICS_KEY_LABEL};
 pub use gateway::GatewaySettings;
 pub use invalid::InvalidCluster;
 pub use management::{MANAGEMENT_PORT, MANAGEMENT_TLS_PORT, ManagementSettings};

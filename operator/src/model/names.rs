@@ -39,8 +39,6 @@ pub const GRPC_PORT: i32 = 7672;
 pub const STANDBY_PORT: i32 = 7673;
 pub const GROUP_PORT: i32 = 7674;
 pub const HTTP_PORT: i32 = 15692;
-/// On the pods of brokers and gateways: the query parameter `key` with which a scrape includes the names of virtual hosts.
-pub const METRICS_KEY_LABEL: &str = "understudy.dev/metrics-key";
 pub const MANAGEMENT_PORT: i32 = understudy_crds::MANAGEMENT_PORT as i32;
 pub const MANAGEMENT_TLS_PORT: i32 = understudy_crds::MANAGEMENT_TLS_PORT as i32;
 

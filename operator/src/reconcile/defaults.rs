@@ -4,11 +4,11 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use kube::ResourceExt;
 use serde_json::json;
 use understudy_crds::group::ValidatedGroup;
-use understudy_crds::{ClientTls, DEFAULTS_ANNOTATION, DefaultsVersion, ValidatedCluster};
+use understudy_crds::{ClientTls, DEFAULTS_ANNOTATION, DefaultsVersion, METRICS_KEY_LABEL, ValidatedCluster};
 
 use super::covers::hash;
 use super::dereference::Observed;
-use crate::model::names::{METRICS_KEY_LABEL, Names};
+use crate::model::names::Names;
 use crate::model::stored::StoredCluster;
 
 /// Gives a cluster without `clients.tls` the operator's certificate, so that gateways and sidecars encrypt the passwords.

@@ -101,7 +101,7 @@ pub(super) async fn collect(
         let Some(pod) = object["metadata"]["name"].as_str() else { continue };
         collector.log(namespace, pod, &format!("logs/{pod}.log"), false).await;
         collector.log(namespace, pod, &format!("logs/{pod}.previous.log"), true).await;
-        let key: Option<&str> = object["metadata"]["labels"]["understudy.dev/metrics-key"].as_str();
+        let key: Option<&str> = object["metadata"]["labels"][understudy_crds::METRICS_KEY_LABEL].as_str();
         let query: String = key.map(|key| format!("?key={key}")).unwrap_or_default();
         let path = here("api/v1", &format!("pods/{pod}:{HTTP_PORT}/proxy/metrics{query}"));
         match collector.text(&path).await {

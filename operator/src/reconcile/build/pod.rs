@@ -20,7 +20,7 @@ use understudy_crds::{
 use super::service::{ClientPort, client_ports};
 use super::workload::Workload;
 use super::{links, management, membership, placement, pull_policy, settings, standby};
-use crate::model::names::{AMQP_PORT, AMQPS_PORT, DATA_VOLUME, GRPC_PORT, HTTP_PORT, METRICS_KEY_LABEL, Names};
+use crate::model::names::{AMQP_PORT, AMQPS_PORT, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names};
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
 
@@ -125,7 +125,7 @@ pub(super) fn dual_stack() -> EnvVar {
 }
 
 pub(super) fn metrics_label(cluster: &ValidatedCluster) -> Option<(String, String)> {
-    cluster.metrics_key.clone().map(|key| (METRICS_KEY_LABEL.to_owned(), key))
+    cluster.metrics_key.clone().map(|key| (understudy_crds::METRICS_KEY_LABEL.to_owned(), key))
 }
 
 pub(super) fn metrics_key(variable: &str, cluster: &ValidatedCluster) -> Option<EnvVar> {
