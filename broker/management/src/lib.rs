@@ -34,8 +34,8 @@ pub use sets::{CallFailure, Sets};
 pub use state::connections::{Connection, Connections, Registration};
 pub use state::events::{BACKUP_OBSERVER, EventLog};
 pub use state::host::{
-    Caller, Client, Failover, GroupChange, GroupOutcome, GroupResolution, Host, Listener, NodeReport, ProcessFacts,
-    Progress,
+    Caller, Client, Failover, GroupChange, GroupOutcome, GroupResolution, Host, Listener, NodeReport, Person,
+    ProcessFacts, Progress,
 };
 pub use state::link::{LinkId, LinkKind, LinkReport, LinkState};
 pub use state::members::Members;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use understudy_core::{Account, Principal};
-use understudy_management::Client;
+use understudy_management::{Client, Person};
 use understudy_node::Shared;
 use understudy_protocol::sasl;
 
@@ -21,7 +21,7 @@ pub(crate) use self::peer::Peer;
 pub(crate) use self::throttle::FailureLog;
 use self::throttle::Throttle;
 pub(crate) use self::tokens::TokenMetrics;
-use self::tokens::Tokens;
+use self::tokens::{People, Tokens};
 use crate::config::{Config, Mechanisms};
 use crate::metrics::Metrics;
 
@@ -34,6 +34,7 @@ const RESERVED_NAME: &str = "names that end in (roles: ...) are reserved for sin
 pub(crate) struct Authenticator {
     passwords: Arc<Passwords>,
     tokens: Tokens,
+    people: People,
     throttle: Throttle,
     mechanisms: Mechanisms,
     loopback_users: Vec<String>,
@@ -78,6 +79,7 @@ impl Authenticator {
         Ok(Self {
             passwords,
             tokens: Tokens::start(&config.tokens, &TokenMetrics::register(metrics.registry())?)?,
+            people: People::default(),
             throttle: Throttle::new(config.clients.login_failure_delay),
             mechanisms: config.clients.mechanisms.clone(),
             loopback_users: config.clients.loopback_users.clone(),
@@ -162,6 +164,10 @@ impl Authenticator {
         Some(Self::admit(name, account, unusable.as_deref().unwrap_or(reason)))
     }
 
+    pub(crate) fn people(&self) -> Vec<Person> {
+        self.people.list()
+    }
+
     pub(crate) fn verify_certificate(&self, name: &str) -> Result<Admitted, Refused> {
         let reason = "the user named in the client certificate does not exist";
         Self::admit(name.to_owned(), self.passwords.account_of(name), reason)
@@ -169,7 +175,7 @@ impl Authenticator {
 
     pub(crate) async fn verify_token(&self, token: &[u8]) -> Result<Admitted, Refused> {
         let verified = self.tokens.verify(token).await.map_err(|reason| Refused { user: String::new(), reason })?;
-        self.tokens.log_person(&verified);
+        self.people.note_login(&verified);
         let (user, proof) = (verified.user, Proof::Token { expires: verified.expires });
         if Principal::parse(&user).has_roles() {
             return Err(Refused { user, reason: RESERVED_NAME.to_owned() });

@@ -99,6 +99,10 @@ impl Host for Process {
         self.auth.is_file_user(user)
     }
 
+    fn people(&self) -> Vec<understudy_management::Person> {
+        self.auth.people()
+    }
+
     async fn administer(&self, changes: Vec<wire::AdminChange>) -> Result<Vec<wire::AdminOutcome>, ApiError> {
         let reply = self.control.administer(Request::new(wire::AdministerRequest { changes })).await;
         Ok(reply.map_err(unavailable)?.into_inner().outcomes)

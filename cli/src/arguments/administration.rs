@@ -127,6 +127,19 @@ pub(crate) enum UserCommand {
         #[command(flatten)]
         target: TargetOptions,
     },
+    /// End the access of a person who logs in by single sign-on, whatever the groups in the token
+    LockOut {
+        /// User name, or a name in the person's token, such as the email address
+        person: String,
+        /// Take PERSON as the user name, although nobody with that name has logged in to this primary
+        #[arg(long)]
+        exact: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        target: TargetOptions,
+    },
     /// Change a user's password; existing connections stay open
     Password {
         /// Name of the user

@@ -85,6 +85,7 @@ impl Growth {
             (_, ["understudy", "problems" | "failovers" | "standbys"]) => {
                 return Self::Known(Load { bytes: REPORT_BYTES, waits_for_commit: false });
             }
+            (_, ["understudy", "people"]) => |_| 4096 * ROW_BYTES,
             // A page ends with the lookup that reaches its limit, and one record can be in every queue.
             (_, ["understudy", "damage"]) => |it| (MAX_DAMAGE_ENTRIES + it.queues * RECORDS_PER_LOOKUP) * ROW_BYTES,
             (_, ["understudy", "transactions", ..]) => return Self::WithBranches,

@@ -249,6 +249,7 @@ fn table() -> Vec<Route> {
         DELETE "understudy/preview/operator-policies/{vhost}/{name}" Administrator previews::delete_policy::<true>;
         PUT "understudy/preview/users/{user}" Administrator previews::put_user;
         DELETE "understudy/preview/users/{user}" Administrator previews::delete_user;
+        GET "understudy/people" Administrator users::people;
 
         GET "feature-flags" Viewer features::flags;
         PUT "feature-flags/{name}/enable" Administrator features::enable;

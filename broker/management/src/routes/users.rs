@@ -15,6 +15,7 @@ use crate::error::{ApiError, Result};
 use crate::request::call::Call;
 use crate::request::list;
 use crate::response::{self, Response};
+use crate::state::host::Person;
 
 pub(super) async fn whoami(call: Call) -> Result<Response> {
     Ok(response::json(&json!({"name": call.user().name(), "tags": call.user().tags()})))
@@ -36,6 +37,13 @@ pub(super) async fn without_permissions(call: Call) -> Result<Response> {
     let mut users = stored::matching(&call, Section::Users).await?;
     users.retain(|user| !permitted.contains(&user["name"]));
     list::respond(&call, users).await
+}
+
+pub(super) async fn people(call: Call) -> Result<Response> {
+    let mut people: Vec<Person> = call.api().host().people();
+    people.sort_by(|one, other| one.name.cmp(&other.name));
+    let rows: Vec<Value> = people.into_iter().map(|it| json!({"name": it.name, "known_as": it.known_as})).collect();
+    list::respond(&call, rows).await
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {

@@ -115,7 +115,7 @@ pub(crate) fn of(method: &Method, path: &str) -> Option<Scope> {
         (_, ["queues" | "exchanges" | "bindings", "{vhost}", ..]) => anywhere,
 
         ("GET", ["connections" | "channels" | "consumers"] | ["connections", "username", _]) => All(List(Clients)),
-        ("GET", ["understudy", "sessions" | "transactions"]) => All(List(Clients)),
+        ("GET", ["understudy", "sessions" | "transactions" | "people"]) => All(List(Clients)),
         // A spread virtual host has no branches.
         (_, ["understudy", "transactions", "{vhost}", ..]) => anywhere,
         ("DELETE", ["connections", "username", _]) => All(Each),

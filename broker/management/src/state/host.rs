@@ -21,6 +21,9 @@ pub trait Host: Send + Sync {
     /// Whether the users file has this name.
     fn is_file_user(&self, user: &str) -> bool;
 
+    /// Those who have logged in to this process by single sign-on.
+    fn people(&self) -> Vec<Person>;
+
     /// Returns one outcome per change, once the changes are committed.
     async fn administer(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, ApiError>;
 
@@ -194,6 +197,14 @@ pub struct Listener {
     /// In RabbitMQ's terms: `amqp`, `amqp/ssl`, `http`, `https` and so on.
     pub protocol: String,
     pub address: SocketAddr,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Person {
+    /// The user name, without roles.
+    pub name: String,
+    /// The readable names in the last token, such as an email address.
+    pub known_as: Vec<String>,
 }
 
 /// The progress of a catch-up.

@@ -19,6 +19,9 @@ const LEEWAY: Duration = Duration::from_secs(30);
 /// The prefix of every Kubernetes ServiceAccount's subject.
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
+/// The longest email address. A longer name is not kept.
+const MAX_READABLE_NAME_BYTES: usize = 254;
+
 /// The claims that an issuer's tokens must have, and the users that they may name.
 pub(super) enum Rules {
     Kubernetes { audience: String },
@@ -54,10 +57,11 @@ impl<'a> Token<'a> {
         self.text("iss").is_some_and(|issuer| issuer.starts_with("https://sts.windows.net/"))
     }
 
-    /// The names by which an administrator may know the person. They are only for the log, because people can edit them.
-    pub(super) fn readable_names(&self) -> String {
+    /// The names by which an administrator may know the person. They give no access, because people can edit them.
+    pub(super) fn readable_names(&self) -> Vec<String> {
         let claims = ["preferred_username", "upn", "cognito:username", "username", "email", "name"];
-        printable(&Vec::from_iter(claims.into_iter().filter_map(|claim| self.text(claim))).join(", "))
+        let names = claims.into_iter().filter_map(|claim| self.text(claim));
+        names.filter(|name| name.len() <= MAX_READABLE_NAME_BYTES).map(str::to_owned).collect()
     }
 
     fn text(&self, claim: &str) -> Option<&str> {
@@ -107,7 +111,7 @@ impl Rules {
         };
         Ok(Verified {
             user,
-            known_as: token.readable_names(),
+            known_as: matches!(self, Self::Oidc(_)).then(|| token.readable_names()),
             by_groups,
             expires: Instant::now().checked_add(lifetime),
         })

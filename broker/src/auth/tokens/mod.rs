@@ -10,9 +10,9 @@ mod groups;
 mod issuer;
 mod keys;
 mod metrics;
+mod people;
 
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::select_all;
@@ -22,24 +22,20 @@ use crate::config::TokenSettings;
 use claims::{Rules, Token};
 use issuer::Issuer;
 pub(crate) use metrics::TokenMetrics;
+pub(crate) use people::People;
 
 /// How long a login waits for a fetch of the keys. It is half the default handshake timeout.
 const KEY_WAIT: Duration = Duration::from_secs(5);
 
-/// With more people than this, some are logged again.
-const MAX_LOGGED_PEOPLE: usize = 4096;
-
 pub(crate) struct Tokens {
     issuers: Vec<Arc<Issuer>>,
-    /// The users whose readable names are in the log.
-    logged: Mutex<HashSet<String>>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Verified {
     pub(crate) user: String,
-    /// For the log. Empty if the token has no readable name.
-    known_as: String,
+    /// `None` for a ServiceAccount.
+    known_as: Option<Vec<String>>,
     /// Applies unless the user is stored.
     pub(crate) by_groups: Option<groups::GroupAccess>,
     /// The expiry, including the leeway. `None` if it is too far in the future to represent.
@@ -64,18 +60,7 @@ impl Tokens {
         let kubernetes = settings.kubernetes_audience.clone().map(|audience| Rules::Kubernetes { audience });
         let rules = kubernetes.into_iter().chain(settings.oidc.clone().map(Box::new).map(Rules::Oidc));
         let issuers = rules.map(|rules| Issuer::start(rules, settings.key_refresh, metrics)).collect();
-        Ok(Self { issuers, logged: Mutex::default() })
-    }
-
-    /// Says once who is behind a user name. Many providers' subjects are opaque, and a lock-out needs the exact name.
-    pub(crate) fn log_person(&self, Verified { user, known_as, .. }: &Verified) {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.len() >= MAX_LOGGED_PEOPLE {
-            logged.clear();
-        }
-        if !known_as.is_empty() && logged.insert(user.clone()) {
-            tracing::info!(target: super::LOG_TARGET, ?user, ?known_as, "a token names this person");
-        }
+        Ok(Self { issuers })
     }
 
     pub(crate) fn is_enabled(&self) -> bool {

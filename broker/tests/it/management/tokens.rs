@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::http::Api;
 use crate::harness::issuer::Issuer;
-use crate::harness::{Single, free_ports, loopback};
+use crate::harness::{Client, Cluster, Single, free_ports, loopback};
 
 #[test]
 fn a_token_logs_in_as_a_bearer_or_as_the_password_and_has_its_users_tags() {
@@ -25,4 +25,23 @@ fn a_token_logs_in_as_a_bearer_or_as_the_password_and_has_its_users_tags() {
         bearer(&refused).expect(401, "GET", "/api/whoami", Value::Null);
     }
     assert!(!broker.log().contains(token.rsplit('.').next().unwrap()));
+}
+
+#[test]
+fn a_lock_out_finds_a_person_by_email_and_refuses_a_name_that_nobody_has() {
+    let issuer = Issuer::start();
+    let cluster = Cluster::start_with(|settings| issuer.configure(settings));
+    cluster.understudy(&["user", "add", "oidc:Zk3", "--no-password", "--tag", "management"]).unwrap();
+    cluster.understudy(&["permission", "set", "oidc:Zk3", ".*", ".*", ".*"]).unwrap();
+    let token = issuer.token_with("Zk3", json!({"email": "anna@example.com"}));
+    let mut client = Client::with_token(cluster.brokers[cluster.primary()].amqp(), &token).unwrap();
+
+    let refusal = cluster.understudy(&["user", "lock-out", "oidc:anna", "--yes"]).unwrap_err();
+    assert!(refusal.contains("nobody was locked out"), "{refusal}");
+    client.declare("before").unwrap();
+
+    let done = cluster.understudy(&["user", "lock-out", "anna@example.com", "--yes"]).unwrap();
+    assert!(done.starts_with("locked out user 'oidc:Zk3' (anna@example.com)"), "{done}");
+    assert!(client.declare("after").is_err());
+    assert!(Client::with_token(cluster.brokers[cluster.primary()].amqp(), &token).is_err());
 }

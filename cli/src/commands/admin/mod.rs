@@ -92,6 +92,9 @@ pub(crate) async fn user(options: UserOptions) -> anyhow::Result<ExitCode> {
             management::transactions::warn_of_deleted_user(target, &name).await?;
             Ok(code)
         }
+        UserCommand::LockOut { person, exact, yes, target } => {
+            management::lock_out::run(person, exact, yes, target).await
+        }
         UserCommand::Password { name, password, target } => {
             let done = format!("changed the password of user '{name}'; existing connections stay open");
             let user = changes::user(name, &read_password(password)?, Vec::new())?;

@@ -13,6 +13,7 @@ pub(crate) mod group;
 mod grpc;
 pub(crate) mod health;
 mod listing;
+pub(super) mod lock_out;
 mod object;
 mod partial;
 pub(super) mod preview;

@@ -1,0 +1,44 @@
+//! Remembers who is behind the user names of single sign-on. Many providers' subjects are opaque, and a lock-out needs the exact
+//! name. The list is only in this process's memory.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use understudy_management::Person;
+
+use super::Verified;
+use crate::auth::LOG_TARGET;
+
+/// Beyond this number, the person who has been away longest is forgotten.
+const MAX_PEOPLE: usize = 4096;
+
+/// By user name: the readable names, and the time of the last login.
+type Known = HashMap<String, (Vec<String>, Instant)>;
+
+#[derive(Default)]
+pub(crate) struct People(Mutex<Known>);
+
+impl People {
+    /// Logs a person's first login.
+    pub(crate) fn note_login(&self, Verified { user, known_as, .. }: &Verified) {
+        let Some(names) = known_as else { return };
+        let mut known: MutexGuard<'_, Known> = self.known();
+        if known.insert(user.clone(), (names.clone(), Instant::now())).is_none() && !names.is_empty() {
+            tracing::info!(target: LOG_TARGET, ?user, known_as = ?names.join(", "), "a token names this person");
+        }
+        if known.len() > MAX_PEOPLE
+            && let Some(oldest) = known.iter().min_by_key(|(_, (_, at))| *at).map(|(user, _)| user.clone())
+        {
+            known.remove(&oldest);
+        }
+    }
+
+    pub(crate) fn list(&self) -> Vec<Person> {
+        self.known().iter().map(|(user, (names, _))| Person { name: user.clone(), known_as: names.clone() }).collect()
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
