@@ -131,6 +131,11 @@ impl FieldTable {
         self.0.is_empty()
     }
 
+    /// An estimate. Small values take many times their encoded size.
+    pub fn memory_bytes(&self) -> usize {
+        self.iter().map(|(name, value)| size_of_val(name) + name.as_bytes().len() + value.memory_bytes()).sum()
+    }
+
     fn read_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Self, DecodeError> {
         let mut entries = nested(reader, depth)?;
         let mut table = Self::new();
@@ -164,6 +169,16 @@ impl Field for FieldTable {
 }
 
 impl FieldValue {
+    fn memory_bytes(&self) -> usize {
+        let content: usize = match self {
+            Self::Table(table) => table.memory_bytes(),
+            Self::Array(values) => values.iter().map(Self::memory_bytes).sum(),
+            _ => self.as_bytes().map_or(0, |bytes| bytes.len()),
+        };
+        // Its list may have twice the capacity that it needs.
+        2 * size_of::<Self>() + content
+    }
+
     pub fn as_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(value) => Some(*value),

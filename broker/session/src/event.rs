@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use understudy_protocol::{
-    ChannelId, ClientEnd, DeliverRef, Delivery, GetOkRef, GotMessage, HeaderTooLarge, Method, MethodId, Publish,
-    ReplyCode, Return, ReturnRef, ServerConnection,
+    ChannelId, ClientEnd, DeliverRef, Delivery, FieldTable, GetOkRef, GotMessage, HeaderTooLarge, Method, MethodId,
+    Publish, ReplyCode, Return, ReturnRef, ServerConnection,
 };
 use understudy_record::ShortStr;
 
-/// Approximate memory of a request beside its body and properties, in bytes.
+/// Approximate memory of a request beside its body, properties and arguments, in bytes.
 pub(crate) const REQUEST_BYTES: usize = 256;
 
 #[derive(Clone)]
@@ -140,8 +140,28 @@ impl SessionEvent {
 
 impl Request {
     pub(crate) fn bytes(&self) -> usize {
-        if let Self::Publish(publish) = self { publish_bytes(publish) } else { REQUEST_BYTES }
+        match self {
+            Self::Publish(publish) => publish_bytes(publish),
+            Self::Method(method) => REQUEST_BYTES + argument_bytes(method),
+            Self::OpenChannel | Self::CloseChannel => REQUEST_BYTES,
+        }
     }
+}
+
+/// Twice the memory of the method's table, because the link's output has a copy.
+pub(crate) fn argument_bytes(method: &Method) -> usize {
+    let arguments: &FieldTable = match method {
+        Method::ExchangeDeclare(it) => &it.arguments,
+        Method::ExchangeBind(it) => &it.arguments,
+        Method::ExchangeUnbind(it) => &it.arguments,
+        Method::QueueDeclare(it) => &it.arguments,
+        Method::QueueBind(it) => &it.arguments,
+        Method::QueueUnbind(it) => &it.arguments,
+        Method::BasicConsume(it) => &it.arguments,
+        Method::SessionRestoreConsumer(it) => &it.arguments,
+        _ => return 0,
+    };
+    2 * arguments.memory_bytes()
 }
 
 pub(crate) fn publish_bytes(publish: &Publish) -> usize {

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use understudy_protocol::{ChannelId, DeliveryId, DeliveryTag, Method, Properties, Publish};
 
+use crate::event::{argument_bytes, publish_bytes};
+
 /// A longer body fills most of the read buffers that it keeps in memory.
 const MAX_COPIED_BYTES: usize = 256 << 10;
 
@@ -46,6 +48,15 @@ impl Command {
             publish.body = Bytes::copy_from_slice(&publish.body.to_contiguous()).into();
         }
         self
+    }
+
+    /// Its memory in an open transaction.
+    pub(crate) fn kept_bytes(&self) -> usize {
+        match self {
+            Self::Publish { publish, .. } => publish_bytes(publish),
+            Self::Settle { method, .. } => argument_bytes(method),
+            Self::SelectTransactions | Self::Other => 0,
+        }
     }
 
     /// The deliveries that it settles.

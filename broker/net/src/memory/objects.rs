@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};
 
-use understudy_protocol::{ChannelId, FieldTable, FieldValue};
+use understudy_protocol::{ChannelId, FieldTable};
 
 use super::{FAIR_FACTOR, RESERVE_FRACTION, SMALL_FRACTION, Tenant};
 
@@ -77,7 +77,7 @@ impl Weights {
     /// For a connection with these client properties.
     #[must_use]
     pub fn with_properties(self, properties: &FieldTable) -> Self {
-        Self { connection: self.connection + table_bytes(properties).saturating_sub(USUAL_PROPERTIES_BYTES), ..self }
+        Self { connection: self.connection + properties.memory_bytes().saturating_sub(USUAL_PROPERTIES_BYTES), ..self }
     }
 }
 
@@ -144,7 +144,7 @@ impl Objects {
         let is_filter = |name: &[u8]| name.ends_with(b"-selector") || name.ends_with(b"-filter");
         let filters =
             arguments.iter().filter_map(|(name, value)| value.as_bytes().filter(|_| is_filter(name.as_bytes())));
-        let arguments: usize = table_bytes(arguments) + filters.map(|text| text.len() * FILTER_FACTOR).sum::<usize>();
+        let arguments: usize = arguments.memory_bytes() + filters.map(|text| text.len() * FILTER_FACTOR).sum::<usize>();
         self.add("consumer", (channel, key), self.weights.consumer + tag.len() + arguments)
     }
 
@@ -211,22 +211,10 @@ impl Key {
 }
 
 /// The memory of a decoded table. The decoder limits its depth.
-fn table_bytes(table: &FieldTable) -> usize {
-    table.iter().map(|(name, value)| size_of_val(name) + name.as_bytes().len() + value_bytes(value)).sum()
-}
-
-fn value_bytes(value: &FieldValue) -> usize {
-    let content: usize = match value {
-        FieldValue::Table(table) => table_bytes(table),
-        FieldValue::Array(values) => values.iter().map(value_bytes).sum(),
-        _ => value.as_bytes().map_or(0, |bytes| bytes.len()),
-    };
-    // Its list may have twice the capacity that it needs.
-    2 * size_of::<FieldValue>() + content
-}
-
 #[cfg(test)]
 mod tests {
+    use understudy_protocol::FieldValue;
+
     use super::*;
     use crate::memory::MemoryAccount;
 

@@ -8,7 +8,7 @@ use understudy_record::ShortStr;
 
 use super::{Phase, Session};
 use crate::channel::{Call, CallKind, Channel};
-use crate::event::{Fault, REQUEST_BYTES, Request, SessionEvent, publish_bytes};
+use crate::event::{Fault, REQUEST_BYTES, Request, SessionEvent, argument_bytes, publish_bytes};
 use crate::in_flight::{Command, Entry, Held};
 
 impl Session {
@@ -109,7 +109,10 @@ impl Session {
                 }
                 bytes = publish_bytes(publish);
             }
-            Command::Settle { method, .. } => link.send_method(id, method),
+            Command::Settle { method, .. } => {
+                link.send_method(id, method);
+                bytes += argument_bytes(method);
+            }
             Command::SelectTransactions => link.send_method(id, &tx::Select {}.into()),
             Command::Other => {}
         }
@@ -117,7 +120,7 @@ impl Session {
         let channel = if in_transaction { self.channels.get_mut(&id) } else { None };
         let command = match channel.and_then(|channel| channel.transaction.as_mut()) {
             Some(transaction) => {
-                self.transaction_bytes += if matches!(command, Command::Publish { .. }) { bytes } else { 0 };
+                self.transaction_bytes += command.kept_bytes();
                 transaction.push(command.detached());
                 Command::Other
             }
@@ -130,11 +133,7 @@ impl Session {
     pub(super) fn take_transaction(&mut self, id: ChannelId) -> Vec<Command> {
         let transaction = self.channels.get_mut(&id).and_then(|channel| channel.transaction.as_mut());
         let commands = transaction.map(std::mem::take).unwrap_or_default();
-        for command in &commands {
-            if let Command::Publish { publish, .. } = command {
-                self.transaction_bytes -= publish_bytes(publish);
-            }
-        }
+        self.transaction_bytes -= commands.iter().map(Command::kept_bytes).sum::<usize>();
         commands
     }
 

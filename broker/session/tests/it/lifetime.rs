@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use understudy_core::{AdminCommand, Limit, LimitOf, RESUME_GRACE};
-use understudy_protocol::{BasicProperties, ChannelId, FieldTable, Publish, confirm, tx};
+use understudy_protocol::extension::Extension;
+use understudy_protocol::{BasicProperties, ChannelId, FieldTable, Method, Publish, confirm, queue, tx};
 use understudy_record::{ApplyTo, Index, PolicySpec, Record, SessionChange};
 use understudy_session::Request::{self, OpenChannel};
 use understudy_session::{MAX_BUFFERED_REQUESTS, Session, SessionConfig};
@@ -125,6 +126,26 @@ fn a_session_is_full_at_its_limit_of_requests_or_bytes() {
             submitted += 1;
         }
         assert_eq!(submitted, fitting.min(MAX_BUFFERED_REQUESTS));
+        pair.say(0, 1, []);
+        assert_eq!(pair.clients[0].session.buffered_bytes(), 0);
+    }
+}
+
+#[test]
+fn arguments_and_annotations_count_towards_the_limit_of_bytes() {
+    let table = || FieldTable::new().with("x-note", "x".repeat(16_000).as_str());
+    let methods: [Method; 2] = [
+        Extension::Annotate { tags: Vec::new(), headers: table() }.into(),
+        queue::Declare { arguments: table(), ..Default::default() }.into(),
+    ];
+    for method in methods {
+        let mut pair = Pair::new(1);
+        let (session, mut submitted) = (&mut pair.clients[0].session, 0);
+        while !session.is_full() {
+            session.submit(ChannelId(1), Request::Method(method.clone()));
+            submitted += 1;
+        }
+        assert!((28..=35).contains(&submitted), "{submitted} of {}", method.name());
         pair.say(0, 1, []);
         assert_eq!(pair.clients[0].session.buffered_bytes(), 0);
     }
