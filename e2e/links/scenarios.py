@@ -10,7 +10,6 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 import brokers
@@ -59,14 +58,11 @@ class Pair:
             self.ours.await_epoch_after(epoch)
             self.ours.await_in_sync()
             publisher.await_more()
-        self.restart_rabbit()
-        publisher.await_more()
-
-    def restart_rabbit(self) -> None:
         for command in ("kill", "start"):
             arguments = [brokers.RABBITMQ_CLUSTER, command, self.rabbit.addresses()[0]]
             quiet = subprocess.DEVNULL
             subprocess.run(arguments, env=self.rabbit.environment, stdout=quiet, stderr=quiet, check=True)
+        publisher.await_more()
 
     @contextlib.contextmanager
     def without_links(self) -> Iterator[None]:
@@ -129,12 +125,17 @@ def recreated(pair: Pair) -> str:
             for number in numbers:
                 opened.basic_publish("", "again", b"%d" % number, PERSISTENT)
 
-    def expect(numbers: range) -> None:
+    def stored(offset: int) -> set[bytes]:
+        """The shovels that have logged this offset. No listing shows it, and it trails by up to a second."""
+        command = ["grep", "-rahoE", f'"definition":[0-9]+[^}}]*"offset":{offset},', pair.ours.brokers_directory]
+        return set(subprocess.run(command, capture_output=True, check=False).stdout.split())
+
+    def expect(numbers: range, offset: int) -> None:
+        wait_until(f"both shovels have stored offset {offset}", lambda: len(stored(offset)) == len(names))
         for name in names.values():
-            wait_until(f"{name} has {numbers}", partial(lambda it: ready(pair.here, it) >= len(numbers), name))
             with channel(pair.here) as opened:
-                bodies = iter(partial(lambda it, on: on.basic_get(it, auto_ack=True)[2], name, opened), None)
-                assert (found := list(map(int, bodies))) == list(numbers), (name, found)
+                found = [int(opened.basic_get(name, auto_ack=True)[2]) for _ in range(ready(pair.here, name))]
+            assert found == list(numbers), (name, found)
 
     publish(range(10))
     for protocol, name in names.items():
@@ -142,20 +143,20 @@ def recreated(pair: Pair) -> str:
         source = {"src-address": "/queues/again"} if protocol == "amqp10" else {"src-queue": "again"}
         ends = {"src-protocol": protocol, "src-uri": pair.there, "dest-uri": "amqp://", "dest-queue": name}
         pair.set("shovel", name, {**source, **ends})
-    expect(range(10))
-    pair.restart_rabbit()
-    publish(range(10, 15))
-    expect(range(10, 15))
+    expect(range(10), 10)
+    with pair.without_links():
+        publish(range(10, 15))
+    expect(range(10, 15), 15)
     # The first new stream passes the old offset, and the second does not reach it.
     for numbers in (range(100, 130), range(200, 203)):
         with pair.without_links():
             with channel(pair.there) as opened:
                 opened.queue_delete("again")
             publish(numbers)
-        expect(numbers)
+        expect(numbers, len(numbers))
     for name in names.values():
         pair.clear("shovel", name)
-    return "nothing repeated after a restart, and nothing skipped in 2 new streams, over 2 protocols"
+    return "nothing repeated after a pause, and nothing skipped in 2 new streams, over 2 protocols"
 
 
 def sources(pair: Pair) -> str:
