@@ -118,18 +118,27 @@ fn without_room_only_commands_that_add_messages_wait() {
 }
 
 #[test]
-fn packing_waits_for_the_end_of_an_alarm_and_dead_letters_for_that_of_a_critical_one() {
-    let (mut story, _) = damaged(&expiring());
-    story.unreadable.clear();
+fn packing_waits_for_the_end_of_an_alarm() {
+    let mut story = marked_story();
     declare_stream(&mut story, &[]);
     story.core.set_disk_room(u64::MAX, u64::MAX, DiskLevel::Critical);
     append(&mut story, 0..30);
-    for (level, stored) in
-        [(DiskLevel::Critical, [3, 0, 30]), (DiskLevel::Alarm, [0, 3, 30]), (DiskLevel::Normal, [0, 3, 3])]
-    {
+    for (level, stored) in [(DiskLevel::Critical, 30), (DiskLevel::Alarm, 30), (DiskLevel::Normal, 3)] {
         story.core.set_disk_room(u64::MAX, u64::MAX, level);
-        assert_eq!(lengths(&story.wait(500).wait(500).core), stored, "{level:?}");
+        assert_eq!(lengths(&story.wait(500).wait(500).core), [stored], "{level:?}");
     }
+}
+
+/// Their messages may be what keeps a segment, and with it the alarm.
+#[test]
+fn in_a_critical_alarm_dead_letters_move_only_as_fast_as_their_target_is_drained() {
+    let mut story = marked_story();
+    story.say(1, 1, [declare_with("q", "durable", arguments(&expiring())), declare("other", "durable")]);
+    story.say(1, 1, (0..2000).map(|_| publish("q", "m"))).core.set_disk_room(0, u64::MAX, DiskLevel::Critical);
+    let moved = lengths(&story.wait(500).wait(500).core)[1];
+    assert!((64..500).contains(&moved), "{moved}");
+    let drained: usize = (0..40).map(|_| drain(story.wait(500), "other").len()).sum();
+    assert_eq!((drained, lengths(&story.core)), (2000, vec![0, 0]));
 }
 
 #[test]

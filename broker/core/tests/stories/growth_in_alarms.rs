@@ -165,7 +165,7 @@ fn a_rejection_whose_letter_waits_is_logged_and_its_session_continues() {
                 story.unreadable.push(story.log.iter().find(is_publish).unwrap().0);
                 story.evict();
             }
-            false => story.core.set_disk_room(0, u64::MAX, DiskLevel::Critical),
+            false => story.core.set_disk_room(0, 0, DiskLevel::Critical),
         }
         let text = story.say(2, 1, [nack(1, false, false)]).take_text();
         assert!(text.contains("Done {"), "{text}");

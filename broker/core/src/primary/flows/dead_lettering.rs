@@ -10,6 +10,7 @@ use crate::bounds::{
     DEAD_LETTER_RETRY_INTERVAL, DEAD_LETTERS_PER_TURN, MAX_DEAD_LETTERS_PER_STEP, MAX_UNCOMMITTED_DEAD_LETTERS_BYTES,
     REJECTIONS_SINCE, TRANSACTIONS_SINCE,
 };
+use crate::context::DiskLevel;
 use crate::effect::{Outputs, PartLoad};
 use crate::primary::Primary;
 use crate::primary::features::dead_letters::PendingLetters;
@@ -158,7 +159,7 @@ impl Primary {
             let work_before = self.state.work().units();
             if let Patience::ForDisk { and_memory } = patience
                 && (self.letter_needs_disk(id, pending, turn.bytes)
-                    || and_memory && self.letter_needs_memory(id, pending))
+                    || self.letter_adds_backlog(id, pending, and_memory))
             {
                 done += self.state.work().units() - work_before;
                 self.dead_letters.postpone(id);
@@ -188,9 +189,14 @@ impl Primary {
         (done, continues)
     }
 
-    /// Whether the first letter would replace its message's entry with several. If its targets are nearly empty it does not
-    /// count, because a virtual host that is full of delayed messages could otherwise never drain.
-    fn letter_needs_memory(&self, id: QueueId, pending: &PendingLetters) -> bool {
+    /// Whether the first letter would add to a backlog in a critical disk alarm or, if memory is short, replace its message's entry
+    /// with several. If its targets are nearly empty it does not count, because the letters that fill a virtual host or keep a
+    /// segment could otherwise never drain.
+    fn letter_adds_backlog(&self, id: QueueId, pending: &PendingLetters, lacks_memory: bool) -> bool {
+        let lacks_disk: bool = self.cx.disk_level == DiskLevel::Critical && !pending.is_copying();
+        if !lacks_disk && !lacks_memory {
+            return false;
+        }
         let route = || {
             let (queue, (index, reason), router) = (self.state.queue(id)?, pending.first()?, self.router());
             let entry = queue.entry(index).filter(|_| router.route_without_exchange(queue, index, reason).is_none())?;
@@ -200,7 +206,7 @@ impl Primary {
         };
         let targets: Vec<QueueId> = route().into_iter().flatten().flat_map(|routed| routed.targets).collect();
         let has_backlog = |id: &QueueId| self.state.queue(*id).is_some_and(|queue| queue.len() >= NEARLY_EMPTY);
-        targets.len() > 1 && targets.iter().any(has_backlog)
+        (lacks_disk || targets.len() > 1) && targets.iter().any(has_backlog)
     }
 
     fn route_first(

@@ -49,8 +49,8 @@ impl Primary {
         }
     }
 
-    /// Whether the queue's first letter must wait, after `unwritten` bytes of earlier ones. The copy of a large one continues
-    /// in a critical alarm, because only its end frees the original.
+    /// Whether the queue's first letter does not fit, after `unwritten` bytes of earlier ones. The copy of a large one continues
+    /// while there is any room, because only its end frees the original.
     pub(super) fn letter_needs_disk(&mut self, id: QueueId, pending: &mut PendingLetters, unwritten: u64) -> bool {
         let first = self.state.queue(id).and_then(|queue| Some((queue, queue.entry(pending.first()?.0)?)));
         let (Some((queue, entry)), spare) = (first, self.spare_bytes()) else { return false };
@@ -63,7 +63,7 @@ impl Primary {
             let warning = format!("a dead letter waits for {needed} bytes of disk space, and {spare} are available");
             self.warnings.warn(&object, &warning, &self.cx);
         }
-        unwritten + needed > spare || self.cx.disk_level == DiskLevel::Critical
+        unwritten + needed > spare
     }
 
     pub(crate) fn limit_unfinished_messages(&mut self, room: u64, out: &mut Outputs) {
