@@ -94,7 +94,7 @@ impl LocalNode {
         SCRATCH.run(user, run).await?
     }
 
-    /// Adds the virtual host's queues that have messages here, unless they are only a move's copy.
+    /// Adds the virtual host's queues here, unless they are only a move's copy.
     async fn add_backlogs(&self, vhost: ShortStr, backlogs: &mut Vec<QueueBacklog>) -> Result<(), tonic::Status> {
         let list = move |core: &Core| match core.placement(&vhost).map(|it| &it.role) {
             Some(VhostRole::Receiving { .. } | VhostRole::Elsewhere { .. }) => Vec::new(),
@@ -103,8 +103,7 @@ impl LocalNode {
         let mut ids: Vec<QueueId> = self.inspect(list).await?;
         ids.sort_unstable();
         for batch in ids.chunks(QUEUES_PER_BATCH).map(<[QueueId]>::to_vec) {
-            let read = move |core: &Core| Vec::from_iter(batch.iter().filter_map(|id| core.queue_backlog(*id)));
-            backlogs.extend(self.inspect(read).await?);
+            backlogs.extend(self.inspect(move |core: &Core| core.queue_backlogs(&batch)).await?);
         }
         Ok(())
     }

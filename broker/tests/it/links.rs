@@ -26,7 +26,7 @@ fn set(cluster: &Cluster, component: &str, name: &str, value: Value) {
 }
 
 fn set_policy(cluster: &Cluster, pattern: &str, definition: Value) {
-    cluster.understudy(&["policy", "set", "links", pattern, &definition.to_string()]).unwrap();
+    cluster.understudy(&["policy", "set", "links", pattern, &definition.to_string(), "--yes"]).unwrap();
 }
 
 fn links(cluster: &Cluster) -> Vec<Value> {

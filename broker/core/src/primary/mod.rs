@@ -198,6 +198,10 @@ impl Primary {
         self.continuations
     }
 
+    pub(crate) fn letters_waiting_for(&self, target: QueueId) -> usize {
+        self.retries.waiting_for(target)
+    }
+
     pub(crate) fn consumers(&self) -> &Consumers {
         &self.consumers
     }

@@ -1,9 +1,10 @@
 //! The reasons for which messages leave. That they add up is checked after every step of every story.
 
-use understudy_core::{Command, Core, STREAMS_SINCE};
+use understudy_core::{AdminCommand, Command, Core, STREAMS_SINCE};
 use understudy_protocol::FieldValue;
-use understudy_record::DeathReason;
+use understudy_record::{DeathReason, LogId, ParameterSpec};
 
+use crate::delayed_retry::queue_with;
 use crate::harness::*;
 use crate::retained::at_most_once;
 
@@ -163,7 +164,7 @@ fn a_preview_counts_what_a_policy_then_drops() {
     ] {
         let (mut story, mut scratch) = (marked_story(), marked_story());
         story.say(1, 1, [queue("q", &[])]).say(1, 1, publishes(100));
-        let backlog = story.core.queue_backlog(story.core.queues()[0].0).unwrap();
+        let backlog = story.core.queue_backlogs(&[story.core.queues()[0].0]).remove(0);
         let previewed = scratch.administer([policy("p", "", 0, &keys)]).core.preview_discard(&backlog);
         assert_eq!(previewed.unwrap_or_default().1, expected);
         assert_eq!(
@@ -171,4 +172,50 @@ fn a_preview_counts_what_a_policy_then_drops() {
             remaining
         );
     }
+}
+
+/// What the queues would lose if these keys replaced the policy `p` of `q`.
+fn previewed(story: &Story, keys: &[Field]) -> String {
+    let mut scratch = marked_story();
+    scratch.administer([policy("p", "^q$", 0, keys)]);
+    let backlogs = story.core.queue_backlogs(&story.core.queue_ids(None));
+    backlogs.iter().filter_map(|it| scratch.core.preview_discard(it)).map(|(_, effect)| effect).collect()
+}
+
+#[test]
+fn a_preview_counts_waiting_retries() {
+    let mut story = queue_with(&[number("x-delayed-retry-min", 60_000)]);
+    story.say(1, 1, publishes(100)).say(1, 1, (1..=100).flat_map(|tag| [get("q", ""), nack(tag, false, true)]));
+    assert!(drain(&mut story, "q").is_empty());
+    assert!(previewed(&story, &[number("max-length", 10)]).starts_with("90 of its 100 messages would be dropped"));
+    assert!(previewed(&story, &[number("expires", 1000)]).starts_with("it would be deleted with its 100 messages"));
+}
+
+#[test]
+fn a_preview_counts_the_dead_letters_that_wait_for_a_full_queue() {
+    let mut story = queue_with(&[]);
+    story.administer([policy("p", "^q$", 0, &[number("max-length", 10), ("overflow", text_value("reject-publish"))])]);
+    story.say(1, 1, [queue("source", &[dies_to("", "q"), vec![number("x-message-ttl", 10)]].concat())]);
+    story.say(1, 1, (0..100).map(|_| publish("source", "m"))).wait(100);
+    assert!(previewed(&story, &[number("max-length", 20)]).starts_with("80 of its 100 messages would be dropped"));
+}
+
+#[test]
+fn a_preview_names_expiring_messages_that_lose_their_route() {
+    let mut story = queue_with(&[number("x-message-ttl", 60_000)]);
+    story.administer([policy("p", "^q$", 0, &[("dead-letter-exchange", text_value("amq.fanout"))])]);
+    let unrelated = [number("max-length", 1000)];
+    assert_eq!(previewed(&story, &unrelated), "");
+    assert!(previewed(story.say(1, 1, publishes(100)), &unrelated).starts_with("up to 100 messages would be dropped"));
+}
+
+#[test]
+fn a_preview_names_a_queue_that_would_begin_to_take_an_upstreams_messages() {
+    let (mut story, keys) = (queue_with(&[]), [("federation-upstream", text_value("up"))]);
+    assert_eq!(previewed(&story, &keys), "", "there is no upstream");
+    let (component, owner) = (short("federation-upstream"), LogId(7));
+    let parameter = ParameterSpec { component, name: short("up"), value: "{}".into(), owner, origin: owner };
+    story.administer([AdminCommand::SetParameter { vhost: short("/"), parameter }]);
+    assert!(previewed(&story, &keys).starts_with("it would be federated"));
+    assert_eq!(previewed(story.administer([policy("p", "^q$", 0, &keys)]), &keys), "", "it is federated already");
 }

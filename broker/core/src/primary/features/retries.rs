@@ -84,6 +84,11 @@ impl Retries {
         }
     }
 
+    /// The number of letters that wait for this full queue. Visits every queue that retains any.
+    pub(crate) fn waiting_for(&self, target: QueueId) -> usize {
+        self.queues.values().filter_map(|retry| retry.groups.get(&target)).map(|group| group.letters.len()).sum()
+    }
+
     /// These letters have been forwarded or dropped.
     pub(crate) fn forget(&mut self, id: QueueId, gone: impl IntoIterator<Item = Index>) {
         if let Some(retry) = self.queues.get_mut(&id) {
