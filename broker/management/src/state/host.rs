@@ -203,7 +203,7 @@ pub struct Listener {
 pub struct Person {
     /// The user name, without roles.
     pub name: String,
-    /// The readable names in the last token, such as an email address.
+    /// The readable names in the tokens, such as an email address.
     pub known_as: Vec<String>,
 }
 

@@ -13,6 +13,9 @@ use crate::auth::LOG_TARGET;
 /// Beyond this number, the person who has been away longest is forgotten.
 const MAX_PEOPLE: usize = 4096;
 
+/// The latest readable names that are kept for each.
+const MAX_NAMES: usize = 8;
+
 /// By user name: the readable names, and the time of the last login.
 type Known = HashMap<String, (Vec<String>, Instant)>;
 
@@ -20,11 +23,17 @@ type Known = HashMap<String, (Vec<String>, Instant)>;
 pub(crate) struct People(Mutex<Known>);
 
 impl People {
-    /// Logs a person's first login.
+    /// Logs the names that are new.
     pub(crate) fn note_login(&self, Verified { user, known_as, .. }: &Verified) {
         let Some(names) = known_as else { return };
         let mut known: MutexGuard<'_, Known> = self.known();
-        if known.insert(user.clone(), (names.clone(), Instant::now())).is_none() && !names.is_empty() {
+        let (kept, at) = known.entry(user.clone()).or_insert_with(|| (Vec::new(), Instant::now()));
+        *at = Instant::now();
+        // The tokens of one person can have different claims.
+        let new: Vec<String> = names.iter().filter(|name| !kept.contains(name)).cloned().collect();
+        if !new.is_empty() {
+            kept.extend(new);
+            kept.drain(..kept.len().saturating_sub(MAX_NAMES));
             tracing::info!(target: LOG_TARGET, ?user, known_as = ?names.join(", "), "a token names this person");
         }
         if known.len() > MAX_PEOPLE

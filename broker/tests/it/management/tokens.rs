@@ -38,6 +38,9 @@ fn a_lock_out_finds_a_person_by_email_and_refuses_a_name_that_nobody_has() {
 
     let refusal = cluster.understudy(&["user", "lock-out", "oidc:anna", "--yes"]).unwrap_err();
     assert!(refusal.contains("nobody was locked out"), "{refusal}");
+    let refusal = cluster.understudy(&["user", "lock-out", "anna@example.com", "--exact", "--yes"]).unwrap_err();
+    assert!(refusal.contains("only another name of user 'oidc:Zk3'"), "{refusal}");
+    Client::with_token(cluster.brokers[cluster.primary()].amqp(), &issuer.token("Zk3")).unwrap();
     client.declare("before").unwrap();
 
     let done = cluster.understudy(&["user", "lock-out", "anna@example.com", "--yes"]).unwrap();

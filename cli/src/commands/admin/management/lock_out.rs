@@ -17,9 +17,18 @@ use crate::output;
 
 pub(crate) async fn run(person: String, exact: bool, yes: bool, target: TargetOptions) -> anyhow::Result<ExitCode> {
     let api: Api<Grpc> = connect(target)?;
-    let (user, described): (String, String) = match exact {
-        true => (person.clone(), format!("user '{person}'")),
-        false => find(&api.send_to_new_route(Method::GET, "/api/understudy/people".into(), None).await?, &person)?,
+    let people: Value = api.send_to_new_route(Method::GET, "/api/understudy/people".into(), None).await?;
+    let (user, described, is_known): (String, String, bool) = match find(&people, &person)? {
+        Some((user, described)) if exact && user != person => {
+            bail!("nobody was locked out, because that is only another name of {}; omit --exact", escape(&described));
+        }
+        Some((user, described)) => (user, described, true),
+        None if exact => (person.clone(), format!("user '{person}'"), false),
+        None => bail!(
+            "nobody was locked out, because no '{}' has logged in since the primary started. Find the user name in the \
+             brokers' logs or at the provider, and pass it with --exact",
+            escape(&person)
+        ),
     };
     if !yes {
         confirm(&format!(
@@ -34,13 +43,19 @@ pub(crate) async fn run(person: String, exact: bool, yes: bool, target: TargetOp
         send(Method::DELETE, format!("/api/permissions/{vhost}/{name}"), None).await?;
     }
     send(Method::DELETE, format!("/api/connections/username/{name}"), None).await?;
-    let done: String = format!("locked out {described}; deleting that user restores the access by groups");
+    let done: String = match is_known {
+        true => format!("locked out {described}; deleting that user restores the access by groups"),
+        false => format!(
+            "stored {described} without access. Whether that locks anyone out is unknown: it must be the whole user name, with \
+             its prefix, such as oidc:"
+        ),
+    };
     output::print_line(escape(&done))?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the user name and a description. A user name takes precedence, because people can edit their other names.
-fn find(people: &Value, wanted: &str) -> anyhow::Result<(String, String)> {
+fn find(people: &Value, wanted: &str) -> anyhow::Result<Option<(String, String)>> {
     let mut found: BTreeMap<&str, String> = BTreeMap::new();
     for person in items(people) {
         let user: &str = person["name"].as_str().unwrap_or_default();
@@ -57,14 +72,7 @@ fn find(people: &Value, wanted: &str) -> anyhow::Result<(String, String)> {
         let all: String = Vec::from_iter(found.into_values()).join("; ");
         bail!("nobody was locked out, because several people have this name; give one user name: {}", escape(&all));
     }
-    let Some((user, described)) = found.pop_first() else {
-        bail!(
-            "nobody was locked out, because no '{}' has logged in since the primary started. Find the user name in the \
-             brokers' logs or at the provider, and pass it with --exact",
-            escape(wanted)
-        );
-    };
-    Ok((user.to_owned(), described))
+    Ok(found.pop_first().map(|(user, described)| (user.to_owned(), described)))
 }
 
 #[cfg(test)]
@@ -77,9 +85,9 @@ mod tests {
         // Each set of a group lists her.
         let people = json!([anna, anna, {"name": "oidc:b", "known_as": ["A. Berg", "oidc:Zk3"]}]);
         for name in ["Anna@Example.com", "oidc:Zk3"] {
-            assert_eq!(find(&people, name).unwrap().1, "user 'oidc:Zk3' (anna@example.com, A. Berg)");
+            assert_eq!(find(&people, name).unwrap().unwrap().1, "user 'oidc:Zk3' (anna@example.com, A. Berg)");
         }
         assert!(find(&people, "A. Berg").unwrap_err().to_string().contains("several people"));
-        assert!(find(&people, "oidc:anna").unwrap_err().to_string().contains("no 'oidc:anna' has logged in"));
+        assert_eq!(find(&people, "oidc:anna").unwrap(), None);
     }
 }
