@@ -53,6 +53,9 @@ impl Amqp10 {
         }
         // The link first handles the confirms that arrived before the failure.
         let failure = self.0.failure().filter(|_| !has_exchanged);
+        if end == End::Source && failure.is_some_and(|it| it.is_deleted) {
+            link.note_deleted_source();
+        }
         failure.into_iter().for_each(|failure| link.handle_failure(now, end, &failure.reason, failure.is_refusal));
         has_transferred || has_exchanged || failure.is_some()
     }

@@ -45,6 +45,8 @@ pub struct AdapterFailure {
     pub reason: String,
     /// The broker may have objected to a message, so sending it again may fail again.
     pub is_refusal: bool,
+    /// The broker has said that the node was deleted.
+    pub is_deleted: bool,
 }
 
 /// Connects a shovel's [`ClientConnection`] to an AMQP 1.0 broker. The caller moves the socket's bytes, and calls
@@ -244,7 +246,7 @@ impl Adapter {
 
 impl AdapterFailure {
     fn new(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_refusal: false }
+        Self { reason: reason.into(), is_refusal: false, is_deleted: false }
     }
 
     fn violation(text: &str) -> Self {

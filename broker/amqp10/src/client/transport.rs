@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use fe2o3_amqp_types::definitions::{Handle, ReceiverSettleMode, Role, SenderSettleMode};
+use fe2o3_amqp_types::definitions::{AmqpError, Handle, ReceiverSettleMode, Role, SenderSettleMode};
 use fe2o3_amqp_types::messaging::{DeliveryState, Outcome, Released, Source, Target};
 use fe2o3_amqp_types::performatives::{
     Attach, Begin, ChannelMax, Close, Detach, Disposition, End, Flow, MaxFrameSize, Open, Performative,
@@ -289,7 +289,8 @@ impl Transport {
 
     fn handle(&mut self, now: Duration, performative: &Performative) -> Result<(), AdapterFailure> {
         let ended = |what, error: &Option<Error>| {
-            Err(AdapterFailure { reason: explain(what, error.as_ref()), is_refusal: error.is_some() })
+            let is_deleted: bool = error.as_ref().is_some_and(|it| it.condition == AmqpError::ResourceDeleted.into());
+            Err(AdapterFailure { reason: explain(what, error.as_ref()), is_refusal: error.is_some(), is_deleted })
         };
         match (self.phase, performative) {
             (Phase::Closing, Performative::Close(Close { error: None })) => self.phase = Phase::Closed,

@@ -77,6 +77,11 @@ impl Link {
         self.position.note_ignored_start();
     }
 
+    /// A stream that returns is then read from its first message. Call it before [`Self::handle_failure`].
+    pub fn note_deleted_source(&mut self) {
+        self.position.forget_connection(true);
+    }
+
     pub(super) fn await_landmark(&mut self, now: Duration) {
         let is_receiving: bool =
             self.subscription.as_ref().is_some_and(Subscription::is_consuming) && self.may_read(End::Source);
