@@ -279,8 +279,13 @@ impl Draft {
     /// Writes `pieces` in the order in which recovery applies them, and notes the messages that they refer to as live.
     /// The first piece must be `Start`. `End` and message bodies are refused. `committed` is the current commit index.
     pub fn add(&mut self, committed: Index, pieces: &[BasePiece], pace: Pace<'_>) -> Result<(), CheckpointError> {
-        let mut frames = Vec::with_capacity(pieces.len());
+        let (mut frames, mut unwritten): (Vec<Frame>, u64) = (Vec::with_capacity(pieces.len()), 0);
         for piece in pieces {
+            // Pieces share their bytes with the state, but frames are copies, and one slice can have most of the state.
+            if unwritten >= COPY_BYTES {
+                self.write(&frames, &mut *pace)?;
+                (frames, unwritten) = (Vec::new(), 0);
+            }
             match piece {
                 BasePiece::Start { sync_point, .. } => {
                     self.sync_point = Some(*sync_point);
@@ -305,7 +310,9 @@ impl Draft {
                 _ => {}
             }
             let position = self.sync_point.ok_or(CheckpointError::Order { what: "a piece before the start marker" })?;
-            frames.push(Frame::base(position, committed, piece, &mut self.arena));
+            let frame: Frame = Frame::base(position, committed, piece, &mut self.arena);
+            unwritten += frame.len() as u64;
+            frames.push(frame);
         }
         self.write(&frames, pace)
     }

@@ -5,6 +5,9 @@ use crate::memory::{COLLECTION_BYTES, QUEUE_BYTES, TREE_ENTRY_BYTES};
 use crate::queue::Queue;
 use crate::queue::lane::Lane;
 
+/// A full resync holds an encoded copy of all annotations, which may be most of the state.
+const ANNOTATION_COPIES: u64 = 2;
+
 /// For one queue or several, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
@@ -30,7 +33,7 @@ impl Footprint {
             messages: queue.lanes().map(Lane::memory_bytes).sum::<u64>()
                 + queue.upper_lanes.iter().filter(|lane| lane.len() > 0).count() as u64 * COLLECTION_BYTES
                 + (queue.retained.len() + queue.rejected.len()) as u64 * TREE_ENTRY_BYTES
-                + queue.annotation_bytes()
+                + ANNOTATION_COPIES * queue.annotation_bytes()
                 + queue.outstanding_bytes()
                 + queue.stream.as_ref().map_or(0, |stream| stream.memory_bytes()),
             outstanding: queue.outstanding_bytes(),

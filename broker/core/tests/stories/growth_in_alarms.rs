@@ -124,6 +124,14 @@ fn annotations_are_ignored_without_room_and_their_message_returns() {
 }
 
 #[test]
+fn annotations_are_charged_with_their_copy_in_a_resync() {
+    let mut story = session_with_delivery(&[]);
+    let before = used(&mut story.core).state();
+    let grown = used(&mut story.say(2, 1, [annotate(1)]).core).state() - before;
+    assert!((8000..9000).contains(&grown), "{grown}");
+}
+
+#[test]
 fn annotations_count_towards_the_bytes_that_one_step_delivers() {
     let mut story = session_with_delivery(&[]);
     story.say(1, 1, repeat_n(persistent("q", "small"), 998));
