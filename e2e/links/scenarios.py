@@ -134,8 +134,8 @@ def recreated(pair: Pair) -> str:
         wait_until(f"both shovels have stored offset {offset}", lambda: len(stored(offset)) == len(names))
         for name in names.values():
             with channel(pair.here) as opened:
-                found = [int(opened.basic_get(name, auto_ack=True)[2]) for _ in range(ready(pair.here, name))]
-            assert found == list(numbers), (name, found)
+                found = [opened.basic_get(name, auto_ack=True)[2] for _ in range(ready(pair.here, name))]
+            assert found == [b"%d" % number for number in numbers], (name, found)
 
     publish(range(10))
     for protocol, name in names.items():
