@@ -190,7 +190,7 @@ mod tests {
             dev  standby of another cluster
             └── dev-0  standby  at 5:20
 
-            Standby: complete up to 5:20; lag 1.5 s, 3.0 MiB; no connection
+            Standby: complete up to 5:20; lag 1.5 s; no connection
         "#]]
         .assert_eq(&(source.to_text(&View::plain()) + &standby.to_text(&View::plain())));
         assert_eq!(serde_json::to_value(&source).unwrap()["observers"][0]["lag"]["milliseconds"], 1500);
