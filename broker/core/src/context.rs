@@ -37,7 +37,7 @@ pub enum DiskLevel {
     Normal,
     /// Streams are not packed, annotations are ignored, and other state may grow only a little.
     Alarm,
-    /// Dead letters and delayed messages wait too.
+    /// Dead letters and delayed messages also wait while a target has a backlog.
     Critical,
 }
 
